@@ -24,7 +24,7 @@ pub const ACCESS_SINCE: FeatureLevel = FeatureLevel(1);
 
 impl FeatureLevel {
     /// The oldest release that supports each level.
-    const RELEASES: [&'static str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+    const RELEASES: [&'static str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
     /// Wraps a number that was counted elsewhere.
     pub const fn new(level: u8) -> Self {
@@ -125,15 +125,19 @@ pub struct Release {
 
 impl Release {
     /// The one that this is.
-    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 1);
+    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 2);
 
     /// The next one. It knows nothing new, but upgrades can be tried with it.
     #[cfg(feature = "sim")]
-    const NEXT: Self = Self::with_level("0.3.0", 2);
+    const NEXT: Self = Self::with_level("0.4.0", 3);
 
     /// The first one, as a simulated node plays it.
     #[cfg(any(test, feature = "sim"))]
     pub const FIRST: Self = Self::with_level("0.1.0", 0);
+
+    /// Release 0.2.0, as a simulated node plays it.
+    #[cfg(any(test, feature = "sim"))]
+    pub const SECOND: Self = Self::with_level("0.2.0", 1);
 
     /// The one that this process claims to be. A build with the simulator takes itself for the next one if
     /// `STARLING_CLAIMS` is `next`.

@@ -90,5 +90,5 @@ async fn an_old_release_does_not_get_into_a_cluster_of_a_higher_level() {
         JoinRequest { id: id(4), peer: Some(address(4).to_string()), zone: None, weight: None };
     let refused = world.change(1, ChangeRequest { join: vec![join], ..<_>::default() }).await;
     let Err(TopologyError::Wrong(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("node-4 runs release 0.1.0") && why.contains("0.2.0"), "{why}");
+    assert!(why.contains("node-4 runs release 0.1.0") && why.contains("0.3.0"), "{why}");
 }
