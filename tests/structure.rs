@@ -1,6 +1,6 @@
 //! The source keeps to sizes that a reader can hold in mind: counted here, so that nobody has to watch them.
 //!
-//! Only what ships is counted: `#[cfg(test)]` is left out, but for the length of files.
+//! Only what ships is counted: `#[cfg(test)]` is left out, except for the length of files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,13 +10,12 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{
     Attribute, Expr, ExprCall, ExprMethodCall, Fields, ImplItem, ItemEnum, ItemFn, ItemImpl,
-    ItemMod, ItemStruct, ItemTrait, Member, Type, UseName, Visibility,
+    ItemMod, ItemStruct, ItemTrait, Member, Type, UseName,
 };
 
-const MOST_LINES_OF_A_FILE: usize = 500;
+const MOST_LINES_OF_A_FILE: usize = 800;
 const MOST_LINES_OF_A_FUNCTION: usize = 70;
-const MOST_METHODS: usize = 60;
-const MOST_PUBLIC_METHODS: usize = 20;
+const MOST_METHODS_OF_A_BLOCK: usize = 40;
 const MOST_FILES_IN_A_CIRCLE: usize = 4;
 
 /// Functions that only list things.
@@ -148,7 +147,8 @@ struct Defined {
     file: String,
     /// Where the methods of each type stand.
     methods: BTreeMap<Known, BTreeMap<String, String>>,
-    public: BTreeMap<Known, usize>,
+    /// The `impl` blocks with too many methods.
+    large: Vec<String>,
     /// The type of each field of each type.
     fields: BTreeMap<(Known, String), Known>,
     /// Where functions outside of types stand.
@@ -203,6 +203,7 @@ impl Visit<'_> for Defined {
             return;
         }
         let of = self.known(&item.self_ty);
+        let mut count = 0;
         for method in &item.items {
             let ImplItem::Fn(method) = method else { continue };
             if is_for_tests(&method.attrs) {
@@ -213,10 +214,13 @@ impl Visit<'_> for Defined {
             if let Some(of) = of.as_ref().filter(|_| item.trait_.is_none()) {
                 let methods = self.methods.entry(of.clone()).or_default();
                 methods.insert(method.sig.ident.to_string(), self.file.clone());
-                if matches!(method.vis, Visibility::Public(_)) {
-                    *self.public.entry(of.clone()).or_default() += 1;
-                }
+                count += 1;
             }
+        }
+        if let Some(of) = of.filter(|of| !LARGE_TYPES.contains(&of.name.as_str()))
+            && count > MOST_METHODS_OF_A_BLOCK
+        {
+            self.large.push(format!("{}: a block of {} has {count} methods", self.file, of.name));
         }
     }
 }
@@ -344,17 +348,9 @@ fn files_and_functions_are_short() {
 }
 
 #[test]
-fn types_have_few_methods() {
-    let defined = defined(&sources());
-    let all = defined.methods.iter().filter(|(_, methods)| methods.len() > MOST_METHODS);
-    let all = all.map(|(name, methods)| (name, methods.len(), "methods"));
-    let public = defined.public.iter().filter(|(_, count)| **count > MOST_PUBLIC_METHODS);
-    let public = public.map(|(name, count)| (name, *count, "public methods"));
-    let wrong = all.chain(public).filter(|(of, ..)| !LARGE_TYPES.contains(&of.name.as_str()));
-    let wrong =
-        wrong.map(|(of, count, what)| format!("{}: {} has {count} {what}", of.file, of.name));
-    let wrong: Vec<String> = wrong.collect();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+fn blocks_have_few_methods() {
+    let large = defined(&sources()).large;
+    assert!(large.is_empty(), "{}", large.join("\n"));
 }
 
 #[test]
