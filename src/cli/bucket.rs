@@ -63,20 +63,20 @@ struct ChangeArgs {
     /// How many replicas its keys have
     #[arg(long, value_name = "N")]
     n: Option<u8>,
-    /// How many replicas must answer a read that does not say: a level, or a number
+    /// Default consistency level of reads: a name or a number of replicas
     #[arg(long, value_name = "LEVEL", value_parser = level::parse_any)]
     r: Option<Level>,
-    /// How many replicas must have a write that does not say: a level, or a number
+    /// Default consistency level of writes: a name or a number of replicas
     #[arg(long, value_name = "LEVEL", value_parser = level::parse_any)]
     w: Option<Level>,
-    /// Whether concurrent writes are shown side by side, or the last one alone
+    /// What a read returns for concurrent writes: all of them (siblings), or the newest (lww)
     #[arg(long, value_name = "POLICY", value_parser = policy())]
     resolve: Option<Resolve>,
     /// Whether other nodes may stand in for replicas that are down where a request does not say
     #[arg(long)]
     sloppy: Option<bool>,
-    /// Keep keys together, and in order, that agree up to and including this text, such as `/`; empty: no longer. Only
-    /// while the bucket is empty
+    /// Store keys with the same prefix up to this separator (such as `/`) together and in order; an empty text turns it off.
+    /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
     group_by: Option<GroupBy>,
     /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: without end

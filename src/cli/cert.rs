@@ -42,8 +42,8 @@ struct Folder {
     force: bool,
 }
 
-/// Makes the cluster's authority. Its key, authority-key.pem, makes certificates: keep it where no node needs it,
-/// but for those that are to redeem invitations.
+/// Creates the cluster's certificate authority. Keep its key, authority-key.pem, off the nodes. Only nodes that accept
+/// invited nodes need it.
 #[derive(Args, Debug)]
 pub(super) struct InitArgs {
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(super) struct NodeCertArgs {
     folder: Folder,
 }
 
-/// Makes a certificate for a client. It has the rights of the entry of /v1/tokens that names it.
+/// Makes a certificate for a client. Its rights are those of the token that was created with `--certificate NAME`.
 #[derive(Args, Debug)]
 pub(super) struct ClientCertArgs {
     /// The client's name

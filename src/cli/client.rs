@@ -38,7 +38,7 @@ const SPEAKS_TLS: &[u8] = b"This port speaks TLS";
 #[derive(Args, Debug)]
 #[command(after_help = CODES)]
 pub(super) struct NodeArgs {
-    /// The node to ask; of several, with commas, the first one that answers
+    /// Address of a node, or several separated by commas: the first one that answers is used
     #[arg(
         long,
         value_name = "URL,...",

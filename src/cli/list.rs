@@ -26,10 +26,10 @@ pub(super) struct ListArgs {
     bucket: Bucket,
     /// Only keys that begin with this
     prefix: Option<OsString>,
-    /// The least key
+    /// First key to list
     #[arg(long, value_name = "KEY")]
     start: Option<OsString>,
-    /// The first key that is left out
+    /// Stop before this key
     #[arg(long, value_name = "KEY")]
     end: Option<OsString>,
     /// The greatest key first; only within one group

@@ -31,8 +31,8 @@ pub(super) struct PutArgs {
     /// What the value is, stored with it
     #[arg(long, value_name = "TYPE", default_value = "application/octet-stream")]
     content_type: String,
-    /// How long the value lives, such as 30m (ms, s, m, h or d); `none`: without end; `keep`: as long as what it
-    /// replaces. Left out: as the bucket says
+    /// How long the value lives, such as 30m (ms, s, m, h or d); `none`: no expiry; `keep`: the expiry of the value it
+    /// replaces. Default: that of the bucket
     #[arg(long, value_name = "TIME")]
     ttl: Option<Lifespan>,
     #[command(flatten)]
@@ -45,15 +45,14 @@ pub(super) struct WriteArgs {
     /// How many replicas must have it
     #[arg(long, value_name = "LEVEL", value_parser = level::of_writes())]
     consistency: Option<Level>,
-    /// The context of a `get` (see its --show-context): replace exactly what that showed. `none`:
-    /// replace nothing. Left out: replace what is there
+    /// Context from `get --show-context`: replace exactly the versions that it showed. `none`: replace nothing. Default:
+    /// replace the current value
     #[arg(long, value_name = "TOKEN")]
     context: Option<String>,
-    /// Only if the key still is as it was with this ETag (see --show-etag of `get`); `*`: only if it
-    /// has a value
+    /// Write only if the key still has this ETag (from `get --show-etag`); `*`: only if the key has a value
     #[arg(long, value_name = "ETAG")]
     if_match: Option<String>,
-    /// Only if the key no longer is as it was with this ETag; `*`: only if it has no value
+    /// Write only if the key does not have this ETag; `*`: only if the key has no value
     #[arg(long, value_name = "ETAG")]
     if_none_match: Option<String>,
     /// Show the context of the write on stderr

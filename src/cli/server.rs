@@ -31,10 +31,10 @@ pub(super) struct ServerArgs {
     /// Where to listen for other nodes
     #[arg(long, value_name = "ADDR")]
     peer: Option<String>,
-    /// Where clients reach this node, if not there
+    /// Address that clients use, if it differs from --http
     #[arg(long, value_name = "ADDR")]
     advertise_http: Option<String>,
-    /// Where other nodes reach this one, if not there
+    /// Address that other nodes use, if it differs from --peer
     #[arg(long, value_name = "ADDR")]
     advertise_peer: Option<String>,
     /// Where data is kept
@@ -55,12 +55,11 @@ pub(super) struct ServerArgs {
     /// Origins of pages in browsers that may use this node, such as http://localhost:3000
     #[arg(long, value_name = "ORIGIN,...")]
     cors_origins: Option<String>,
-    /// Empty the data directory and take everything in from the peers; for one that is damaged or
-    /// lost. Not for later starts: each one with it begins anew
+    /// Empty the data directory and copy all data from the other nodes, once, after a disk was lost or damaged. Leave it
+    /// out of later starts
     #[arg(long)]
     rebuild: bool,
-    /// Get a certificate with an invitation, and join: `-` reads it from standard input, as made by
-    /// `starling cluster invite`
+    /// Join with an invitation from `starling cluster invite`; `-` reads it from standard input
     #[arg(long, value_name = "FILE", conflicts_with = "rebuild")]
     invitation: Option<PathBuf>,
     /// End as soon as this process, which must be the parent, is gone: set by `starling dev`

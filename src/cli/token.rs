@@ -38,7 +38,7 @@ pub(super) struct CreateArgs {
     /// In which buckets: names, beginnings of names (logs-*), or * for all
     #[arg(long, value_name = "BUCKET,...", value_delimiter = ',')]
     buckets: Vec<BucketPattern>,
-    /// Until when it is good: 90d (ms, s, m, h or d), or a moment such as 2027-01-31T12:00:00Z
+    /// Expiry: a duration such as 90d, or a date such as 2027-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     expires: Option<String>,
     /// The name in a client's certificate that may stand for it

@@ -81,7 +81,7 @@ pub struct Settings {
     pub max_in_flight_bytes: usize,
     /// `header_timeout`: how long a request's head may take, in all. Default 10 s.
     pub header_timeout: Duration,
-    /// `body_timeout`: how long a body may stand still. Default 10 s.
+    /// `body_timeout`: the longest pause while a body is sent or received. Default 10 s.
     pub body_timeout: Duration,
     /// `idle_timeout`: how long a connection stays open without a request. Default and least 75 s.
     pub idle_timeout: Duration,

@@ -23,21 +23,21 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// The time for `bytes` from now on, with one pause of the longest that is allowed. `None` for
-    /// small transfers: they hold no memory that others could wait for.
+    /// The time allowed for a transfer of `bytes`: at the least rate, plus one pause of `body_timeout`. `None` for small
+    /// transfers: they hold no shared memory.
     pub fn new(bytes: u64, limits: &HttpLimits) -> Option<Self> {
         let needed = || Duration::from_secs(bytes) / limits.least_bytes_per_second.max(1);
         let until = || Instant::now() + limits.body_timeout + needed();
         (bytes > SMALL_BYTES as u64).then(|| Self { until: until(), per_byte: Duration::ZERO })
     }
 
-    /// The same for a transfer that holds memory, and whose length is not known: it earns its time.
+    /// The same for a transfer of unknown length: each byte adds time (see `earn`).
     pub fn of_unknown_length(limits: &HttpLimits) -> Self {
         let per_byte = Duration::from_secs(1) / limits.least_bytes_per_second.max(1);
         Self { until: Instant::now() + limits.body_timeout, per_byte }
     }
 
-    /// So many bytes more were sent, or came.
+    /// Adds the time for bytes that were sent or received.
     pub fn earn(&mut self, bytes: usize) {
         self.until += self.per_byte * u32::try_from(bytes).unwrap_or(u32::MAX);
     }

@@ -1,5 +1,5 @@
-//! JSON whose large values are encoded only as they are sent: in base64, and together, they may be many times as
-//! large as all else.
+//! A JSON body that base64-encodes large values only while it is sent. Encoded in advance, they could take much more memory
+//! than the rest.
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -42,7 +42,7 @@ impl LateJson {
         serde_json::to_writer(&mut self.text, value).expect("it has string keys only");
     }
 
-    /// Appends an object whose last field is an empty text, with these bytes in it.
+    /// Appends `object` with `value`, base64-encoded, as its last field. In `object`, that field has to be an empty string.
     pub fn put_with_value(&mut self, object: &impl Serialize, value: &Bytes) {
         const END: &[u8] = b"\"}";
         self.put(object);
@@ -60,7 +60,7 @@ impl LateJson {
         self.text.extend_from_slice(END);
     }
 
-    /// Appends an object whose last field is an empty list, with these elements in it.
+    /// Appends `object` with `list` as its last field. In `object`, that field has to be an empty list.
     pub fn put_with_list<T>(
         &mut self,
         object: &impl Serialize,
@@ -85,7 +85,7 @@ impl LateJson {
         self.text.truncate(self.text.len() - end.len());
     }
 
-    /// Its length as it is sent.
+    /// The length of the encoded body.
     pub fn len(&self) -> usize {
         self.pieces_bytes + self.text.len()
     }

@@ -1,5 +1,5 @@
-//! The port for clients while the node opens its data. That may take long, above all where a damaged data file is
-//! replaced. Health checks are answered as ever, and requests with `not-ready`, so that clients go on to other nodes.
+//! Serves the client port while the node opens its data, which can take long. `/healthz` is answered as usual. All other
+//! requests get `not-ready`, so that clients use another node.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -87,7 +87,7 @@ impl Opening {
         }
     }
 
-    /// The answer to a request of which so much has come. Those for health come in one piece.
+    /// The answer to a request that begins with `came`. Health checks are short enough to arrive in one piece.
     fn answer(&self, came: &[u8]) -> Answer {
         let mut words = came.split(|byte| matches!(byte, b' ' | b'?'));
         let (method, path) = (words.next(), words.next());
@@ -105,7 +105,7 @@ impl Opening {
                 signature.sign(&mut healthy, came);
                 healthy
             }
-            // Metrics too: without any, alerts would take the node for one that serves.
+            // `/metrics` is refused too: an empty but successful answer would make alerts treat the node as running.
             _ => {
                 let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 let why = trouble.as_deref().unwrap_or(WHY);

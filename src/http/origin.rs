@@ -24,8 +24,8 @@ static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// All methods that any path takes.
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
-/// How many seconds a browser may go by the answer to a preflight. Chromium keeps none for longer. A page
-/// whose origin is no longer allowed gets nothing by it: its requests are refused.
+/// How many seconds a browser may go by the answer to a preflight. Chromium keeps none for longer. An origin that is removed
+/// meanwhile gains nothing from the cached answer: the request itself is still refused.
 const PREFLIGHT_SECONDS: u16 = 7_200;
 
 /// The origins whose pages may use the API.
@@ -62,8 +62,8 @@ impl Origins {
         if is_own { Ok(()) } else { Err(foreign(headers)) }
     }
 
-    /// Whether the page came from this node. `Host` alone does not say so: the owner of any name can have it
-    /// lead to the node's address, after the browser has loaded a page of theirs from it.
+    /// Whether the page came from this node. `Host` alone is not proof: an attacker can load a page from their own domain,
+    /// and then point that domain at this node (DNS rebinding).
     fn is_own(&self, headers: &HeaderMap) -> bool {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         origin_of(headers).zip(host).is_some_and(|(origin, host)| {
@@ -81,8 +81,8 @@ impl Origins {
         headers.get(ORIGIN).filter(|_| is_allowed)
     }
 
-    /// The answer to a browser that asks whether a page may send a request. `None` if it is no such question,
-    /// or one for a page that is not let in.
+    /// The answer to a browser that asks whether a page may send a request. `None` if the request is not a preflight, or if
+    /// its origin is not allowed.
     pub(super) fn preflight(&self, head: &Parts) -> Option<Answer> {
         let is_preflight = head.method == Method::OPTIONS
             && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -130,7 +130,7 @@ impl Origins {
     }
 }
 
-/// The `Origin` of a request; `None` also for `null`, which a page has that a browser does not trust.
+/// The `Origin` of a request. `None` if it is missing or `null` (what browsers send for sandboxed pages).
 fn origin_of(headers: &HeaderMap) -> Option<WebOrigin> {
     WebOrigin::new(headers.get(ORIGIN)?.to_str().ok()?).ok()
 }

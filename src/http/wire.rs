@@ -1,10 +1,9 @@
 //! The socket as hyper sees it.
 //!
-//! If hyper can't parse a request, it answers by itself with a bare head: `400`, `414` or `431` and
-//! no body. Such an answer must not reach the client. So each of our answers is announced to the
-//! wire, and how its end is found, before hyper writes it. Any other message is hyper's own:
-//! `100 Continue` passes, all else is swallowed and its status noted, and `connection` answers in
-//! its place.
+//! If hyper can't parse a request, it answers by itself with a bare head: `400`, `414` or `431` and no body. Such an answer
+//! must not reach the client. So before hyper writes one of our answers, the wire is told about it and how long it is. Any
+//! other output comes from hyper itself: `100 Continue` is passed on. Everything else is dropped, its status is recorded,
+//! and `connection` sends our own error instead.
 //!
 //! The wire also sees what the timeouts depend on: when a head begins, and when an answer has been
 //! sent. And while the node refuses requests, the wire refuses simple ones itself ([`shedding`]).
@@ -74,7 +73,7 @@ struct State {
     line: RequestLine,
     /// How long the answer that is being sent may keep its memory while others wait for it.
     allowance: Option<Allowance>,
-    /// There until the first request: up to then, the connection gives way where there are too many.
+    /// Set until the first request arrives. Until then, the connection is closed first when there are too many.
     newcomer: Option<Newcomer>,
 }
 

@@ -49,7 +49,7 @@ impl Memory {
         Self { clients: eighths(4), writes: eighths(3), peers: eighths(1) }
     }
 
-    /// How many requests wait for a share. They do nothing else.
+    /// How many requests are blocked until memory is free.
     pub fn waiting(&self) -> usize {
         let waiting = |room: &Room| room.waiting.load(Ordering::Relaxed);
         waiting(&self.clients) + waiting(&self.writes)
@@ -67,7 +67,7 @@ impl Memory {
 pub struct Room {
     units: u32,
     free: Semaphore,
-    /// Units taken although they were not free. Returned units pay these back first.
+    /// Units that `take_anyway` took beyond the budget. Returned units reduce this debt first.
     owed: AtomicUsize,
     waiting: AtomicUsize,
 }
@@ -79,7 +79,7 @@ impl Room {
         Self { units, free, owed: AtomicUsize::new(0), waiting: AtomicUsize::new(0) }
     }
 
-    /// A request for more than the whole room gets all of it, and so is alone.
+    /// A request for more than the whole budget gets all of it, so no other request holds memory at the same time.
     fn units_of(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).min(self.units)
     }
@@ -107,8 +107,7 @@ impl Room {
         Some(self.share(units))
     }
 
-    /// A share for bytes that are in memory already, whether or not there is room for them. Others
-    /// wait the longer for it.
+    /// Takes a share for bytes that are already in memory, even beyond the budget. Other requests wait longer because of it.
     pub fn take_anyway(self: &Arc<Self>, bytes: usize) -> Share {
         let units = self.units_of(bytes);
         let taken = self.free.forget_permits(units as usize);
@@ -183,7 +182,7 @@ impl Share {
         true
     }
 
-    /// The same bytes, which keep the share until the last of their holders has dropped them.
+    /// Attaches the share to the bytes: it is returned when the last clone is dropped.
     pub fn hold(self: &Arc<Self>, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Held { bytes, _share: Arc::clone(self) })
     }

@@ -90,7 +90,7 @@ pub static ABOUT: [About; 43] = [
         Code::Unauthenticated,
         "unauthenticated",
         StatusCode::UNAUTHORIZED,
-        "Nobody knows who calls",
+        "Authentication required",
         [
             "This node serves only callers that it knows (auth = \"enforce\"), or the call needs the right admin. The \
              request brought no token and no client certificate, or one that is unknown, revoked or expired.",
@@ -102,7 +102,7 @@ pub static ABOUT: [About; 43] = [
         Code::Forbidden,
         "forbidden",
         StatusCode::FORBIDDEN,
-        "The caller lacks the right",
+        "Permission denied",
         [
             "The caller is known, but has not the right that this call needs, or not in this bucket.",
             "Read the detail: it names the right. Use another token, or have somebody with admin make one.",
@@ -270,7 +270,7 @@ pub static ABOUT: [About; 43] = [
         Code::TokenConflict,
         "token-conflict",
         StatusCode::CONFLICT,
-        "The tokens there are don't allow this",
+        "Conflict with an existing token",
         [
             "The name or the certificate belongs to another token, the token is the last one with admin, or there are too \
              many.",
@@ -311,7 +311,7 @@ pub static ABOUT: [About; 43] = [
         Code::NodeAlive,
         "node-alive",
         StatusCode::CONFLICT,
-        "A node that was called dead answers",
+        "A node that was declared dead is alive",
         [
             "Only a node whose process will never run again may be called dead, and this one \
              answered.",

@@ -85,7 +85,7 @@ pub(in crate::cli) struct BenchArgs {
     /// Threads of the generator, which share the connections
     #[arg(long, default_value = "1", value_name = "COUNT")]
     threads: NonZeroU32,
-    /// Send at this rate whatever the answers do
+    /// Send at this fixed rate, even if responses are slow
     #[arg(long, value_name = "REQUESTS_PER_SECOND")]
     rate: Option<f64>,
     /// Load before the measurement begins, in seconds
@@ -103,7 +103,7 @@ pub(in crate::cli) struct BenchArgs {
     /// Check every value that is read against what was stored
     #[arg(long)]
     verify: bool,
-    /// What the choice of keys and values begins with
+    /// Seed for the random choice of keys and values
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Write the results as JSON in place of a table
@@ -118,7 +118,7 @@ pub(in crate::cli) struct BenchArgs {
     /// Write the histograms of each second in the log format of HdrHistogram
     #[arg(long, value_name = "FILE")]
     pub(super) histograms: Option<PathBuf>,
-    /// Run nothing: show two files of --save beside each other
+    /// Compare two files written with --save; runs no benchmark
     #[arg(long, value_names = ["OLD", "NEW"], num_args = 2)]
     compare: Option<Vec<PathBuf>>,
     #[command(flatten)]

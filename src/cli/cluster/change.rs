@@ -26,14 +26,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// What is to be changed; all of it in one transition.
 #[derive(Args, Debug, Default)]
 pub(in crate::cli) struct ChangeArgs {
-    /// Take in a node that was started with --join; with its peer address where it is not shown as
-    /// a candidate
+    /// Add a node that was started with --join. Give its peer address too if `cluster status` does not list it as a
+    /// candidate
     #[arg(long, value_name = "ID[=PEER]")]
     join: Vec<String>,
     /// Send a node away: it gives its data to the others first
     #[arg(long, value_name = "ID")]
     leave: Vec<NodeId>,
-    /// Have one node take another's exact place; a node whose disk was lost takes its own: ID=ID
+    /// Replace a node with another one. For a node that lost its disk: ID=ID
     #[arg(long, value_name = "OLD=NEW")]
     replace: Vec<String>,
     /// This node's process will never run again: do not wait for it
@@ -68,7 +68,7 @@ pub(in crate::cli) struct PlanArgs {
 pub(in crate::cli) struct ApplyArgs {
     #[command(flatten)]
     change: ChangeArgs,
-    /// Begin, and do not only show
+    /// Apply the change. Without this, the command only shows the plan
     #[arg(long)]
     yes: bool,
     /// Wait until the transition has ended and nothing is left to be dropped

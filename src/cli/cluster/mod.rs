@@ -33,7 +33,7 @@ pub(super) enum ClusterCommand {
     Apply(change::ApplyArgs),
     /// Give up the running transition and return to the old layout
     Abort(change::AbortArgs),
-    /// Go on without a majority of the nodes that is lost for good; can lose acknowledged writes
+    /// Continue after a majority of the nodes was lost for good. Can lose acknowledged writes
     Recover(recover::RecoverArgs),
     /// Show how far an upgrade is, or finish it
     Upgrade(upgrade::UpgradeArgs),

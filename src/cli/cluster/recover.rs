@@ -20,9 +20,8 @@ A forced recovery gives up the nodes that are named as lost, for good.
   at level one: stop its process first.
 Name every node of the cluster once, and ask a survivor.";
 
-/// Goes on without a majority of the nodes that vote, when that is gone for good. The survivors
-/// decide alone from then on; then send the lost nodes away with `starling cluster apply
-/// --accept-loss --yes`.
+/// Continues without a majority of the voting nodes, if they are gone for good. The survivors then decide alone. Afterwards
+/// remove the lost nodes with `starling cluster apply --accept-loss --yes`.
 #[derive(Args, Debug)]
 pub(in crate::cli) struct RecoverArgs {
     /// The nodes that go on

@@ -32,8 +32,7 @@ pub(in crate::cli) struct RepairArgs {
     /// Wait until every node has its data, and every two replicas were compared
     #[arg(long)]
     wait: bool,
-    /// Give up at last the keys whose only copies are damaged (they read as if never written), and
-    /// damaged hints
+    /// Delete keys and hints of which only damaged copies exist. These keys then read as if never written
     #[arg(long)]
     accept_loss: bool,
     /// Write the nodes' answers as JSON

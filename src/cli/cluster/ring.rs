@@ -15,7 +15,7 @@ use crate::types::NodeId;
 /// holds.
 #[derive(Args, Debug)]
 pub(in crate::cli) struct RingArgs {
-    /// The table for this replication factor, if not the cluster's
+    /// Show the ring for this number of replicas (default: the cluster's)
     #[arg(long, value_name = "N")]
     n: Option<u8>,
     /// Write the node's answer as JSON

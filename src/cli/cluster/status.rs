@@ -21,7 +21,7 @@ pub(in crate::cli) struct StatusArgs {
     /// Show what the node does beside requests: what runs, since when, how far it is
     #[arg(long)]
     tasks: bool,
-    /// Go on until Ctrl-C: keep the page up to date on a terminal, else write a line for each change
+    /// Update until Ctrl-C. If the output is not a terminal, print a line for each change
     #[arg(long, conflicts_with = "tasks")]
     watch: bool,
     #[command(flatten)]

@@ -50,7 +50,7 @@ const SOUND_TRIES: u32 = 2;
 /// bytes.
 pub(super) const ROOM_TO_OPEN: u64 = 16 << 20;
 
-/// What the log says while a damaged data file has to wait.
+/// Logged while a damaged data file can't be replaced for lack of space.
 pub(super) const NO_ROOM: &str =
     "a data file is damaged; it is replaced once the disk has room for what is saved of its range";
 
@@ -84,7 +84,7 @@ struct State {
 }
 
 struct Outage {
-    /// Since when the disk takes other writes, at the earliest.
+    /// The earliest time from which the disk has accepted other writes.
     since: Instant,
     broken: Broken,
     /// What opening writes into new data files: what is only in the log, and all that lies in the range of a
@@ -203,7 +203,8 @@ impl Monitor {
         }
     }
 
-    /// Like [`Monitor::broken`], without waiting. `None`: the store takes writes by now, or can't be opened anew yet.
+    /// Like [`Monitor::broken`], without waiting. `None`: the store accepts writes again, or reopening it would not help
+    /// yet.
     pub(super) fn is_broken(&self) -> Option<Broken> {
         self.broken.borrow().clone()
     }
@@ -255,7 +256,7 @@ impl Monitor {
         self.lock().is_suspect = true;
     }
 
-    /// If the store refuses writes, or may, and the disk takes them, tests the store with a write.
+    /// If the store refuses writes (or might) although the disk accepts them, tests the store with a write.
     fn try_store(&self, queue: &Queue) {
         let mut state = self.lock();
         let is_suspect = std::mem::take(&mut state.is_suspect) || state.refusal.is_some();

@@ -1,4 +1,4 @@
-//! Point reads that memory could not answer.
+//! Reads of single keys that the cache could not answer.
 //!
 //! Mostly the system still has the blocks in memory, and a read takes less time than waking a thread for
 //! it. So one thread serves all waiting reads in turn. Others join it once reads wait for the disk itself,
@@ -16,7 +16,7 @@ use crate::storage::{ReadError, Space};
 
 /// A read that takes longer has waited for the disk.
 const SLOW: Duration = Duration::from_micros(200);
-/// A read that has waited this long calls one more thread if all others are busy: one of them may hang.
+/// If a read has waited this long and all threads are busy, one more thread is started: a thread may be hanging.
 pub(super) const PATIENCE: Duration = Duration::from_millis(1);
 /// How many quick reads may wait for one thread.
 const QUICK_READS: usize = 16;
@@ -92,7 +92,7 @@ impl State {
 }
 
 impl Readers {
-    /// Queues a read. If that needs one more thread, returns the shift for it to run.
+    /// Queues a read. If one more thread is needed, returns a `Shift` for the caller to run on it.
     pub(super) fn push(self: &Arc<Self>, wanted: Wanted) -> Option<Shift> {
         let mut state = self.lock();
         state.waiting.push_back(wanted);
@@ -127,7 +127,7 @@ impl Shift {
         Self { readers: Arc::clone(readers), is_reading: false, is_over: false }
     }
 
-    /// The next read to be done; without one the shift is over.
+    /// The next read, or `None`, which ends the shift.
     pub(super) fn next(&mut self) -> Option<Wanted> {
         let mut state = self.readers.lock();
         // Skips reads whose callers have given up.

@@ -33,7 +33,7 @@ pub(super) const DOUBTS_FILE: &str = "DOUBTS";
 
 const DOUBTS_FORMAT: u8 = 1;
 
-/// What a new file is called until the database has taken it.
+/// Name prefix of new files until the database has imported them.
 const NEW_FILE: &str = "salvaged";
 
 /// A [`Doubtful`] range as it is kept.
@@ -66,7 +66,7 @@ pub(super) fn replace(
             "a data file is damaged; what can be read of it is saved"
         );
         let saved = save(dir, &database, shared, &doubt);
-        // What is left of it would keep the next attempt from its room.
+        // Delete the partial files: they use the space that the next attempt needs.
         let found = saved.inspect_err(|_| drop(clear(dir)))?;
         replaced.insert(number, file);
         open.extend(found.into_iter().filter(|number| !replaced.contains_key(number)));
@@ -75,8 +75,8 @@ pub(super) fn replace(
     take_out(dir, replaced.into_values())
 }
 
-/// Removes what an attempt has left that was cut off. A file that the database had taken already has a second name
-/// then, so it must not be written to.
+/// Removes the files of an interrupted attempt. Never reuse such a file: the database may already have it under a second
+/// name.
 pub(super) fn clear(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
