@@ -5,13 +5,12 @@ from __future__ import annotations
 import contextlib
 import io
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from .cluster import Cluster
+from .test_packaging import assert_installs
 
 ROOT = Path(__file__).parents[3]
 README = (ROOT / "clients" / "python" / "README.md").read_text(encoding="utf-8")
@@ -43,14 +42,4 @@ def test_the_command_installs_the_client_outside_of_the_checkout(tmp_path: Path)
     (commands,) = [code for language, code in BLOCKS if language == "bash"]
     pip, install, folder = commands.splitlines()[-1].split()
     assert (pip, install) == ("pip", "install")
-    subprocess.run(
-        [sys.executable, "-m", "pip", install, "--quiet", "--no-deps", "--target", tmp_path, ROOT / folder],
-        check=True,
-        stdin=subprocess.DEVNULL,
-    )
-    assert (tmp_path / "starling" / "py.typed").exists()
-    probe = f"import sys; sys.path.insert(0, {str(tmp_path)!r}); import starling; print(starling.__file__)"
-    found = subprocess.run(
-        [sys.executable, "-c", probe], cwd=tmp_path, capture_output=True, text=True, check=True
-    )
-    assert found.stdout.startswith(str(tmp_path))
+    assert_installs(ROOT / folder, tmp_path)

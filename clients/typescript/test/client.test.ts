@@ -13,7 +13,7 @@ import {
   Siblings,
   SomeFailed,
   StarlingError,
-} from "starling";
+} from "starling-client";
 import type { FetchInit } from "../dist/world.js";
 import { collect } from "./support/behaviours.js";
 import { Clock, clientIn, MARK } from "./support/clock.js";

@@ -8,6 +8,9 @@ import { after, before, test } from "node:test";
 import { run } from "./support/cluster.js";
 import { COMPILER, PACKAGE, Project, pack, read } from "./support/project.js";
 
+const ROOT = join(PACKAGE, "..", "..");
+const IN_REPOSITORY = "clients/typescript";
+
 const PROGRAM = `
 import { Client, type Entry } from "starling";
 
@@ -36,12 +39,16 @@ async function textsIn(root: string): Promise<Record<string, string>> {
   return Object.fromEntries(texts) as Record<string, string>;
 }
 
-/** What a fresh clone has of the package. */
+/** A repository with the files that a fresh clone has of the package, committed or not. */
 async function clone(): Promise<string> {
   const listed = ["ls-files", "--cached", "--others", "--exclude-standard"];
-  const { stdout } = await run("git", listed, { cwd: PACKAGE });
+  const { stdout } = await run("git", [...listed, "package.json", IN_REPOSITORY], { cwd: ROOT });
   const copy = join(folder, "clone");
-  for (const file of stdout.trim().split("\n")) await cp(join(PACKAGE, file), join(copy, file));
+  for (const file of stdout.trim().split("\n")) await cp(join(ROOT, file), join(copy, file));
+  const settings = ["user.name=test", "user.email=test@localhost", "commit.gpgsign=false"];
+  for (const command of [["init"], ["add", "."], ["commit", "--message", "Copy"]]) {
+    await run("git", [...settings.flatMap((one) => ["-c", one]), ...command], { cwd: copy });
+  }
   return copy;
 }
 
@@ -51,12 +58,21 @@ test("dist is what the source gives", async () => {
   assert.deepEqual(await textsIn(join(PACKAGE, "dist")), await textsIn(fresh), "run: npm run dist");
 });
 
-test("it installs from a clone and from an archive, and has its types", async () => {
-  const copy = await clone();
-  for (const source of [copy, await pack(copy, folder)]) {
+test("it installs from a clone, an archive and a git address, and has its types", async () => {
+  const repository = await clone();
+  const copy = join(repository, IN_REPOSITORY);
+  for (const source of [copy, await pack(copy, folder), `git+file://${repository}`]) {
     const project = await Project.with(source);
     assert.equal(await project.run("program.ts", PROGRAM), "2\n");
     await project.remove();
+  }
+});
+
+test("the package at the root of the repository is this one", async () => {
+  const own = JSON.parse(await read("package.json"));
+  const atRoot = JSON.parse(await read("../../package.json"));
+  for (const field of ["name", "version", "license", "type", "sideEffects", "engines"]) {
+    assert.deepEqual(atRoot[field], own[field], field);
   }
 });
 

@@ -2,7 +2,7 @@
 
 import { after, before, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { Client } from "starling";
+import { Client } from "starling-client";
 import { type Behaviour, behavioursIn, open, optionsOf, Play } from "../support/behaviours.js";
 import { Cluster } from "../support/cluster.js";
 

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
-import type { Bucket, Client, Duration, Entry } from "starling";
-import { InvalidValue, Siblings, SomeFailed, StarlingError } from "starling";
+import type { Bucket, Client, Duration, Entry } from "starling-client";
+import { InvalidValue, Siblings, SomeFailed, StarlingError } from "starling-client";
 import { keyBytes } from "../../dist/keys.js";
 import { type Change, change, greatest } from "./functions.js";
 import { difference, type Names } from "./matching.js";

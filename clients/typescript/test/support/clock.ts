@@ -1,7 +1,7 @@
 // A clock for clients under test: time passes only when nothing else can happen. So no test waits, and none fails
 // because the machine is busy.
 
-import { Client, type ClientOptions } from "starling";
+import { Client, type ClientOptions } from "starling-client";
 import type { Fetch, World } from "../../dist/world.js";
 
 interface Timer {

@@ -1,6 +1,6 @@
 // The functions that behaviours name.
 
-import type { Draft } from "starling";
+import type { Draft } from "starling-client";
 
 type Numbers = Record<string, number>;
 

@@ -14,11 +14,11 @@ const STRICT = ["--strict", "--target", "es2022", "--module", "nodenext", "--lib
 export class Project {
   private constructor(readonly folder: string) {}
 
-  /** Makes a project that has installed the package from a folder or an archive. */
+  /** Makes a project that has installed the package from a folder, an archive or a git address. */
   static async with(source: string): Promise<Project> {
     const project = new Project(await mkdtemp(join(tmpdir(), "shop-")));
     await project.write("package.json", '{ "type": "module", "private": true }');
-    await run("npm", ["install", "--offline", source], { cwd: project.folder });
+    await run("npm", ["install", "--offline", `starling@${source}`], { cwd: project.folder });
     return project;
   }
 
