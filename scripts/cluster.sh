@@ -27,9 +27,9 @@ Usage: scripts/cluster.sh COMMAND
   resume I    let node I go on
   restart I   start node I again; stops it first if it runs
   wipe I      delete node I's data, as if its disk was lost; says how the node gets its place back
-  add         start one node more, and take it in
-  remove I    send node I away: it gives its data to the others and stops
-  replace I   give node I's place to a new node; if node I does not run, it is given up as dead
+  add         start one more node, and add it to the cluster
+  remove I    remove node I: it hands over its data and stops
+  replace I   give node I's place to a new node; if node I does not run, it is declared dead
 
 Environment: CLUSTER_BASE_PORT (7070; node I has HTTP port base+10*(I-1), peer port one more),
 CLUSTER_DIR (.starling/cluster in the clone), CLUSTER_BINARY (what scripts/upgrade.sh has brought in

@@ -72,14 +72,14 @@ struct ChangeArgs {
     /// What a read returns for concurrent writes: all of them (siblings), or the newest (lww)
     #[arg(long, value_name = "POLICY", value_parser = policy())]
     resolve: Option<Resolve>,
-    /// Whether other nodes may stand in for replicas that are down where a request does not say
+    /// Whether other nodes stand in for replicas that are down, unless a request says otherwise
     #[arg(long)]
     sloppy: Option<bool>,
     /// Store keys with the same prefix up to this separator (such as `/`) together and in order; an empty text turns it off.
     /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
     group_by: Option<GroupBy>,
-    /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: without end
+    /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: no expiry
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<Lifetime>,
 }

@@ -34,7 +34,7 @@ pub(super) struct ExportArgs {
     /// Only keys that begin with this
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
-    /// Begin anew, even if the file has a part already
+    /// Start again, even if the file already has a part of the export
     #[arg(long)]
     fresh: bool,
     /// How many replicas must answer

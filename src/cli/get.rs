@@ -34,7 +34,7 @@ pub(super) struct GetArgs {
     /// Only this version of several siblings
     #[arg(long, value_name = "VERSION")]
     only: Option<String>,
-    /// Taken as by put and delete; a read needs none
+    /// Accepted as by put and delete, and ignored: a read needs no context
     #[arg(long, value_name = "TOKEN", hide = true)]
     context: Option<String>,
     /// Show the context on stderr, for `put --context`

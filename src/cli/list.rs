@@ -35,7 +35,7 @@ pub(super) struct ListArgs {
     /// The greatest key first; only within one group
     #[arg(long)]
     reverse: bool,
-    /// At most so many keys
+    /// List at most this many keys
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
     /// Also show when each was written, and its size in bytes

@@ -40,7 +40,7 @@ pub(super) struct ServerArgs {
     /// Where data is kept
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where this node stands; replicas go into distinct zones
+    /// This node's zone; the replicas of a key are placed in different zones
     #[arg(long)]
     zone: Option<String>,
     /// Nodes of the cluster to join

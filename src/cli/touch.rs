@@ -16,7 +16,7 @@ pub(super) struct TouchArgs {
     bucket: String,
     /// The key
     key: OsString,
-    /// How long the value lives from now on, such as 30m (ms, s, m, h or d); `none`: without end
+    /// How long the value lives from now on, such as 30m (ms, s, m, h or d); `none`: no expiry
     ttl: Lifespan,
     #[command(flatten)]
     write: WriteArgs,

@@ -54,8 +54,8 @@ impl<F: Format> Bucket<F> {
     /// the function may run several times.
     ///
     /// `None` stands for a missing key, and deletes the key if the function leaves it there. If the function changes
-    /// nothing, nothing is written; one that returns a new value in place of changing the old one is a mistake, and an
-    /// [`Error::Invalid`].
+    /// nothing, nothing is written. Change the value in place. If the function returns a new value instead, the call fails
+    /// with [`Error::Invalid`].
     pub fn update<'a, R: 'static>(
         &self,
         key: impl Into<Key>,

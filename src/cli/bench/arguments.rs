@@ -91,7 +91,7 @@ pub(in crate::cli) struct BenchArgs {
     /// Load before the measurement begins, in seconds
     #[arg(long, default_value_t = 2.0, value_name = "SECONDS")]
     warm_up: f64,
-    /// How long is measured, in seconds
+    /// Length of the measurement, in seconds
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS", conflicts_with = "count")]
     duration: f64,
     /// Measure this many operations in place of a time

@@ -3,8 +3,8 @@
 //! Removing a file loses more than its own values: older values that it had overwritten or deleted become
 //! visible again. So there are three steps, each safe to repeat after a crash:
 //!
-//! 1. What can be read in the file's range goes into new files, on top of all others. That changes nothing
-//!    that reads show.
+//! 1. Everything readable in the file's key range is copied into new files that take precedence over all others. Reads still
+//!    return the same values.
 //! 2. The range is durably noted as doubtful: values in it may be missing or outdated. The node finds out
 //!    which, and then calls `forget_doubts`.
 //! 3. The file is removed.

@@ -46,8 +46,8 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     );
     let finding = finding.advise(
         "Its disk is lost",
-        "On its machine, with its usual settings. The others fill it again. A node that came by an invitation needs \
-         another one instead.",
+        "On its machine, with its usual settings. The others fill it again. A node that joined by invitation needs \
+         a new invitation instead of --rebuild.",
         Some("starling server --rebuild".into()),
     );
     let new = "Start a new node with `--join`, and give it the place.";
