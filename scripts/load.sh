@@ -15,7 +15,7 @@ about three minutes. Compare two reports with:
   starling bench --compare OLD/NAME.json NEW/NAME.json
 
 Environment: LOAD_NODES (3), LOAD_SECONDS (8) for each load, LOAD_KEYS (10000),
-CLUSTER_BASE_PORT (7570), CLUSTER_BINARY (the release build).
+CLUSTER_BASE_PORT (7570), CLUSTER_BINARY (a build with the profile "dist").
 USAGE
 }
 
@@ -29,13 +29,13 @@ SECONDS_EACH="${LOAD_SECONDS:-8}"
 KEYS="${LOAD_KEYS:-10000}"
 REPORT="${1:-$ROOT/reports/$(date +%Y-%m-%d-%H%M%S)}"
 export CLUSTER_BASE_PORT="${CLUSTER_BASE_PORT:-7570}"
-BINARY="${CLUSTER_BINARY:-$CARGO_TARGET_DIR/release/starling}"
-export CLUSTER_BINARY="$BINARY"
-if [[ ! -x "$BINARY" ]]; then
-    [[ "$BINARY" == "$CARGO_TARGET_DIR/release/starling" ]] || die "$BINARY is no program"
+BINARY="${CLUSTER_BINARY:-}"
+if [[ -z "$BINARY" ]]; then
     ensure_build_tools
-    build release
+    build dist
 fi
+[[ -x "$BINARY" ]] || die "$BINARY is no program"
+export CLUSTER_BINARY="$BINARY"
 
 [[ ! -e "$REPORT" ]] || die "$REPORT is there already; name another folder"
 mkdir -p "$REPORT"

@@ -13,8 +13,8 @@ usage() {
 Usage: scripts/release.sh [FILE]
 
 Builds starling twice, with a minute of load on three nodes in between, and writes the binary to FILE
-($TARGET/release/starling). Quorum writes and reads cost it a tenth to a fifth
-less than what cargo build --release makes. Takes more than half an hour on 2 cores, and longer the first
+($TARGET/dist/starling). Quorum writes and reads cost it a tenth to a fifth
+less than a build with the profile "dist" alone. Takes more than half an hour on 2 cores, and longer the first
 time, for RocksDB.
 USAGE
 }
@@ -27,7 +27,7 @@ esac
 # build_with FLAG...: builds with these flags for the compiler too. In a folder of its own, as all is built
 # anew whenever flags change.
 build_with() {
-    local build=(build --locked --release --bin starling --target-dir "$TARGET")
+    local build=(build --locked --profile dist --bin starling --target-dir "$TARGET")
     if [[ -n "${RUSTFLAGS:-}" ]]; then
         # It replaces what .cargo/config.toml says.
         (cd "$ROOT" && RUSTFLAGS="$RUSTFLAGS $*" cargo "${build[@]}")
@@ -54,12 +54,12 @@ heading "a build that counts"
 build_with "-Cprofile-generate=$TARGET/counts"
 rm -rf "$TARGET/counts"
 heading "load"
-CLUSTER_BINARY="$TARGET/release/starling" LOAD_SECONDS=2 "$ROOT/scripts/load.sh" "$WORK/report"
+CLUSTER_BINARY="$TARGET/dist/starling" LOAD_SECONDS=2 "$ROOT/scripts/load.sh" "$WORK/report"
 "$PROFDATA" merge -o "$PROFILE" "$TARGET/counts"
 heading "the build with what was counted"
 # What was compiled otherwise this time is compiled as if it had not been counted; that needs no warning.
 build_with "-Cprofile-use=$PROFILE" -Cllvm-args=--no-pgo-warn-mismatch
 if [[ -n "${1:-}" ]]; then
-    cp "$TARGET/release/starling" "$1"
+    cp "$TARGET/dist/starling" "$1"
 fi
-say "built: ${1:-$TARGET/release/starling}"
+say "built: ${1:-$TARGET/dist/starling}"

@@ -21,6 +21,7 @@ mod get;
 mod import;
 mod level;
 mod list;
+mod manuals;
 mod output;
 mod pages;
 mod put;
@@ -33,7 +34,7 @@ mod touch;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 pub use exit::Outcome;
 
@@ -82,6 +83,10 @@ enum Command {
     Bench(Box<bench::BenchArgs>),
     /// Check a settings file without starting anything
     CheckConfig(check_config::CheckConfigArgs),
+    /// Print the completions for a shell
+    Completions(manuals::CompletionsArgs),
+    /// Write the man pages into a folder
+    Man(manuals::ManArgs),
 }
 
 impl Cli {
@@ -117,6 +122,8 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Token(command) => token::run(command).await,
         Command::Bench(args) => bench::run(*args).await,
         Command::CheckConfig(args) => check_config::run(&args),
+        Command::Completions(args) => manuals::completions(&args, Cli::command()),
+        Command::Man(args) => manuals::man(&args, Cli::command()),
     };
     exit::code(result)
 }

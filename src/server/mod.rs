@@ -7,6 +7,7 @@ pub mod invited;
 mod pid_file;
 mod samples;
 mod security;
+mod service_manager;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -328,6 +329,7 @@ impl Running {
         mut stop: Pin<&mut impl Future<Output = ()>>,
         rest: Duration,
     ) -> anyhow::Result<Ended> {
+        tokio::spawn(service_manager::report(self.node.phase()));
         let peers = listeners.peers.serve(Arc::clone(&self.node) as _);
         let (stopping, stopped) = tokio::sync::watch::channel(false);
         let wait = |mut stopped: tokio::sync::watch::Receiver<bool>| async move {
