@@ -107,12 +107,29 @@ ensure_build_tools() {
     ensure_rust
 }
 
+# fresh_debian FOLDER: makes a root file system of Debian 12 with systemd and curl, which belongs to root.
+fresh_debian() {
+    local archive="$CACHE_DIR/debian-12.tar"
+    if [[ -s "$archive" ]]; then
+        as_root mkdir -p "$1"
+        as_root tar --extract --numeric-owner --file "$archive" --directory "$1"
+        return
+    fi
+    ensure_packages debootstrap
+    say "installing Debian 12 into a folder; this takes a minute, once"
+    # Its own mounts, so that none is left behind if it fails.
+    as_root unshare --mount debootstrap --variant=minbase --include=systemd,dbus,curl bookworm "$1" >/dev/null
+    mkdir -p "$CACHE_DIR"
+    as_root tar --create --numeric-owner --exclude '*.deb' --directory "$1" . >"$archive.new"
+    mv "$archive.new" "$archive"
+}
+
 # build PROFILE: builds the binary and sets BINARY to its path.
 build() {
     local profile="$1" folder="$1" flags=()
     if [[ "$profile" == dev ]]; then folder=debug; else flags=(--profile "$profile"); fi
     if [[ -z "$(find "$CARGO_TARGET_DIR/$folder/build" -name 'librocksdb.a' -print -quit 2>/dev/null)" ]]; then
-        say "the first build takes about 35 minutes on 2 cores, most of it for RocksDB; later ones are quick"
+        say "the first build compiles RocksDB and takes long (README.md has the time); later ones are quick"
     fi
     (cd "$ROOT" && cargo build --locked "${flags[@]}" --bin starling)
     # shellcheck disable=SC2034 # for the script that sources this

@@ -130,7 +130,7 @@ documentation() {
 
 shell_scripts() {
     ensure_packages shellcheck
-    shellcheck -x scripts/*.sh benches/*.sh .ci/run
+    shellcheck -x scripts/*.sh benches/*.sh tests/packages/*.sh deploy/debian/{postinst,prerm,postrm} .ci/run
 }
 
 python_scripts() {
@@ -220,6 +220,19 @@ upgrade() {
     "$next" put --node "$NODE" upgrades finished yes
 }
 
+package_checks() {
+    if [[ "$(uname -m)" == x86_64 && -z "${RUSTFLAGS+set}" ]]; then
+        step "old processors" ./scripts/check-processor.sh "$BINARY"
+    else
+        skip "old processors" "this is not the default build for x86-64"
+    fi
+    if (as_root unshare --mount --net --pid --fork true) 2>/dev/null; then
+        step "Debian package and tarball" ./scripts/check-packages.sh "$BINARY"
+    else
+        skip "Debian package and tarball" "this machine allows no containers"
+    fi
+}
+
 live_checks() {
     export CLUSTER_BINARY="$BINARY"
     step "cluster of three" ./scripts/cluster.sh up 3
@@ -266,6 +279,7 @@ step "documentation" documentation
 BINARY="$CARGO_TARGET_DIR/debug/starling"
 if [[ -x "$BINARY" ]]; then
     live_checks
+    package_checks
 else
     skip "checks of a live cluster" "there is no build"
 fi

@@ -1,0 +1,124 @@
+#!/usr/bin/env bash
+# Makes a Debian package and a tarball with the same files.
+set -euo pipefail
+shopt -s inherit_errexit
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+# That of Debian 12.
+readonly OLDEST_GLIBC=2.36
+
+usage() {
+    cat <<USAGE
+Usage: scripts/package.sh [--binary FILE] [FOLDER]
+
+Writes starling_VERSION_ARCH.deb and starling-VERSION-linux-ARCH.tar.gz into FOLDER (packages/ in the clone).
+
+  --binary FILE  package this binary, such as that of scripts/release.sh. Default: build one with the profile "dist"
+
+Environment: PACKAGE_COMPRESSION (9), from 1, the quickest, to 9, the smallest.
+USAGE
+}
+
+wrong_usage() {
+    usage >&2
+    exit 2
+}
+
+BINARY=
+FOLDER=
+LEVEL="${PACKAGE_COMPRESSION:-9}"
+while [[ $# -gt 0 ]]; do
+    case "$1" in
+        -h | --help | help) usage; exit 0 ;;
+        --binary) [[ -n "${2:-}" ]] || wrong_usage; BINARY="$2"; shift ;;
+        -*) wrong_usage ;;
+        *) [[ -z "$FOLDER" ]] || wrong_usage; FOLDER="$1" ;;
+    esac
+    shift
+done
+FOLDER="${FOLDER:-$ROOT/packages}"
+[[ "$LEVEL" == [1-9] ]] || die "PACKAGE_COMPRESSION is $LEVEL: use 1 to 9"
+
+# lay_out PREFIX: the files below /usr, or /usr/local.
+lay_out() {
+    local share="$1/share" docs="$1/share/doc/starling"
+    mkdir -p "$1/bin" "$docs" "$share"/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
+    # The symbols stay, so that backtraces and profiles have names.
+    strip --strip-debug -o "$1/bin/starling" "$BINARY"
+    chmod 0755 "$1/bin/starling"
+    install -D -m 0644 "$ROOT/deploy/systemd/starling.service" "$1/lib/systemd/system/starling.service"
+    "$BINARY" completions bash >"$share/bash-completion/completions/starling"
+    "$BINARY" completions zsh >"$share/zsh/vendor-completions/_starling"
+    "$BINARY" completions fish >"$share/fish/vendor_completions.d/starling.fish"
+    "$BINARY" man "$share/man/man1"
+    gzip -9n "$share"/man/man1/*.1
+    (cd "$ROOT" && cp -r --parents --no-preserve=mode \
+        README.md CHANGELOG.md SECURITY.md docs config deploy/{prometheus,grafana} "$docs")
+    install -m 0644 "$ROOT/LICENSE" "$docs/copyright"
+    install -m 0644 "$ROOT/deploy/systemd/starling.toml" "$docs/starling.toml"
+}
+
+warn_of_newer_glibc() {
+    local needed
+    needed="$(objdump -p "$BINARY" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -V | tail -n1)"
+    version_at_least "$OLDEST_GLIBC" "$needed" ||
+        say "warning: this binary needs glibc $needed, so it does not run on Debian 12. Build it on Debian 12 for that" >&2
+}
+
+make_tarball() {
+    local name
+    name="starling-$VERSION-linux-$(uname -m)"
+    tar --create --directory "$TREE" --transform "s,^usr,$name," --owner 0 --group 0 --sort name usr |
+        gzip "-${LEVEL}n" >"$WORK/$name.tar.gz"
+    publish "$name.tar.gz"
+}
+
+# The packages with the libraries that the binary needs.
+libraries() {
+    # The tool insists on this file, but needs nothing from it.
+    install -D /dev/null "$WORK/debian/control"
+    (cd "$WORK" && dpkg-shlibdeps -O "$TREE/usr/bin/starling") | sed 's/^shlibs:Depends=//'
+}
+
+make_deb() {
+    local architecture needed size name
+    architecture="$(dpkg --print-architecture)"
+    install -D -m 0644 "$ROOT/deploy/systemd/starling.toml" "$TREE/etc/starling/starling.toml"
+    size="$(du -sk "$TREE" | cut -f1)"
+    install -D -m 0755 -t "$TREE/DEBIAN" "$ROOT"/deploy/debian/{postinst,prerm,postrm}
+    install -m 0644 -t "$TREE/DEBIAN" "$ROOT/deploy/debian/conffiles"
+    needed="$(libraries)"
+    # In Debian's versions, 1.0~rc1 comes before 1.0.
+    sed -e "s/@VERSION@/${VERSION//-/\~}/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@SIZE@/$size/" \
+        -e "s/@LIBRARIES@/$needed/" "$ROOT/deploy/debian/control" >"$TREE/DEBIAN/control"
+    (cd "$TREE" && find usr -type f -exec md5sum {} + | sort -k2 >DEBIAN/md5sums)
+    name="starling_${VERSION}_$architecture.deb"
+    dpkg-deb --build --root-owner-group -Zgzip "-z$LEVEL" "$TREE" "$WORK/$name" >/dev/null
+    publish "$name"
+}
+
+publish() {
+    mv "$WORK/$1" "$FOLDER/$1"
+    say "$FOLDER/$1"
+}
+
+if [[ -z "$BINARY" ]]; then
+    ensure_build_tools
+    build dist
+fi
+BINARY="$(realpath -m "$BINARY")"
+VERSION="$("$BINARY" --version </dev/null 2>/dev/null | sed -n 's/^starling //p')" || true
+[[ -n "$VERSION" ]] || die "$BINARY is no binary of starling that runs on this machine"
+ensure_packages binutils dpkg-dev
+
+mkdir -p "$FOLDER"
+umask 022
+WORK="$(mktemp -d)"
+trap 'rm -rf "$WORK"' EXIT
+TREE="$WORK/starling"
+
+warn_of_newer_glibc
+lay_out "$TREE/usr"
+make_tarball
+make_deb

@@ -1,0 +1,67 @@
+#!/usr/bin/env bash
+# Uses the packages as an operator does. scripts/check-packages.sh runs this in a fresh Debian 12, in the folder of the packages.
+set -euo pipefail
+export DEBIAN_FRONTEND=noninteractive
+readonly KEY=http://localhost:7070/v1/kv/users/ada
+readonly SETTINGS=/etc/starling/starling.toml
+
+[[ "$(systemd-detect-virt --container)" == systemd-nspawn ]] || {
+    echo "this script installs and removes packages: run scripts/check-packages.sh instead" >&2
+    exit 2
+}
+trap 'echo "failed in line $LINENO: $BASH_COMMAND"; journalctl --no-pager --unit starling --lines 30' ERR
+
+apt_get() { apt-get --yes --quiet=2 --no-install-recommends -o Dpkg::Use-Pty=0 "$@"; }
+is_stopped() { ! systemctl is-active --quiet starling; }
+process() { systemctl show --value --property MainPID starling; }
+ask() { curl --silent --show-error --fail --retry 20 --retry-delay 1 "$@"; }
+has_the_value() { [[ "$(ask "$KEY")" == Ada ]]; }
+
+echo "== the package installs, and starts nothing"
+apt_get install ./starling_*.deb
+is_stopped
+[[ -z "$(dpkg --verify starling)" ]]
+test -s /usr/share/man/man1/starling-server.1.gz
+bash -c 'source /usr/share/bash-completion/completions/starling && complete -p starling'
+[[ "$(stat -c '%U %G %a' /etc/starling)" == "root starling 750" ]]
+starling check-config "$SETTINGS"
+
+echo "== the service takes a write, as its own user"
+systemctl enable --now starling
+ask -X PUT --data-binary Ada "$KEY"
+has_the_value
+[[ "$(stat -c %U "/proc/$(process)")" == starling ]]
+
+echo "== an upgrade keeps the settings and the running node"
+sed -i '1i max_siblings = 50' "$SETTINGS"
+before="$(process)"
+dpkg-deb --raw-extract starling_*.deb /tmp/next
+sed -i 's/^Version: .*/&+next/' /tmp/next/DEBIAN/control
+dpkg-deb --build -Znone /tmp/next /tmp/next.deb
+apt_get install /tmp/next.deb
+grep -q 'max_siblings = 50' "$SETTINGS"
+[[ "$(process)" == "$before" ]]
+systemctl restart starling
+has_the_value
+
+echo "== removing the package stops the node, and keeps settings and data"
+apt_get remove starling
+is_stopped
+test ! -e /usr/bin/starling
+test -s "$SETTINGS"
+
+echo "== a purge keeps the data"
+apt_get purge starling
+test ! -e /etc/starling
+test -s /var/lib/starling/CURRENT
+
+echo "== the tarball serves the same data"
+tar --extract --file starling-*.tar.gz --directory /usr/local --strip-components 1
+install -D /usr/local/share/doc/starling/starling.toml "$SETTINGS"
+systemctl daemon-reload
+systemctl start starling
+has_the_value
+systemctl stop starling
+[[ "$(systemctl show --value --property Result starling)" == success ]]
+
+touch passed
