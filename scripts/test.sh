@@ -283,6 +283,8 @@ if [[ -x "$BINARY" ]]; then
 else
     skip "checks of a live cluster" "there is no build"
 fi
+# Last, because it replaces the binary.
+step_in_time "installing with cargo" ./scripts/check-cargo.sh
 
 heading "summary"
 printf '%s\n' "${results[@]}"
