@@ -2,7 +2,8 @@
 //! `benches/instructions.sh`. The client is a process of its own, which is not counted: what it notes
 //! each second would count with how long the requests take.
 //!
-//! `STARLING_BENCH_MIX` is `put` or `get` (quorum), `STARLING_BENCH_REQUESTS` how many. They go to the
+//! `STARLING_BENCH_MIX` is `put`, `get`, `batch` or `batch-read`, at quorum. `STARLING_BENCH_REQUESTS` is their number. With
+//! `STARLING_BENCH_NODE_DOWN=1`, the third node is stopped before the first request. The requests go to the
 //! same keys again and again, each of which is written once before. What the nodes do by the clock and not
 //! by the requests (gossip, metrics) would count, too: a run lasts `STARLING_BENCH_LASTS` seconds at
 //! least, so that two runs can be made equally long, and their difference is that of the requests alone.
@@ -12,9 +13,11 @@ mod load;
 mod together;
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use starling::load::workload::Workload;
 use starling::load::{Length, Plan};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep_until};
@@ -45,8 +48,12 @@ fn main() -> anyhow::Result<()> {
 async fn serve() -> anyhow::Result<()> {
     let until = Instant::now() + Duration::from_secs(number("STARLING_BENCH_LASTS", 0)?);
     let cluster = Cluster::new(3, PATIENT)?;
-    let running = cluster.start_all().await?;
-    let nodes: Vec<String> = cluster.places.iter().map(|place| place.http.to_string()).collect();
+    let mut running = cluster.start_all().await?;
+    if number("STARLING_BENCH_NODE_DOWN", 0)? > 0 {
+        running.remove(2).stop().await?;
+    }
+    let up = &cluster.places[..running.len()];
+    let nodes: Vec<String> = up.iter().map(|place| place.http.to_string()).collect();
     let client =
         Command::new(std::env::current_exe()?).env(NODES, nodes.join(",")).status().await?;
     anyhow::ensure!(client.success(), "the client failed: {client}");
@@ -64,7 +71,8 @@ async fn send(nodes: &str) -> anyhow::Result<()> {
     match std::env::var("STARLING_BENCH_MIX").as_deref() {
         Err(_) | Ok("put") => write(&addresses, requests).await,
         Ok("get") => read(&addresses, requests).await,
-        Ok(other) => bail!("STARLING_BENCH_MIX is put or get, and not {other}"),
+        Ok(mix @ ("batch" | "batch-read")) => batches(&addresses, mix, requests).await,
+        Ok(other) => bail!("STARLING_BENCH_MIX is put, get, batch or batch-read, and not {other}"),
     }
 }
 
@@ -87,6 +95,15 @@ async fn store(addresses: &[SocketAddr], keys: u64) -> anyhow::Result<()> {
 
 async fn read(addresses: &[SocketAddr], requests: u64) -> anyhow::Result<()> {
     let mut plan = running(Mix::Get, addresses, (0, KEYS));
+    plan.length = Length::Count(requests);
+    send_all(plan).await
+}
+
+/// One batch after the other, so that no two of them write a key at once.
+async fn batches(addresses: &[SocketAddr], mix: &str, requests: u64) -> anyhow::Result<()> {
+    let mut plan = running(Mix::Put, &addresses[..1], (0, KEYS));
+    plan.workload = Workload::named(mix, 0)?;
+    plan.connections = NonZeroU32::MIN;
     plan.length = Length::Count(requests);
     send_all(plan).await
 }
