@@ -5,7 +5,6 @@ mod access;
 mod list;
 
 use std::collections::BTreeMap;
-use std::future::ready;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -330,15 +329,10 @@ pub trait Service: Send + Sync + 'static {
     /// Invites a node whose invitation has this public key. Returns until when it can be redeemed, in ms since 1970.
     fn invite(
         &self,
-        _id: InvitationId,
-        _node: NodeId,
-        _key: [u8; 32],
-    ) -> BoxFuture<'_, Result<u64, TopologyError>> {
-        Box::pin(ready(Err(OperationError::NotImplemented(
-            "this node takes no invitations".into(),
-        )
-        .into())))
-    }
+        id: InvitationId,
+        node: NodeId,
+        key: [u8; 32],
+    ) -> BoxFuture<'_, Result<u64, TopologyError>>;
 
     /// What this node knows of an invitation.
     ///
@@ -349,16 +343,7 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Spends an invitation on the key with this hash.
-    fn redeem(
-        &self,
-        _id: InvitationId,
-        _key: [u8; 32],
-    ) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(ready(Err(OperationError::NotImplemented(
-            "this node takes no invitations".into(),
-        )
-        .into())))
-    }
+    fn redeem(&self, id: InvitationId, key: [u8; 32]) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// The revoked certificates, each with the time when it is forgotten, in ms since 1970.
     fn revoked(&self) -> Result<BTreeMap<Serial, u64>, OperationError> {
@@ -369,14 +354,9 @@ pub trait Service: Send + Sync + 'static {
     /// that is up does.
     fn revoke(
         &self,
-        _serial: Serial,
-        _until_ms: Option<u64>,
-    ) -> BoxFuture<'_, Result<(), TopologyError>> {
-        Box::pin(ready(Err(OperationError::NotImplemented(
-            "this node revokes no certificates".into(),
-        )
-        .into())))
-    }
+        serial: Serial,
+        until_ms: Option<u64>,
+    ) -> BoxFuture<'_, Result<(), TopologyError>>;
 
     /// Whether callers have to be known.
     fn auth(&self) -> AuthMode {

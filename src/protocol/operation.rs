@@ -159,7 +159,7 @@ pub enum OperationError {
     /// The level doesn't fit the key's replica set. Nothing was sent; a retry does not help.
     #[error("{0}")]
     Level(String),
-    /// The call is not implemented. Nothing was sent.
+    /// No node makes this error. It keeps its place, because variants are numbered between nodes.
     #[error("{0}")]
     NotImplemented(String),
     /// The version named in `?version=` is no longer there.

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::storage::{
     Batch, BoxFuture, Cached, CommitError, Durability, EngineError, Health, KeyRange, MemoryStore,
-    Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
+    Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
 };
 use crate::types::Order;
 
@@ -335,10 +335,6 @@ impl Store for SimDisk {
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
         self.shared.memory.walk(space, ranges, order, limit)
-    }
-
-    fn snapshot(&self) -> Arc<dyn Snapshot> {
-        self.shared.memory.snapshot()
     }
 
     fn commit(

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::range::PageBuilder;
 use super::{
     Batch, BatchEntry, BoxFuture, Cached, CommitError, Durability, EngineError, KeyRange,
-    NotAppliedCause, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
+    NotAppliedCause, Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
 };
 use crate::types::Order;
 
@@ -34,7 +34,7 @@ pub struct MemoryStore {
     state: Mutex<State>,
 }
 
-/// One map a space. Shared with snapshots: the first write after a snapshot copies the map.
+/// One map a space. Clones share the maps until the first write.
 type Maps = [Arc<BTreeMap<Bytes, Bytes>>; Space::ALL.len()];
 
 #[derive(Clone, Debug, Default)]
@@ -147,11 +147,6 @@ impl MemoryStore {
         }
         Ok(())
     }
-
-    fn view(&self) -> Result<View, ReadError> {
-        let state = self.lock();
-        if state.closed { Err(ReadError::Closed) } else { Ok(View(state.maps.clone())) }
-    }
 }
 
 impl CommitFault {
@@ -245,16 +240,6 @@ fn replace(maps: &mut Maps, space: Space, key: Bytes, value: Option<Bytes>) -> O
     }
 }
 
-/// The maps as they were at one moment.
-#[derive(Debug)]
-struct View(Maps);
-
-impl View {
-    fn get(&self, space: Space, key: &[u8]) -> Option<Bytes> {
-        self.0[space as usize].get(key).cloned()
-    }
-}
-
 fn page_of(maps: &Maps, space: Space, ranges: &[KeyRange], order: Order, limit: ScanLimit) -> Page {
     let mut page = PageBuilder::new(limit);
     for range in ranges.iter().filter(|range| !range.is_empty()) {
@@ -300,10 +285,6 @@ impl Store for MemoryStore {
         Box::pin(ready(self.lock().page(space, &ranges, order, limit)))
     }
 
-    fn snapshot(&self) -> Arc<dyn Snapshot> {
-        Arc::new(MemorySnapshot(self.view()))
-    }
-
     fn commit(
         &self,
         batch: Batch,
@@ -333,33 +314,5 @@ impl Store for MemoryStore {
 
     fn close(&self) -> BoxFuture<'_, Result<(), CommitError>> {
         Box::pin(ready(self.close_now()))
-    }
-}
-
-/// Its reads fail if the store was closed when it was taken.
-struct MemorySnapshot(Result<View, ReadError>);
-
-impl MemorySnapshot {
-    fn read<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&View) -> T,
-    ) -> BoxFuture<'_, Result<T, ReadError>> {
-        let answer = self.0.as_ref().map(read).map_err(Clone::clone);
-        Box::pin(ready(answer))
-    }
-}
-
-impl Snapshot for MemorySnapshot {
-    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
-        self.read(|view| view.get(space, &key))
-    }
-
-    fn scan(
-        &self,
-        space: Space,
-        range: KeyRange,
-        limit: ScanLimit,
-    ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        self.read(|view| page_of(&view.0, space, &[range], Order::Ascending, limit))
     }
 }

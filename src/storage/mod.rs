@@ -22,7 +22,6 @@ mod tests;
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -192,7 +191,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// The first page of a range, in key order. Read the next one from `range.resume_at(next)`: it shows a
-    /// later state. [`Store::snapshot`] shows one state throughout.
+    /// later state.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -281,11 +280,6 @@ pub trait Store: Send + Sync + 'static {
     /// Drops the cached value of a key, because its record on disk may be damaged.
     fn doubt(&self, _space: Space, _key: &[u8]) {}
 
-    /// The store as it is now, whatever is committed later. Holding a snapshot keeps old values on disk,
-    /// and the directory locked beyond [`Store::close`]: drop it soon. Reads of a snapshot taken from a
-    /// closed store fail.
-    fn snapshot(&self) -> Arc<dyn Snapshot>;
-
     /// Applies a batch atomically. The call itself queues the batch, before the future is polled, so that
     /// the order of calls is the order of commits; dropping the future does not cancel it. Resolves when
     /// the batch is visible, and as durable as asked for. An empty batch with [`Syncing::Always`] is a
@@ -337,7 +331,7 @@ pub trait Store: Send + Sync + 'static {
     fn statistics(&self) -> StoreStatistics;
 
     /// Commits what is queued, fsyncs, and closes; everything later is refused. The directory can
-    /// be opened again once this has returned and no snapshot is held any more.
+    /// be opened again once this has returned.
     ///
     /// # Errors
     /// [`CommitError::Unknown`] if not all could be made durable. The store is closed even then.
@@ -347,24 +341,4 @@ pub trait Store: Send + Sync + 'static {
 /// The length of a value that was read.
 fn bytes_of(found: &Result<Option<Bytes>, ReadError>) -> usize {
     found.as_ref().map_or(0, |value| value.as_ref().map_or(0, Bytes::len))
-}
-
-/// The store as it was at one moment.
-pub trait Snapshot: Send + Sync + 'static {
-    /// The value of a key at that moment.
-    ///
-    /// # Errors
-    /// [`ReadError`].
-    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>>;
-
-    /// The first page of a range at that moment; go on with `range.resume_at(next)`.
-    ///
-    /// # Errors
-    /// [`ReadError`].
-    fn scan(
-        &self,
-        space: Space,
-        range: KeyRange,
-        limit: ScanLimit,
-    ) -> BoxFuture<'_, Result<Page, ReadError>>;
 }

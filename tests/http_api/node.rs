@@ -21,7 +21,9 @@ use starling::node::view::{
 use starling::protocol::causality::{
     Content, Context, Dot, Modified, Resolve, Shown, Text, Value, Version,
 };
-use starling::types::{ActorId, AuthMode, Bucket, Epoch, HlcStamp, KeyPath, NodeId, RequestId};
+use starling::types::{
+    ActorId, AuthMode, Bucket, Epoch, HlcStamp, InvitationId, KeyPath, NodeId, RequestId, Serial,
+};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -245,6 +247,23 @@ fn without_body(mut answer: GetAnswer) -> GetAnswer {
 }
 
 impl Service for Script {
+    fn invite(
+        &self,
+        _: InvitationId,
+        _: NodeId,
+        _: [u8; 32],
+    ) -> BoxFuture<'_, Result<u64, TopologyError>> {
+        Box::pin(async { Err(TopologyError::NoMajority("no other node is up".into())) })
+    }
+
+    fn redeem(&self, _: InvitationId, _: [u8; 32]) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(async { Err(TopologyError::NoMajority("no other node is up".into())) })
+    }
+
+    fn revoke(&self, _: Serial, _: Option<u64>) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(async { Err(TopologyError::NoMajority("no other node is up".into())) })
+    }
+
     fn get(&self, get: Get) -> BoxFuture<'_, Result<GetAnswer, OperationError>> {
         let with_bodies = get.with_bodies;
         self.gets.lock().expect("no panic").push(get);

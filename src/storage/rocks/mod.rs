@@ -38,8 +38,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     Batch, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries, Health,
-    KeyRange, OpenError, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics,
-    Syncing,
+    KeyRange, OpenError, Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
 };
 
 pub use open::Recovery;
@@ -51,7 +50,6 @@ use monitor::Monitor;
 use open::Database;
 use options::Shared;
 use queue::{Queue, Waiting};
-use read::{ClosedSnapshot, OwnedSnapshot, RocksSnapshot};
 use readers::{Found, HitRate, Readers, Shift, Wanted};
 use record_cache::{Known, RecordCache};
 use statistics::ReadCounters;
@@ -271,7 +269,7 @@ impl Inner {
                 self.call_reader(runtime, more);
             }
             if self.slots.available_permits() == 0 {
-                // The shift queues again, behind scans, snapshots and background reads.
+                // The shift queues again, behind scans and background reads.
                 return self.call_reader(runtime, shift);
             }
         }
@@ -285,7 +283,7 @@ impl Inner {
             Some(Known::Nothing(since)) => Some(since),
             None => None,
         };
-        let found = read::get(database, space, key, &read::checked())?;
+        let found = read::get(database, space, key)?;
         if let Some(since) = since {
             self.records.keep(&since, key, found.as_ref());
         }
@@ -385,7 +383,7 @@ impl Store for RocksStore {
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
         let records = Arc::clone(&self.inner.records);
         self.read(move |database| {
-            let page = read::walk(database, space, &ranges, order, limit, read::checked);
+            let page = read::walk(database, space, &ranges, order, limit);
             if matches!(page, Err(ReadError::Corrupt { space: Space::Records, .. })) {
                 // Records cached before the damage must not be served as if the disk still held them.
                 records.forget(None);
@@ -421,16 +419,6 @@ impl Store for RocksStore {
     fn doubt(&self, space: Space, key: &[u8]) {
         if space == Space::Records {
             self.inner.records.forget(Some(key));
-        }
-    }
-
-    fn snapshot(&self) -> Arc<dyn Snapshot> {
-        match self.inner.database.load_full() {
-            Some(database) => Arc::new(RocksSnapshot {
-                snapshot: Arc::new(OwnedSnapshot::take(database)),
-                slots: Arc::clone(&self.inner.slots),
-            }),
-            None => Arc::new(ClosedSnapshot),
         }
     }
 

@@ -127,7 +127,7 @@ pub(super) fn database(
     // The limit spreads their writes over time, so that fsyncs of commits do not wait for them. It tunes
     // itself between a twentieth of this and all of it, by how much there is to do.
     db.set_auto_tuned_ratelimiter(BACKGROUND_BYTES_PER_SECOND, 10_000, 10);
-    // Iterators and snapshots are dropped on runtime threads, which must not delete files.
+    // Iterators are dropped on runtime threads, which must not delete files.
     db.set_avoid_unnecessary_blocking_io(true);
     // Only one thread writes, and vector memtables allow no more.
     db.set_allow_concurrent_memtable_write(false);

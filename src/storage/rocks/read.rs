@@ -1,4 +1,4 @@
-//! Reading: point reads and pages, of the present or of a snapshot.
+//! Reading: point reads and pages.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,46 +7,18 @@ use bytes::Bytes;
 use rocksdb::properties::{
     NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_IMMUTABLE_MEM_TABLE, num_files_at_level,
 };
-use rocksdb::{
-    AsColumnFamilyRef, DB, ErrorKind, FlushOptions, ReadOptions, ReadTier, SnapshotWithThreadMode,
-};
-use self_cell::self_cell;
+use rocksdb::{AsColumnFamilyRef, ErrorKind, FlushOptions, ReadOptions, ReadTier};
 use tokio::sync::Semaphore;
 
 use crate::storage::range::PageBuilder;
 use crate::storage::{
-    BoxFuture, Broken, Cached, EngineError, Entries, KeyRange, Page, ReadError, ScanLimit,
-    Snapshot, Space,
+    Broken, Cached, EngineError, Entries, KeyRange, Page, ReadError, ScanLimit, Space,
 };
 use crate::types::Order;
 
 use super::monitor::damaged_file;
 use super::open::Database;
 use super::options::{self, begin_with_bucket};
-
-type DbSnapshot<'a> = SnapshotWithThreadMode<'a, DB>;
-
-self_cell! {
-    /// A snapshot that keeps its database open.
-    pub(super) struct OwnedSnapshot {
-        owner: Arc<Database>,
-        #[covariant]
-        dependent: DbSnapshot,
-    }
-}
-
-impl OwnedSnapshot {
-    pub(super) fn take(database: Arc<Database>) -> Self {
-        Self::new(database, |database| database.db().snapshot())
-    }
-
-    /// Options that read as of this snapshot; they must not outlive it.
-    fn options(&self) -> ReadOptions {
-        let mut options = checked();
-        options.set_snapshot(self.borrow_dependent());
-        options
-    }
-}
 
 /// Every block read from the disk is held against its checksum. No data file is left out for what its filter says of
 /// buckets: see [`walk`].
@@ -125,12 +97,11 @@ pub(super) fn get(
     database: &Database,
     space: Space,
     key: &[u8],
-    options: &ReadOptions,
 ) -> Result<Option<Bytes>, ReadError> {
     prepare(database, space);
     let value = database
         .db()
-        .get_pinned_cf_opt(database.family(space), key, options)
+        .get_pinned_cf_opt(database.family(space), key, &checked())
         .map_err(|error| read_error(database, space, &error))?;
     Ok(value.as_deref().map(Bytes::copy_from_slice))
 }
@@ -145,12 +116,11 @@ pub(super) fn walk(
     ranges: &[KeyRange],
     order: Order,
     limit: ScanLimit,
-    options: impl Fn() -> ReadOptions,
 ) -> Result<Page, ReadError> {
     let mut page = PageBuilder::new(limit);
     prepare(database, space);
     for range in ranges.iter().filter(|range| !range.is_empty()) {
-        let mut options = options();
+        let mut options = checked();
         // A walk over everything must not push the hot blocks out of the cache.
         options.fill_cache(false);
         options.set_iterate_lower_bound(range.start.clone());
@@ -246,47 +216,6 @@ pub(super) async fn blocking<T: Send + 'static>(
     }
 }
 
-/// A snapshot of an open store.
-pub(super) struct RocksSnapshot {
-    pub(super) snapshot: Arc<OwnedSnapshot>,
-    pub(super) slots: Arc<Semaphore>,
-}
-
-impl Snapshot for RocksSnapshot {
-    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
-        let snapshot = Arc::clone(&self.snapshot);
-        Box::pin(blocking(Arc::clone(&self.slots), move || {
-            get(snapshot.borrow_owner(), space, &key, &snapshot.options())
-        }))
-    }
-
-    fn scan(
-        &self,
-        space: Space,
-        range: KeyRange,
-        limit: ScanLimit,
-    ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        let snapshot = Arc::clone(&self.snapshot);
-        Box::pin(blocking(Arc::clone(&self.slots), move || {
-            let options = || snapshot.options();
-            walk(snapshot.borrow_owner(), space, &[range], Order::Ascending, limit, options)
-        }))
-    }
-}
-
-/// The snapshot of a closed store.
-pub(super) struct ClosedSnapshot;
-
-impl Snapshot for ClosedSnapshot {
-    fn get(&self, _: Space, _: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
-        Box::pin(std::future::ready(Err(ReadError::Closed)))
-    }
-
-    fn scan(&self, _: Space, _: KeyRange, _: ScanLimit) -> BoxFuture<'_, Result<Page, ReadError>> {
-        Box::pin(std::future::ready(Err(ReadError::Closed)))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
@@ -332,7 +261,7 @@ mod tests {
             let mut context = PerfContext::default();
             context.reset();
             let limit = ScanLimit { entries: 1_000, bytes: 64 << 20 };
-            let page = walk(&database, Space::Records, &ranges, Order::Ascending, limit, checked);
+            let page = walk(&database, Space::Records, &ranges, Order::Ascending, limit);
             assert_eq!(page.expect("it can be read").entries.len() as u64, there, "{name}");
             let read = context.metric(PerfMetric::BlockReadByte);
             assert!(read < most_read, "{name}: {read} bytes");

@@ -197,23 +197,8 @@ async fn a_directory_has_one_user_at_a_time() {
     assert_eq!(refused, OpenError::Locked { dir: dir.path().into() });
     assert!(refused.to_string().contains("in use by another process"), "{refused}");
 
-    let snapshot = store.snapshot();
     store.close().await.expect("healthy");
-    assert_eq!(refusal(dir.path()), OpenError::Locked { dir: dir.path().into() });
-    drop(snapshot);
     open(dir.path(), Durability::Sync);
-}
-
-#[tokio::test]
-async fn a_snapshot_outlives_the_closing_of_its_store() {
-    let dir = tempfile::tempdir().expect("room");
-    let store = open(dir.path(), Durability::Sync);
-    put(&store, &[("a", "1")]).await;
-    let snapshot = store.snapshot();
-    store.close().await.expect("healthy");
-    drop(store);
-    let value = snapshot.get(Space::Records, "a".into()).await.expect("readable");
-    assert_eq!(value.as_deref(), Some(&b"1"[..]));
 }
 
 #[tokio::test]

@@ -187,22 +187,6 @@ async fn what_is_synced_later_is_visible_now(store: Arc<dyn Store>) {
     store.sync().await.expect("healthy");
 }
 
-async fn a_snapshot_shows_its_moment(store: Arc<dyn Store>) {
-    put(&*store, &[("a", "old"), ("b", "old")]).await;
-    let snapshot = store.snapshot();
-    let mut batch = puts(&[("a", "new"), ("c", "new")]);
-    batch.delete(Space::Records, "b");
-    store.commit(batch, Syncing::AsConfigured).await.expect("healthy");
-
-    for (key, old) in [("a", Some("old")), ("b", Some("old")), ("c", None)] {
-        let value = snapshot.get(Space::Records, key.into()).await.expect("readable");
-        assert_eq!(value.as_deref(), old.map(str::as_bytes), "{key}");
-    }
-    let page = snapshot.scan(Space::Records, KeyRange::all(), LOTS).await.expect("readable");
-    assert_eq!(text(&page), ["a", "b"]);
-    assert_eq!(keys(&*store).await, ["a", "c"]);
-}
-
 async fn concurrent_commits_all_resolve_and_are_visible_when_they_do(store: Arc<dyn Store>) {
     let tasks: Vec<_> = (0..32)
         .map(|task| {
@@ -294,8 +278,6 @@ async fn a_closed_store_refuses_everything(store: Arc<dyn Store>) {
     assert_eq!(store.get(Space::Records, "a".into()).await, Err(ReadError::Closed));
     let scan = store.scan(Space::Records, KeyRange::all(), LOTS).await;
     assert_eq!(scan, Err(ReadError::Closed));
-    let snapshot = store.snapshot();
-    assert_eq!(snapshot.get(Space::Records, "a".into()).await, Err(ReadError::Closed));
     store.close().await.expect("closing twice is no error");
 }
 
@@ -337,7 +319,6 @@ suite! {
     many_keys_are_read_in_their_order_until_there_is_enough
     warming_changes_nothing
     what_is_synced_later_is_visible_now
-    a_snapshot_shows_its_moment
     concurrent_commits_all_resolve_and_are_visible_when_they_do
     commits_apply_in_the_order_of_the_calls
     reads_beside_writes_show_all_that_is_done_and_never_go_back
