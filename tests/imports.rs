@@ -38,19 +38,20 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
 
 /// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
 /// parts put them together.
-const PARTS: [(&str, &[&str]); 11] = [
+const PARTS: [(&str, &[&str]); 12] = [
     ("runtime", &["memory"]),
     ("layout", &["runtime"]),
     ("disk", &["runtime"]),
     ("replica", &["runtime", "layout", "disk"]),
     ("peers", &["runtime", "layout"]),
+    ("reach", &["below", "runtime", "layout", "replica", "peers"]),
     (
         "coordinator",
-        &["below", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"],
+        &["below", "runtime", "layout", "disk", "replica", "peers", "reach", "memory", "operation"],
     ),
-    ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers"]),
-    ("repair", &["below", "runtime", "layout", "disk", "replica", "peers"]),
-    ("transfer", &["below", "runtime", "layout", "disk", "replica", "peers"]),
+    ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
+    ("repair", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
+    ("transfer", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     (
         "cluster",
         &["below", "runtime", "layout", "disk", "replica", "peers", "transfer", "operation"],

@@ -39,9 +39,8 @@ impl Node {
         let layout = self.layout.serving()?;
         let set = layout.replica_set(&path);
         let asks = set.indices().map(|replica| {
-            let is_local = set.is_here(replica);
             let at = (&set.at, set.vnode_at(replica));
-            self.explain_replica(set.peer(replica), is_local, at, path.clone(), deadline)
+            self.explain_replica(set.peer(replica), at, path.clone(), deadline)
         });
         Ok(ExplainView {
             token: token_of(&layout.state, &path).to_string(),
@@ -54,20 +53,15 @@ impl Node {
     async fn explain_replica(
         self: &Arc<Self>,
         peer: &Arc<Peer>,
-        is_local: bool,
         (at, vnode): (&StateStamp, VnodeId),
         path: KeyPath,
         deadline: Instant,
     ) -> ExplainReplica {
         let hints = self.replica.hints.hints_of_key(&peer.id, vnode, &path).await;
-        let held = if is_local {
-            self.held(path).await.ok()
-        } else {
-            let answer = self.peers.call(at, peer, Request::Inspect { path }, deadline, None).await;
-            match answer {
-                Ok(Answer::Held(held)) => Some(held),
-                _ => None,
-            }
+        let held = match self.peers.call(at, peer, Request::Inspect { path }, deadline, None).await
+        {
+            Ok(Answer::Held(held)) => Some(held),
+            _ => None,
         };
         ExplainReplica {
             node: peer.id.clone(),

@@ -6,32 +6,26 @@
 //! it has to be the node that the request names, and one that may ask it ([`Asker`]).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::node::batches::Asking;
 use crate::node::callers::{check_caller, is_stranger};
 use crate::node::cluster::Greetings;
-use crate::node::coordinator::fetched::{comparable_digest, heads_of};
-use crate::node::coordinator::{Outcome, PeerWrite};
-use crate::node::layout::Place;
-use crate::node::memory::Growing;
-use crate::node::peers::calls::deadline_of;
+use crate::node::peers::ThisNode;
+use crate::node::peers::calls::{CallTerms, deadline_of};
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::{Phase, Runtime};
 use crate::peer::messages::{
-    Answer, Aside, Asker, Envelope, Gossip, Mint, Minted, Part, Refusal, Reply, Request, decode,
-    decode_with, encode, encode_with,
+    Answer, Aside, Asker, Envelope, Gossip, Packed, Refusal, Reply, Request, decode, decode_with,
+    encode, encode_with,
 };
 use crate::peer::{Caller, Handler, Lane};
-use crate::protocol::causality::{Record, Summary, encode_summary};
 use crate::protocol::cluster::{Standing, StateStamp};
 use crate::storage::BoxFuture;
 use crate::telemetry::{Scope, Span};
-use crate::types::{KeyPath, Lifespan, NodeId, RequestId, TraceParent};
+use crate::types::{NodeId, TraceParent};
 
 impl Handler for Node {
     fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {
@@ -58,6 +52,36 @@ impl Handler for Node {
             }
             Err(error) => tracing::debug!(%error, "a membership message was dropped"),
         }
+    }
+}
+
+impl ThisNode for Node {
+    fn answer(self: Arc<Self>, request: Request, terms: CallTerms) -> BoxFuture<'static, Reply> {
+        if let Request::Read { path, table, part, hinted: false } = request {
+            return Box::pin(async move {
+                self.answer_read(&self.layout.place(path, table)?, part, &terms).await
+            });
+        }
+        // Like the request of a peer, it runs to its end even if the caller stops waiting.
+        let node = Arc::clone(&self);
+        let answering = self.runtime.tasks.spawn(async move {
+            node.answer_member(request, &node.runtime.settings.id, terms).await
+        });
+        Box::pin(async { answering.await.unwrap_or(Err(Refusal::StoreFailed)) })
+    }
+
+    fn answer_all(
+        self: Arc<Self>,
+        requests: Vec<Request>,
+        terms: CallTerms,
+    ) -> BoxFuture<'static, Vec<Reply>> {
+        let (node, count) = (Arc::clone(&self), requests.len());
+        let answering = self.runtime.tasks.spawn(async move {
+            node.answer_batch(requests.into_iter().map(Ok), &node.runtime.settings.id, &terms).await
+        });
+        Box::pin(async move {
+            answering.await.unwrap_or_else(|_| vec![Err(Refusal::StoreFailed); count])
+        })
     }
 }
 
@@ -126,7 +150,7 @@ impl Node {
             return Err(Refusal::Repeated);
         }
         let batch = match &envelope.request {
-            Request::Batch(packed) => Some(self.opened(packed)),
+            Request::Batch(packed) => Some(self.unpacked(packed)),
             _ => None,
         };
         if envelope.request.asker() != Asker::Member {
@@ -143,35 +167,56 @@ impl Node {
             let request = envelope.request.kind().0;
             tracing::debug!(from = %envelope.from, request, "handling a peer's request");
         }
-        if let Some(requests) = batch {
-            let asking = Asking { at, from: envelope.from, deadline, request_id };
-            return Box::pin(self.answer_batch(requests, asking)).await;
-        }
-        match envelope.request {
+        let terms = CallTerms { at, deadline, request_id };
+        let Some(requests) = batch else {
+            return self.answer_member(envelope.request, &envelope.from, terms).await;
+        };
+        let replies =
+            Box::pin(self.answer_batch(requests.into_iter(), &envelope.from, &terms)).await;
+        Ok(Answer::Batch(replies.iter().map(Packed::of).collect()))
+    }
+
+    /// Answers a member of the cluster, which may be this node itself.
+    async fn answer_member(
+        self: &Arc<Self>,
+        request: Request,
+        from: &NodeId,
+        terms: CallTerms,
+    ) -> Reply {
+        match request {
             Request::Read { path, table, part, hinted: false } => {
-                let place = self.layout.place(path, table)?;
-                self.answer_read(&at, place, part, deadline).await
+                self.answer_read(&self.layout.place(path, table)?, part, &terms).await
             }
-            Request::Merge { path, table, record, answers } => {
+            Request::Merge { path, table, record, .. } => {
                 let place = self.layout.place(path, table)?;
                 let merged =
-                    self.replica.merge(&at, &place, record, &envelope.from, deadline).await;
-                self.replica.turns.end(&place.path, request_id.as_ref());
-                Ok(Answer::Merged(merged?.filter(|_| answers)))
+                    self.replica.merge(&terms.at, &place, record, from, terms.deadline).await;
+                self.replica.turns.end(&place.path, terms.request_id.as_ref());
+                merged.map(|()| Answer::Merged(None))
             }
             Request::Turn { path, table, is_over } => {
-                let place = self.layout.place(path, table)?;
-                self.answer_turn(&at, place, is_over, (request_id, deadline)).await
+                self.answer_turn(&self.layout.place(path, table)?, is_over, &terms).await
             }
             write @ (Request::Write(_) | Request::Mint(_)) => {
-                Box::pin(self.answer_forwarded(&at, write, deadline, request_id)).await
+                Box::pin(self.answer_writes(vec![write], &terms)).await.swap_remove(0)
             }
-            rarer => Box::pin(self.reply_to_rarer(at, rarer, envelope.from, deadline)).await,
+            rarer => {
+                Box::pin(self.reply_to_rarer(terms.at, rarer, from.clone(), terms.deadline)).await
+            }
         }
     }
 
+    /// Decodes the requests of a batch. A write that came before is refused.
+    fn unpacked(&self, packed: &[Packed<Request>]) -> Vec<Result<Request, Refusal>> {
+        let open = |packed: &Packed<Request>| {
+            let request = packed.open()?;
+            if self.is_repeated(&request) { Err(Refusal::Repeated) } else { Ok(request) }
+        };
+        packed.iter().map(open).collect()
+    }
+
     /// Whether a request is a write that was forwarded to this node before.
-    pub(super) fn is_repeated(&self, request: &Request) -> bool {
+    fn is_repeated(&self, request: &Request) -> bool {
         let Some(write) = request.forwarded() else { return false };
         !self.forwarded.is_first(write.operation)
             && !self.runtime.instruments.has(PlantedBug::RepeatedForwardTaken)
@@ -227,7 +272,7 @@ impl Node {
         deadline: Instant,
     ) -> Reply {
         match request {
-            Request::Read { path, part, hinted: true, .. } => self.answer_hinted(path, part).await,
+            Request::Read { path, part, hinted: true, .. } => self.answer_hinted(&path, part).await,
             Request::Hint { target, path, record } => {
                 self.hint_store.answer(target, path, record, deadline).await
             }
@@ -300,111 +345,4 @@ impl Node {
             _ => Err(Refusal::OtherIncarnation),
         }
     }
-
-    pub(super) async fn answer_read(
-        self: &Arc<Self>,
-        at: &StateStamp,
-        place: Place,
-        part: Part,
-        deadline: Instant,
-    ) -> Reply {
-        Ok(match part {
-            Part::Record => self.answer_record(at, &place, deadline).await?,
-            Part::Outline => outline_of(&self.replica.record(at, &place).await?.0),
-            Part::Heads => Answer::Heads(heads_of(&self.replica.summary(at, &place).await?)),
-            Part::Digest => {
-                Answer::Digest(comparable_digest(&self.replica.summary(at, &place).await?))
-            }
-        })
-    }
-
-    /// Answers with a whole record, once there is memory for it: many may be asked for at once.
-    async fn answer_record(
-        self: &Arc<Self>,
-        at: &StateStamp,
-        place: &Place,
-        deadline: Instant,
-    ) -> Reply {
-        let mut share = Growing::default();
-        loop {
-            share.begin();
-            let (record, purge) = self.replica.record(at, place).await?;
-            if share.has_room(&self.runtime.memory.peers, record.value_bytes()) {
-                let stored = (!record.is_absent()).then(|| record.to_stored_bytes());
-                return Ok(Answer::Record(stored, purge));
-            }
-            drop(record);
-            if !share.wait(&self.runtime.memory.peers, deadline).await {
-                return Err(Refusal::TooLate);
-            }
-        }
-    }
-
-    /// Answers with the hints that this node keeps for a key.
-    async fn answer_hinted(self: &Arc<Self>, path: KeyPath, part: Part) -> Reply {
-        let (record, purge) = self.hint_store.record(&path).await?;
-        let is_there = !record.is_absent();
-        Ok(match part {
-            Part::Record => Answer::Record(is_there.then(|| record.to_stored_bytes()), purge),
-            Part::Outline => outline_of(&record),
-            Part::Heads => Answer::Heads(is_there.then(|| encode_summary(&Summary::from(&record)))),
-            Part::Digest => Answer::Digest(comparable_digest(&record)),
-        })
-    }
-
-    /// Coordinates a write that another node has forwarded.
-    async fn answer_forwarded(
-        self: &Arc<Self>,
-        at: &StateStamp,
-        request: Request,
-        deadline: Instant,
-        request_id: Option<RequestId>,
-    ) -> Reply {
-        let (write, says_all) = self.forwarded_write(request, deadline)?;
-        let outcome = self.coordinator.coordinate_forwarded(at, write, request_id).await?;
-        Ok(outcome_of_forwarded(outcome, says_all))
-    }
-
-    /// A forwarded write, unless its deadline has passed by this node's clock: its client may have written something
-    /// else since. The flag says whether the answer is a [`Minted`].
-    pub(super) fn forwarded_write(
-        &self,
-        request: Request,
-        deadline: Instant,
-    ) -> Result<(PeerWrite, bool), Refusal> {
-        let forwarded = match request {
-            Request::Write(write) => {
-                let (intent, lifespan) = (None, Lifespan::default());
-                (PeerWrite { write: *write, intent, lifespan, deadline }, false)
-            }
-            Request::Mint(mint) => {
-                let now_ms = self.runtime.shared_ms();
-                let left = Duration::from_millis(mint.deadline_ms.saturating_sub(now_ms));
-                if left.is_zero() {
-                    return Err(Refusal::LateByClock(now_ms));
-                }
-                let deadline = deadline.min(Instant::now() + left);
-                let Mint { write, intent, lifespan, .. } = *mint;
-                (PeerWrite { write, intent, lifespan, deadline }, true)
-            }
-            _ => return Err(Refusal::Malformed),
-        };
-        if self.runtime.was_paused() { Err(Refusal::TooLate) } else { Ok(forwarded) }
-    }
-}
-
-/// How a forwarded write is answered.
-pub(super) fn outcome_of_forwarded(outcome: Outcome, says_all: bool) -> Answer {
-    if !says_all {
-        return Answer::Written(Box::new(outcome));
-    }
-    let is_replay = outcome.as_ref().is_ok_and(|answer| answer.is_replay);
-    let expires_ms = outcome.as_ref().ok().and_then(|answer| answer.expires_ms);
-    Answer::Minted(Box::new(Minted { outcome, is_replay, expires_ms }))
-}
-
-/// An answer with the record, but without the bodies.
-fn outline_of(record: &Record) -> Answer {
-    let (bare, lengths) = record.without_bodies();
-    Answer::Outline((!record.is_absent()).then(|| (bare.to_stored_bytes(), lengths)))
 }

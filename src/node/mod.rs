@@ -10,12 +10,12 @@
 //!                  overview
 //!                  cluster
 //! coordinator  handoff  repair  transfer
+//!                   reach
 //!            replica     peers
 //!            disk       layout
 //!                 runtime
 //! ```
 
-mod batches;
 mod below;
 mod callers;
 mod cluster;
@@ -27,19 +27,20 @@ mod handler;
 mod handoff;
 #[cfg(any(test, feature = "sim"))]
 mod inspect;
+mod keys;
 mod layout;
 pub mod memory;
 mod mentions;
 pub mod operation;
 mod overview;
 mod peers;
+mod reach;
 mod repair;
 mod replica;
 mod runtime;
 mod service;
 mod start;
 mod transfer;
-mod turns;
 pub mod view;
 
 use std::sync::Arc;

@@ -7,6 +7,7 @@ mod list;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 pub use self::access::{
@@ -16,10 +17,12 @@ pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Select
 pub use crate::api::buckets::{BucketChange, BucketPatch};
 pub use crate::api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
 use crate::node::memory::{Memory, Share};
+use crate::node::peers::calls::CallTerms;
 use crate::node::view::{
     BucketView, ClusterView, ExplainView, PlanView, Readiness, RepairView, RingView, TasksView,
 };
-use crate::protocol::causality::{Context, Intent, Modified, Shown};
+use crate::protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
+use crate::protocol::cluster::StateStamp;
 pub use crate::protocol::cluster::{InvitationError, Invited};
 pub use crate::protocol::operation::{
     Acks, Condition, EtagSet, Mutation, OperationError, Reached, ReplicaOutcome, ReplicaReport,
@@ -29,7 +32,7 @@ pub use crate::storage::BoxFuture;
 pub use crate::telemetry::{Scope, Span, Tracer};
 use crate::types::{
     AuthMode, Bucket, Epoch, InvitationId, KeyPath, Level, Lifespan, NodeId, RequestId, Serial,
-    TokenId,
+    TokenId, Ttl,
 };
 
 /// What goes with every operation on a key.
@@ -43,6 +46,13 @@ pub struct Terms {
     pub deadline: Instant,
     /// For logs; also on the replicas.
     pub request_id: RequestId,
+}
+
+impl Terms {
+    /// The terms of the calls to replicas, in a cluster state.
+    pub(super) fn of_calls(&self, at: StateStamp) -> CallTerms {
+        CallTerms { at, deadline: self.deadline, request_id: Some(self.request_id.clone()) }
+    }
 }
 
 /// Why a context token can't be opened.
@@ -80,6 +90,21 @@ pub struct Write {
     pub lifespan: Lifespan,
     /// Level, deadline, request id.
     pub terms: Terms,
+}
+
+impl Write {
+    /// From when on the value counts as deleted, in ms since 1970; 0: never. `replaced` are the versions that it replaces.
+    pub(super) fn expires_ms(
+        &self,
+        now_ms: u64,
+        of_bucket: Option<Ttl>,
+        replaced: impl Iterator<Item = VersionHead>,
+    ) -> u64 {
+        match self.mutation.content {
+            Content::Tombstone => 0,
+            Content::Value(_) => self.lifespan.end_ms(now_ms, of_bucket, replaced),
+        }
+    }
 }
 
 /// What a read found.
@@ -158,19 +183,6 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// The operations of one request that go together: what they ask of other nodes travels in common messages. Each has
-/// an outcome of its own. All have one request id and one deadline.
-pub trait Batch: Send + Sync {
-    /// Reads keys. The answers come in the order of the reads.
-    fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>>;
-
-    /// Writes or deletes keys, no key twice. Once begun, each write runs to its end, even if the future is dropped.
-    fn write_all(
-        &self,
-        writes: Vec<Write>,
-    ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>>;
-}
-
 /// What the HTTP API needs of a node. [`crate::node::Node`] is the one implementation that serves
 /// clients; the API's own tests bring a scripted one, so that every error can be provoked.
 pub trait Service: Send + Sync + 'static {
@@ -180,10 +192,19 @@ pub trait Service: Send + Sync + 'static {
     /// Writes or deletes a key. Once begun it runs to its end, even if the future is dropped.
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>>;
 
-    /// Begins a batch; `None`: its operations are to be done one by one.
-    fn begin_batch(&self) -> Option<Box<dyn Batch>> {
-        None
+    /// Reads keys for one request, with one request id and one deadline. The answers have the order of the reads.
+    fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
+        Box::pin(join_all(gets.into_iter().map(|get| self.get(get))))
     }
+
+    /// The same for writes and deletions, no key twice.
+    fn write_all(
+        &self,
+        writes: Vec<Write>,
+    ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
+        Box::pin(join_all(writes.into_iter().map(|write| self.write(write))))
+    }
+
     /// Lists the keys of a bucket that have values.
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>>;
 

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::node::memory::Memory;
 use crate::node::operation::{
-    Batch, BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest, Get,
-    GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof, RecoverRequest,
-    Service, TokenEntry, TokenFailure, TopologyError, Tracer, Write,
+    BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest, Get, GetAnswer,
+    Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof, RecoverRequest, Service,
+    TokenEntry, TokenFailure, TopologyError, Tracer, Write,
 };
 use crate::node::view::{
     BucketView, ClusterView, ExplainView, PlanView, Readiness, RepairView, RingView, TasksView,
@@ -23,19 +23,27 @@ use crate::types::{
 
 impl Service for Arc<Node> {
     fn get(&self, get: Get) -> BoxFuture<'_, Result<GetAnswer, OperationError>> {
-        Box::pin(self.coordinator.coordinate_get(get))
+        Box::pin(async move { self.coordinator.get(&get).await })
     }
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>> {
-        Box::pin(self.coordinator.coordinate_write(write))
+        let writes = vec![write];
+        Box::pin(async { self.coordinator.write_all(writes).await.swap_remove(0) })
     }
 
-    fn begin_batch(&self) -> Option<Box<dyn Batch>> {
-        Some(self.coordinator.begin_batch())
+    fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
+        Box::pin(async move { self.coordinator.get_all(&gets).await })
+    }
+
+    fn write_all(
+        &self,
+        writes: Vec<Write>,
+    ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
+        Box::pin(self.coordinator.write_all(writes))
     }
 
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>> {
-        Box::pin(self.coordinator.coordinate_list(list))
+        Box::pin(self.coordinator.list(list))
     }
 
     fn open_context(&self, token: &str, path: &KeyPath) -> Result<Context, TokenFailure> {

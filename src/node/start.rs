@@ -146,7 +146,7 @@ impl Node {
         let transfer = Arc::new(Transfer::load(&below).await?);
         let repair = Arc::new(Repair::new(&below));
         let cluster = Cluster::new(&below, &transfer);
-        Ok(Arc::new(Self {
+        let node = Arc::new(Self {
             coordinator: Arc::new(Coordinator::new(&below)),
             handoff: Arc::new(Handoff::new(&below)),
             overview: Overview::new(&below, &repair, &transfer, &cluster.topology),
@@ -163,7 +163,9 @@ impl Node {
             hint_store: HintStore::new(&below.replica),
             replica: below.replica,
             peers: below.peers,
-        }))
+        });
+        node.peers.set_this(Arc::<Self>::downgrade(&node));
+        Ok(node)
     }
 
     /// Brings the node to service. The transport must already hand incoming messages to it.

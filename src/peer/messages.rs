@@ -113,7 +113,7 @@ pub enum Request {
         table: ReplicationFactor,
         /// The record.
         record: Carried,
-        /// Whether to answer with the merged record, if it differs from this one.
+        /// Always false. It keeps its place, because the fields of a message never change.
         answers: bool,
     },
     /// Keep this record for a replica that can't be reached.

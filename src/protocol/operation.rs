@@ -202,8 +202,10 @@ pub enum OperationError {
         /// The epoch it was answered in.
         epoch: Epoch,
     },
-    /// This node's disk has less free space than `min_free_bytes`. Nothing was written.
-    #[error("the disk of {node} is nearly full; free some space or write through another node")]
+    /// The disk of a replica has less free space than `min_free_bytes`. Nothing was written.
+    #[error(
+        "the disk of {node} is nearly full, and no other replica could take the write; free some space or add a node"
+    )]
     DiskFull {
         /// Whose disk.
         node: NodeId,

@@ -153,9 +153,7 @@ async fn one_full_disk_of_three_costs_only_the_level_all() {
     assert!(matches!(refusal.status, 503 | 504 | 507), "{refusal:?}: {}", refusal.text());
     for i in 0..3 {
         let target = format!("/v1/kv/full/quorum-{i}");
-        let answer = cluster.ask(i, Request::put(&target, "value")).await;
-        // The full node can't mint. It may forward the write to another node, or refuse it.
-        assert!(matches!(answer.status, 204) || (i == 2 && answer.status == 507), "{answer:?}");
+        cluster.ask(i, Request::put(&target, "value")).await.expect(204);
         let read = cluster.ask(2, Request::get("/v1/kv/full/0?consistency=all")).await;
         assert_eq!(read.expect(200).body.len(), VALUE);
     }

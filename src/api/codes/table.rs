@@ -477,8 +477,7 @@ pub static ABOUT: [About; 43] = [
             [
                 "The free space is below storage.min_free_bytes. Nothing was written; reads still \
                  work, and deletions until half of that space is used up.",
-                "Delete values that nobody needs, free some other space, or write through another \
-                 node.",
+                "Delete values that nobody needs, free some other space, or add a node.",
             ],
         ),
         30,

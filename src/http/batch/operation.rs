@@ -1,6 +1,5 @@
 //! One operation of a batch: what a request of its own would do.
 
-use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue, Method};
 use tokio::time::Instant;
 
@@ -12,9 +11,7 @@ use crate::http::error::{Code, Failure};
 use crate::http::parameters::{Asked, Kind};
 use crate::http::preconditions::{self, Both};
 use crate::http::{body, kv, parameters};
-use crate::node::operation::{
-    Batch, Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer,
-};
+use crate::node::operation::{Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer};
 use crate::protocol::causality::{Content, Value};
 use crate::types::{Bucket, Key, KeyPath, Lifespan, Right};
 
@@ -26,8 +23,6 @@ pub struct Requested<'a> {
     app: &'a App,
     /// For reads, and for writes; `None` where the batch has none.
     terms: [Option<Terms>; 2],
-    /// Where several operations go together.
-    batch: Option<Box<dyn Batch>>,
     /// Judges each of them.
     gate: Gate,
 }
@@ -87,8 +82,7 @@ impl<'a> Requested<'a> {
             }))
         };
         let terms = [terms(Kind::Read)?, terms(Kind::Write)?];
-        let batch = if operations.len() > 1 { app.service.begin_batch() } else { None };
-        Ok(Self { app, terms, batch, gate: Gate::of(app, call) })
+        Ok(Self { app, terms, gate: Gate::of(app, call) })
     }
 
     /// Does operations together: all of them reads, or all writes, and no two on one key.
@@ -137,15 +131,9 @@ impl<'a> Requested<'a> {
         reads: Vec<Get>,
         writes: Vec<Write>,
     ) -> Vec<Result<Outcome, OperationError>> {
-        let (read, written) = match &self.batch {
-            Some(batch) if writes.is_empty() => (batch.get_all(reads).await, Vec::new()),
-            Some(batch) => (Vec::new(), batch.write_all(writes).await),
-            None => {
-                let service = &self.app.service;
-                let reading = join_all(reads.into_iter().map(|read| service.get(read)));
-                let writing = join_all(writes.into_iter().map(|write| service.write(write)));
-                tokio::join!(reading, writing)
-            }
+        let (read, written) = match writes.is_empty() {
+            true => (self.app.service.get_all(reads).await, Vec::new()),
+            false => (Vec::new(), self.app.service.write_all(writes).await),
         };
         let read = read.into_iter().map(|answer| answer.map(Outcome::Read));
         read.chain(written.into_iter().map(|answer| answer.map(Outcome::Wrote))).collect()

@@ -1,53 +1,64 @@
-//! What a read asks its replicas for: records, their outlines, or the heads of their versions.
-
-use std::future::Future;
-use std::sync::Arc;
+//! What a read asks its replicas for: records, records without their bodies, or the heads of their versions.
 
 use bytes::Bytes;
 
-use crate::node::coordinator::Coordinator;
-use crate::node::layout::Place;
-use crate::peer::messages::{Answer, Carried, Part, Refusal};
+use crate::node::peers::calls::PeerFailure;
+use crate::peer::messages::{Answer, Carried, Part, Request};
 use crate::protocol::causality::{
     BodyLengths, Entry, Liveness, Record, Summary, Survivors, decode_summary, encode_summary,
 };
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::quorum::Mergeable;
-use crate::types::{KeyPath, PurgeNumber};
+use crate::protocol::quorum::{Mergeable, Want};
+use crate::types::{KeyPath, PurgeNumber, VnodeId};
 
-/// A whole record, for reads that show it to a client and repair stale replicas.
-#[derive(Clone, Debug)]
-pub struct ReadRecord {
-    pub record: Record,
-    /// The purge number at which it was read; for a merge, the least one.
-    purge: PurgeNumber,
+/// What a read fetches from each replica, and merges.
+pub(super) trait Fetched: Mergeable + Default + Send {
+    /// What the read is about.
+    type Subject: Sync;
+    /// Whether all replicas except the first are asked for digests only.
+    const DIGESTS: bool = true;
+    /// Whether [`Self::repair`] has something to send.
+    const REPAIRS: bool = false;
+    /// Whether a replica is raced once it takes longer than usual.
+    const IS_HEDGED: bool = true;
+
+    /// The request for one replica. With `hinted`, a fallback is asked for the hints that it keeps.
+    fn request(subject: &Self::Subject, vnode: VnodeId, want: Want, hinted: bool) -> Request;
+
+    /// Reads a replica's answer.
+    fn parse(subject: &Self::Subject, answer: Answer) -> Result<Self, PeerFailure>;
+
+    /// What a stale replica is sent; `None` if this type can't repair.
+    fn repair(&self, _subject: &Self::Subject) -> Option<(KeyPath, Carried)> {
+        None
+    }
+
+    /// How many bytes of values it holds.
+    fn value_bytes(&self) -> usize {
+        0
+    }
+
+    /// Whether a value expires after the first of these times, and not after the second.
+    fn expires_between(&self, _then_ms: u64, _now_ms: u64) -> bool {
+        false
+    }
 }
 
-/// What a read can fetch from a replica: whole records, those without bodies, or heads without values.
-pub trait Fetched: Mergeable + Clone + Send + Sized + 'static {
-    /// Whether all replicas but the first are asked for digests only.
-    const DIGESTS: bool;
-    /// What to ask a peer for.
-    const PART: Part;
-    /// Reads this node's own copy.
-    fn local(
-        coordinator: &Arc<Coordinator>,
-        at: &StateStamp,
-        place: &Place,
-    ) -> impl Future<Output = Result<Self, Refusal>> + Send;
-    /// Reads the hints that this node keeps for the key.
-    fn hinted(
-        coordinator: &Arc<Coordinator>,
-        path: &KeyPath,
-    ) -> impl Future<Output = Result<Self, Refusal>> + Send;
-    /// Parses a peer's answer; `None` if it is not what was asked for.
-    fn parse(answer: Answer) -> Option<Self>;
-    /// The stored form, for a read repair; `None` if this type can't repair.
-    fn stored(&self) -> Option<Carried>;
-    /// How many bytes of values it holds.
-    fn value_bytes(&self) -> usize;
-    /// Whether a value in it expires after the first of these times, and not after the second.
-    fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool;
+fn read(path: &KeyPath, vnode: VnodeId, (want, part): (Want, Part), hinted: bool) -> Request {
+    let part = if want == Want::Full { part } else { Part::Digest };
+    Request::Read { path: path.clone(), table: vnode.table, part, hinted }
+}
+
+fn decoded(bytes: Option<Bytes>) -> Result<Record, PeerFailure> {
+    let record = bytes.map(Record::from_stored_bytes).transpose();
+    record.map(Option::unwrap_or_default).map_err(|_| PeerFailure::WrongAnswer)
+}
+
+/// A whole record, for reads that show it to a client and repair stale replicas.
+#[derive(Debug, Default)]
+pub(super) struct ReadRecord {
+    pub record: Record,
+    /// The purge number under which it was read; for a merge, the least one.
+    purge: PurgeNumber,
 }
 
 impl Mergeable for ReadRecord {
@@ -66,9 +77,35 @@ impl Mergeable for ReadRecord {
     }
 }
 
-/// A record read without the bodies of its values. It can't repair a replica.
-#[derive(Clone, Debug)]
-pub struct ReadOutline {
+impl Fetched for ReadRecord {
+    type Subject = KeyPath;
+    const REPAIRS: bool = true;
+
+    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Request {
+        read(path, vnode, (want, Part::Record), hinted)
+    }
+
+    fn parse(_: &KeyPath, answer: Answer) -> Result<Self, PeerFailure> {
+        let Answer::Record(bytes, purge) = answer else { return Err(PeerFailure::WrongAnswer) };
+        Ok(Self { record: decoded(bytes)?, purge })
+    }
+
+    fn repair(&self, path: &KeyPath) -> Option<(KeyPath, Carried)> {
+        Some((path.clone(), Carried { record: self.record.to_stored_bytes(), purge: self.purge }))
+    }
+
+    fn value_bytes(&self) -> usize {
+        self.record.value_bytes()
+    }
+
+    fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {
+        self.record.expires_between(then_ms, now_ms)
+    }
+}
+
+/// A record without the bodies of its values.
+#[derive(Debug, Default)]
+pub(super) struct ReadOutline {
     pub record: Record,
     pub lengths: BodyLengths,
 }
@@ -88,13 +125,32 @@ impl Mergeable for ReadOutline {
     }
 }
 
+impl Fetched for ReadOutline {
+    type Subject = KeyPath;
+
+    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Request {
+        read(path, vnode, (want, Part::Outline), hinted)
+    }
+
+    fn parse(_: &KeyPath, answer: Answer) -> Result<Self, PeerFailure> {
+        let Answer::Outline(found) = answer else { return Err(PeerFailure::WrongAnswer) };
+        let (bytes, lengths) = found.unzip();
+        Ok(Self { record: decoded(bytes)?, lengths: lengths.unwrap_or_default() })
+    }
+
+    fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {
+        self.record.expires_between(then_ms, now_ms)
+    }
+}
+
 impl Mergeable for Summary {
     fn merge_in(&mut self, other: &Self) {
         let _ = self.merge(other);
     }
 
+    /// Heads are merged, and never compared.
     fn digest(&self) -> u64 {
-        comparable_digest(self)
+        0
     }
 
     fn is_pushed(&self) -> bool {
@@ -102,118 +158,17 @@ impl Mergeable for Summary {
     }
 }
 
-impl Fetched for ReadRecord {
-    const DIGESTS: bool = true;
-    const PART: Part = Part::Record;
-
-    async fn local(
-        coordinator: &Arc<Coordinator>,
-        at: &StateStamp,
-        place: &Place,
-    ) -> Result<Self, Refusal> {
-        let (record, purge) = coordinator.replica.record(at, place).await?;
-        Ok(Self { record, purge })
-    }
-
-    async fn hinted(coordinator: &Arc<Coordinator>, path: &KeyPath) -> Result<Self, Refusal> {
-        let (record, purge) = coordinator.hint_store.record(path).await?;
-        Ok(Self { record, purge })
-    }
-
-    fn parse(answer: Answer) -> Option<Self> {
-        let (record, purge) = match answer {
-            Answer::Record(None, purge) => (Record::absent(), purge),
-            Answer::Record(Some(bytes), purge) => (Record::from_stored_bytes(bytes).ok()?, purge),
-            _ => return None,
-        };
-        Some(Self { record, purge })
-    }
-
-    fn stored(&self) -> Option<Carried> {
-        Some(Carried { record: self.record.to_stored_bytes(), purge: self.purge })
-    }
-
-    fn value_bytes(&self) -> usize {
-        self.record.value_bytes()
-    }
-
-    fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {
-        self.record.expires_between(then_ms, now_ms)
-    }
-}
-
-impl Fetched for ReadOutline {
-    const DIGESTS: bool = true;
-    const PART: Part = Part::Outline;
-
-    async fn local(
-        coordinator: &Arc<Coordinator>,
-        at: &StateStamp,
-        place: &Place,
-    ) -> Result<Self, Refusal> {
-        coordinator.replica.record(at, place).await.map(|(record, _)| Self::from(&record))
-    }
-
-    async fn hinted(coordinator: &Arc<Coordinator>, path: &KeyPath) -> Result<Self, Refusal> {
-        coordinator.hint_store.record(path).await.map(|(record, _)| Self::from(&record))
-    }
-
-    fn parse(answer: Answer) -> Option<Self> {
-        let Answer::Outline(found) = answer else { return None };
-        let Some((bytes, lengths)) = found else { return Some(Self::from(&Record::absent())) };
-        Some(Self { record: Record::from_stored_bytes(bytes).ok()?, lengths })
-    }
-
-    fn stored(&self) -> Option<Carried> {
-        None
-    }
-
-    fn value_bytes(&self) -> usize {
-        0
-    }
-
-    fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {
-        self.record.expires_between(then_ms, now_ms)
-    }
-}
-
-impl From<&Record> for ReadOutline {
-    fn from(record: &Record) -> Self {
-        let (record, lengths) = record.without_bodies();
-        Self { record, lengths }
-    }
-}
-
 impl Fetched for Summary {
+    type Subject = KeyPath;
     const DIGESTS: bool = false;
-    const PART: Part = Part::Heads;
 
-    async fn local(
-        coordinator: &Arc<Coordinator>,
-        at: &StateStamp,
-        place: &Place,
-    ) -> Result<Self, Refusal> {
-        coordinator.replica.summary(at, place).await
+    fn request(path: &KeyPath, vnode: VnodeId, want: Want, hinted: bool) -> Request {
+        read(path, vnode, (want, Part::Heads), hinted)
     }
 
-    async fn hinted(coordinator: &Arc<Coordinator>, path: &KeyPath) -> Result<Self, Refusal> {
-        coordinator.hint_store.record(path).await.map(|(record, _)| Self::from(&record))
-    }
-
-    fn parse(answer: Answer) -> Option<Self> {
-        match answer {
-            Answer::Heads(None) => Some(Self::absent()),
-            Answer::Heads(Some(bytes)) => decode_summary(&bytes).ok(),
-            _ => None,
-        }
-    }
-
-    fn stored(&self) -> Option<Carried> {
-        None
-    }
-
-    fn value_bytes(&self) -> usize {
-        0
+    fn parse(_: &KeyPath, answer: Answer) -> Result<Self, PeerFailure> {
+        let Answer::Heads(heads) = answer else { return Err(PeerFailure::WrongAnswer) };
+        summary_of(heads).ok_or(PeerFailure::WrongAnswer)
     }
 
     fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool {
@@ -221,11 +176,11 @@ impl Fetched for Summary {
     }
 }
 
-/// The digest by which reads compare replicas. A husk counts as an absent record: both show
-/// nothing, and neither is pushed.
+/// The digest by which reads compare replicas. A husk counts as an absent record: both show nothing, and neither is
+/// pushed.
 pub(in crate::node) fn comparable_digest<E: Entry>(record: &Survivors<E>) -> u64 {
     match record.is_husk() {
-        true => Summary::absent().digest(),
+        true => Survivors::<E>::absent().digest(),
         false => record.digest(),
     }
 }
@@ -233,4 +188,9 @@ pub(in crate::node) fn comparable_digest<E: Entry>(record: &Survivors<E>) -> u64
 /// The heads of a key's versions as they are sent; `None` if nothing is stored.
 pub(in crate::node) fn heads_of(summary: &Summary) -> Option<Bytes> {
     (!summary.is_absent()).then(|| encode_summary(summary))
+}
+
+/// Reads what [`heads_of`] has written.
+pub(super) fn summary_of(heads: Option<Bytes>) -> Option<Summary> {
+    heads.map_or(Some(Summary::absent()), |bytes| decode_summary(&bytes).ok())
 }

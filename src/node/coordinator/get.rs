@@ -1,15 +1,16 @@
-//! GET: reads at the level, answers with the merged record, repairs stale replicas.
+//! GET, of one key or many: reads at the level, and answers with the merged record.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::config::ReadRepair;
 use crate::node::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
-use crate::node::coordinator::read::{Found, ReadJob};
+use crate::node::coordinator::read::{Found, Reading};
 use crate::node::coordinator::{Coordinator, beyond_n};
-use crate::node::layout::{Layout, ReplicaSet};
-use crate::node::memory::{Growing, PATIENCE};
+use crate::node::layout::Layout;
+use crate::node::memory::{Growing, PATIENCE, SMALL_BYTES};
 use crate::node::operation::{Get, GetAnswer};
 use crate::node::runtime::instruments::PlantedBug;
 use crate::protocol::causality::{
@@ -17,106 +18,109 @@ use crate::protocol::causality::{
     token_cover_for_version,
 };
 use crate::protocol::operation::{EtagSet, OperationError, Reached};
-use crate::protocol::quorum::{RepairMode, ReplicaIndex};
+use crate::protocol::quorum::{Places, RepairMode};
+use crate::types::{KeyPath, Level};
 
 impl Coordinator {
     /// Reads a key for a client.
-    pub async fn coordinate_get(self: &Arc<Self>, get: Get) -> Result<GetAnswer, OperationError> {
+    pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
         let _serving = self.runtime.clients.serve();
-        let mut share = Growing::default();
-        loop {
-            let layout = self.layout.serving()?;
-            let answer = self.get_at(&layout, &get, &mut share).await;
-            if share.is_lacking() {
-                let until = (Instant::now() + PATIENCE).min(get.terms.deadline);
-                match share.wait(&self.runtime.memory.clients, until).await {
-                    true => continue,
-                    false => return Err(OperationError::Overloaded),
-                }
+        self.get_with(get, Growing::default()).await
+    }
+
+    /// Reads keys for one request of a client. The answers have the order of the reads.
+    pub async fn get_all(&self, gets: &[Get]) -> Vec<Result<GetAnswer, OperationError>> {
+        let (layout, first) = match (self.layout.serving(), gets.first()) {
+            (Ok(layout), Some(first)) => (layout, first),
+            (Ok(_), None) => return Vec::new(),
+            (Err(error), _) => return vec![Err(error); gets.len()],
+        };
+        let _serving = self.runtime.clients.serve();
+        let level =
+            self.runtime.instruments.has(PlantedBug::AgreementAssumed).then_some(Level::One);
+        let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(gets.len());
+        let prepare = |get| self.reading_for(&layout, get, level).map(|it| readings.push(it));
+        let prepared: Vec<Result<(), OperationError>> = gets.iter().map(prepare).collect();
+        self.read(&first.terms.of_calls(layout.stamp), &mut readings).await;
+        let (mut answers, mut again) = (Vec::with_capacity(gets.len()), Vec::new());
+        let (mut readings, mut small_bytes) = (readings.iter_mut(), 0);
+        for (get, prepared) in gets.iter().zip(prepared) {
+            let mut share = Growing::default();
+            let answer = prepared.and_then(|()| {
+                let reading = readings.next().expect("it was prepared");
+                share = std::mem::take(&mut reading.share);
+                let found = reading.take_outcome()?;
+                let bytes = found.finished.merged.value_bytes();
+                small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
+                self.answer(&layout, get, found, &mut share)
+            });
+            if answer.is_err() && (share.is_lacking() || self.may_start_over(&layout, get)) {
+                let index = answers.len();
+                again.push(async move { (index, Box::pin(self.get_with(get, share)).await) });
             }
-            let error = match answer {
-                Ok(mut answer) => {
-                    answer.share = share.take_share().map(Arc::new);
-                    return Ok(answer);
-                }
-                Err(error) => error,
-            };
-            // An operation completes in one epoch. If that has passed, it starts over.
-            if !self.layout.is_past(&layout.stamp) || Instant::now() >= get.terms.deadline {
-                return Err(error);
+            answers.push(answer);
+        }
+        if small_bytes > SMALL_BYTES {
+            // Small values need no share of their own, but together they may be large.
+            let share = Arc::new(self.runtime.memory.clients.take_anyway(small_bytes));
+            for answer in answers.iter_mut().flatten() {
+                answer.share.get_or_insert_with(|| Arc::clone(&share));
             }
         }
+        join_all(again).await.into_iter().for_each(|(index, answer)| answers[index] = answer);
+        answers
+    }
+
+    /// Reads a key again as long as memory is lacking or the epoch passes.
+    async fn get_with(&self, get: &Get, mut share: Growing) -> Result<GetAnswer, OperationError> {
+        loop {
+            if share.is_lacking() {
+                let until = (Instant::now() + PATIENCE).min(get.terms.deadline);
+                if !Box::pin(share.wait(&self.runtime.memory.clients, until)).await {
+                    return Err(OperationError::Overloaded);
+                }
+            }
+            let layout = self.layout.serving()?;
+            let answer = self.get_at(&layout, get, &mut share).await;
+            if answer.is_ok() || !(share.is_lacking() || self.may_start_over(&layout, get)) {
+                return answer;
+            }
+        }
+    }
+
+    /// An operation completes in one epoch. If that epoch has passed, the operation starts over.
+    fn may_start_over(&self, layout: &Layout, get: &Get) -> bool {
+        self.layout.is_past(&layout.stamp) && Instant::now() < get.terms.deadline
     }
 
     async fn get_at(
-        self: &Arc<Self>,
-        layout: &Arc<Layout>,
+        &self,
+        layout: &Layout,
         get: &Get,
         share: &mut Growing,
     ) -> Result<GetAnswer, OperationError> {
-        let bucket = self.layout.bucket_settings(layout, &get.path.bucket);
-        let set = layout.replica_set(&get.path);
-        let is_sloppy = get.terms.sloppy.unwrap_or(bucket.sloppy);
-        let set = if is_sloppy { layout.with_stand_ins(&set) } else { set };
-        let level = get.terms.level.unwrap_or(bucket.r);
-        level.for_read(set.n()).map_err(|error| beyond_n(&error, get.terms.level, 'r'))?;
-        let job = ReadJob {
-            path: get.path.clone(),
-            groups: self.read_groups(&set, level),
-            repair: self.repair_mode(&set),
-            deadline: get.terms.deadline,
-            request_id: get.terms.request_id.clone(),
-            told: None,
-        };
         if !get.with_bodies
-            && let Some(answer) = Box::pin(self.get_without_bodies(layout, &set, get, &job)).await?
+            && let Some(answer) = Box::pin(self.get_without_bodies(layout, get)).await?
         {
             return Ok(answer);
         }
-        let (record, reached, time_ms) = self.read_and_repair(&set, &job, share).await?;
-        self.show(layout, get, (&record, time_ms), reached)
+        let (terms, reading) =
+            (get.terms.of_calls(layout.stamp), self.reading_for(layout, get, None)?);
+        let found = self.read_one(&terms, reading, share).await?;
+        self.answer(layout, get, found, share)
     }
 
-    /// Reads a whole record, and repairs the replicas that turn out to be stale. Also returns the time by which to judge
-    /// what has expired.
-    pub(super) async fn read_and_repair(
-        self: &Arc<Self>,
-        set: &ReplicaSet,
-        job: &ReadJob,
-        share: &mut Growing,
-    ) -> Result<(Record, Reached, u64), OperationError> {
-        let Found { finished, reached, time_ms, .. } =
-            self.read::<ReadRecord>(set, job, share).await?;
-        // A replica that a fallback stands in for is repaired once it is back.
-        let stale = finished.stale.iter().filter(|replica| !set.is_stand_in(**replica));
-        let stale: Vec<ReplicaIndex> = stale.copied().collect();
-        if !stale.is_empty()
-            && let Some(mut stored) = finished.merged.stored()
-        {
-            stored.record = self.runtime.memory.clients.count(stored.record);
-            self.repair_in_background(set, &stale, &stored, job);
-        }
-        Ok((finished.merged.record, reached, time_ms))
-    }
-
-    /// Reads without moving values between nodes. `None` if replicas need a repair, which takes
-    /// whole records.
+    /// Reads without moving values between nodes. `None` if replicas need a repair, which takes whole records.
     async fn get_without_bodies(
-        self: &Arc<Self>,
+        &self,
         layout: &Layout,
-        set: &ReplicaSet,
         get: &Get,
-        job: &ReadJob,
     ) -> Result<Option<GetAnswer>, OperationError> {
-        // This answer is dropped if a repair is needed, so it never waits for one.
-        let repair = match job.repair {
-            RepairMode::Blocking => RepairMode::Async,
-            other => other,
-        };
-        let job = ReadJob { repair, ..job.clone() };
-        let Found { finished, reached, time_ms, .. } =
-            self.read::<ReadOutline>(set, &job, &mut Growing::default()).await?;
-        if finished.stale.iter().any(|replica| !set.is_stand_in(*replica)) {
+        let (terms, reading) =
+            (get.terms.of_calls(layout.stamp), self.reading_for(layout, get, None)?);
+        let Found { finished, reached, time_ms, needs_repair, .. } =
+            self.read_one::<ReadOutline>(&terms, reading, &mut Growing::default()).await?;
+        if needs_repair {
             return Ok(None);
         }
         let ReadOutline { record, lengths } = finished.merged;
@@ -127,18 +131,43 @@ impl Coordinator {
         Ok(Some(answer))
     }
 
-    pub(super) fn repair_mode(&self, set: &ReplicaSet) -> RepairMode {
-        match self.runtime.settings.read_repair {
-            ReadRepair::Blocking if set.has_stand_ins() => RepairMode::Async,
-            _ if self.runtime.instruments.has(PlantedBug::RepairNotWaitedFor) => RepairMode::Async,
-            ReadRepair::Blocking => RepairMode::Blocking,
-            ReadRepair::Async => RepairMode::Async,
-            ReadRepair::Off => RepairMode::Off,
+    /// Prepares the read of a GET, under the settings of its bucket. `instead` replaces its level.
+    fn reading_for<'a, D: Fetched<Subject = KeyPath>>(
+        &self,
+        layout: &Layout,
+        get: &'a Get,
+        instead: Option<Level>,
+    ) -> Result<Reading<'a, D>, OperationError> {
+        let bucket = self.layout.bucket_settings(layout, &get.path.bucket);
+        let mut set = layout.replica_set(&get.path);
+        if get.terms.sloppy.unwrap_or(bucket.sloppy) {
+            set = layout.with_stand_ins(&set);
         }
+        let level = instead.or(get.terms.level).unwrap_or(bucket.r);
+        level.for_read(set.n()).map_err(|error| beyond_n(&error, get.terms.level, 'r'))?;
+        let repair = match self.repair_mode(&set) {
+            RepairMode::Blocking if !D::REPAIRS => RepairMode::Async,
+            mode => mode,
+        };
+        let groups = self.read_groups(&set, level);
+        self.reading(&get.path, Cow::Owned(set), groups, repair, Places::default())
+    }
+
+    fn answer(
+        &self,
+        layout: &Layout,
+        get: &Get,
+        found: Found<ReadRecord>,
+        share: &mut Growing,
+    ) -> Result<GetAnswer, OperationError> {
+        let Found { finished, reached, time_ms, .. } = found;
+        let mut answer = self.show(layout, get, (&finished.merged.record, time_ms), reached)?;
+        answer.share = share.take_share().map(Arc::new);
+        Ok(answer)
     }
 
     /// What the client is shown of a record, as it reads at this time, in ms since 1970.
-    pub(super) fn show(
+    fn show(
         &self,
         layout: &Layout,
         get: &Get,

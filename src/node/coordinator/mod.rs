@@ -1,45 +1,34 @@
-//! Carries out what the quorum cores decide: reads in [`get`], writes in [`put`].
+//! Reads and writes keys over their replicas. `read` and `write` are the two drivers, each for one key or many.
 //!
-//! The cores (`protocol/quorum`) decide which replica to ask for what. This module makes the calls,
-//! keeps the deadlines and races slow replicas.
+//! The cores (`protocol/quorum`) decide which replica to ask for what. The drivers make the calls, keep the deadlines and
+//! race slow replicas.
 
-mod batch;
 pub(in crate::node) mod fetched;
-mod forward;
 mod get;
 mod list;
-mod many;
-mod meeting;
-mod mint;
-mod operations;
-mod pair;
-mod put;
 mod read;
-mod replay;
-mod replication;
-mod sight;
+mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use tokio::time::{Instant, timeout_at};
 
-pub use self::many::Together;
-pub use self::put::{Outcome, PeerWrite};
+pub use self::write::WriteOutcome;
+use crate::config::ReadRepair;
 use crate::node::below::Below;
-use crate::node::coordinator::batch::Shared;
 use crate::node::disk::Disk;
-use crate::node::layout::CurrentLayout;
 use crate::node::layout::latency::HedgeBudget;
-use crate::node::layout::{Layout, Peer, ReplicaSet};
+use crate::node::layout::{CurrentLayout, Peer, ReplicaSet};
 use crate::node::peers::Peers;
+use crate::node::reach::Reach;
 use crate::node::replica::{HintStore, Replica};
 use crate::node::runtime::Runtime;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::Condition;
 use crate::protocol::operation::{Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport};
-use crate::protocol::quorum::{Group, ReplicaIndex};
-use crate::types::{Bucket, Level, LevelError};
+use crate::protocol::quorum::{Group, RepairMode, ReplicaIndex};
+use crate::types::{Level, LevelError};
 
 /// A read that has waited this long for a replica asks another one, even if the hedging budget is
 /// spent: the replica is not slow but silent.
@@ -98,8 +87,7 @@ pub struct Coordinator {
     hint_store: HintStore,
     peers: Arc<Peers>,
     hedging: HedgeBudget,
-    /// What the operations share for which alone it was made; `None`: it is that of all others.
-    batch: Option<Shared>,
+    reach: Reach,
 }
 
 impl Coordinator {
@@ -113,49 +101,58 @@ impl Coordinator {
             replica,
             peers,
             hedging: HedgeBudget::default(),
-            batch: None,
+            reach: Reach::new(below),
         }
     }
 
-    /// The layout for a write. Waits while the bucket is closed, which takes a moment.
-    async fn layout_for_write(
-        &self,
-        bucket: &Bucket,
-        deadline: Instant,
-    ) -> Result<Arc<Layout>, OperationError> {
-        loop {
-            let layout = self.layout.serving()?;
-            if !layout.state.features.is_closed(bucket) {
-                return Ok(layout);
-            }
-            let next = self.layout.present.wait_for(|present| *present != Some(layout.stamp));
-            if timeout_at(deadline, next).await.is_err() {
-                let why = format!("the group_by of bucket {bucket} is being changed");
-                return Err(OperationError::NotReady(why));
-            }
+    /// The sets that a read must reach, each with its level.
+    fn read_groups(&self, set: &ReplicaSet, level: Level) -> SmallVec<[Group; 2]> {
+        let mut groups = set.read_groups(level);
+        if self.runtime.instruments.has(PlantedBug::ReadFromNewTooEarly) {
+            groups = set.write_groups(level);
+            groups.drain(..groups.len() - 1);
+        }
+        groups
+    }
+
+    fn repair_mode(&self, set: &ReplicaSet) -> RepairMode {
+        match self.runtime.settings.read_repair {
+            ReadRepair::Blocking if set.has_stand_ins() => RepairMode::Async,
+            _ if self.runtime.instruments.has(PlantedBug::RepairNotWaitedFor) => RepairMode::Async,
+            ReadRepair::Blocking => RepairMode::Blocking,
+            ReadRepair::Async => RepairMode::Async,
+            ReadRepair::Off => RepairMode::Off,
         }
     }
 
     /// The replicas that may be asked, best first: this node, then peers in good condition, then
     /// the others. Replicas known to be down are left out. Each group keeps the order of the set.
     /// That differs by partition, which spreads reads over all nodes.
-    pub fn candidates(&self, set: &ReplicaSet) -> SmallVec<[ReplicaIndex; 5]> {
-        let mut up: SmallVec<[ReplicaIndex; 5]> =
-            set.indices().filter(|replica| set.is_up(*replica)).collect();
-        up.sort_by_cached_key(|replica| {
-            if set.is_here(*replica) {
-                return 0;
+    fn candidates(&self, set: &ReplicaSet) -> SmallVec<[ReplicaIndex; 5]> {
+        let (mut best, mut ailing) = (SmallVec::new(), SmallVec::<[ReplicaIndex; 5]>::new());
+        let mut own = 0;
+        for replica in set.indices().filter(|replica| set.is_up(*replica)) {
+            if set.is_here(replica) {
+                best.insert(own, replica);
+                own += 1;
+            } else if self.is_live(set, replica) {
+                best.push(replica);
+            } else {
+                ailing.push(replica);
             }
-            match self.peers.transport.condition(&set.peer(*replica).address) {
-                Condition::Good => 1,
-                Condition::Failing | Condition::Stalled | Condition::Foreign => 2,
-            }
-        });
-        up
+        }
+        best.extend_from_slice(&ailing);
+        best
+    }
+
+    /// The live replicas of the present set that come before this node; all live ones if this node is no replica.
+    fn earlier_live(&self, set: &ReplicaSet) -> impl Iterator<Item = ReplicaIndex> {
+        let own = set.local.map_or(set.n(), |local| local.0);
+        (0..own).map(ReplicaIndex).filter(|replica| self.is_live(set, *replica))
     }
 
     /// Whether a replica is up, reached, and answering.
-    pub(super) fn is_live(&self, set: &ReplicaSet, replica: ReplicaIndex) -> bool {
+    fn is_live(&self, set: &ReplicaSet, replica: ReplicaIndex) -> bool {
         let address = &set.peer(replica).address;
         set.is_up(replica) && self.peers.transport.condition(address) == Condition::Good
     }

@@ -1,449 +1,440 @@
-//! Drives one read core: asks replicas, races slow ones, repairs stale ones.
+//! The driver of quorum reads, for one key or many. GETs, batches, lists and the read before a write all use it.
+//!
+//! Each [`Reading`] has a core (`protocol/quorum/get.rs`) that decides whom to ask for what. The driver makes the calls,
+//! races slow replicas, and repairs stale ones.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::node::coordinator::pair::{NoPair, read_pair};
+use crate::node::coordinator::fetched::Fetched;
 use crate::node::coordinator::{
     Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailable, required_of,
 };
-use crate::node::layout::{Place, ReplicaSet};
+use crate::node::layout::ReplicaSet;
 use crate::node::memory::Growing;
-use crate::node::peers::calls::PeerFailure;
-use crate::node::runtime::Phase;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Answer, Carried, Part, Refusal, Request};
+use crate::node::peers::calls::{CallTerms, PeerFailure};
+use crate::node::reach::{Answered, Calls};
+use crate::peer::messages::{Answer, Refusal};
 use crate::protocol::operation::{OperationError, Reached, ReplicaOutcome};
 use crate::protocol::quorum::{
-    Finished, Get, GetCommand, GetPlan, Group, RepairMode, ReplicaAnswer, ReplicaIndex, Want,
+    Finished, Get, GetCommand, GetPlan, Group, Places, RepairMode, ReplicaAnswer, ReplicaIndex,
+    Want,
 };
-use crate::storage::BoxFuture;
-use crate::types::{KeyPath, Level, RequestId};
 
-use super::fetched::Fetched;
-
-/// A read to be done.
-#[derive(Clone, Debug)]
-pub struct ReadJob {
-    pub path: KeyPath,
-    /// The replica sets to read, each with its R.
-    pub groups: SmallVec<[Group; 2]>,
-    pub repair: RepairMode,
-    pub deadline: Instant,
-    pub request_id: RequestId,
-    /// What a replica has told already. It need not be asked again.
-    pub told: Option<(ReplicaIndex, Answer)>,
+/// The read of one key, or of one page of a partition.
+pub(super) struct Reading<'a, D: Fetched> {
+    subject: &'a D::Subject,
+    set: Cow<'a, ReplicaSet>,
+    /// The memory reserved for the values that were read. If it is lacking, the read fails.
+    pub share: Growing,
+    /// Replicas that count without being asked. The caller merges what they hold.
+    told: Places,
+    core: Get<D>,
+    required: u8,
+    reports: Reports,
+    /// How often the read has begun again. Answers to an earlier attempt are ignored.
+    attempt: u32,
+    /// When the attempt began, in ms since 1970.
+    begun_ms: u64,
+    /// A replica has refused a repair, because it knows of a later purge.
+    is_overtaken: bool,
+    /// A replica has only a damaged copy.
+    is_damaged: bool,
+    /// See [`Found::replaced`].
+    replaced: SmallVec<[ReplicaIndex; 2]>,
+    outcome: Option<Result<Found<D>, OperationError>>,
 }
 
 /// What a read has found.
-pub struct Found<D> {
+pub(super) struct Found<D> {
     pub finished: Finished<D>,
     pub reached: Reached,
-    /// The time, in ms since 1970, by which to judge what has expired. All replicas that answered have heard it, so
-    /// no later read at a quorum judges by an earlier one.
+    /// The time by which to judge what has expired, in ms since 1970. All replicas that answered have heard it, so no
+    /// later quorum read judges by an earlier time.
     pub time_ms: u64,
-    /// The replicas in whose place the set's spare nodes were asked, in the order of those.
+    /// A replica that can be reached lacks some of it.
+    pub needs_repair: bool,
+    /// The replicas in whose place the set's spare nodes were asked, in the order of the spare nodes.
     pub replaced: SmallVec<[ReplicaIndex; 2]>,
 }
 
-enum Event<D> {
-    Answered(ReplicaIndex, Result<ReplicaAnswer<D>, PeerFailure>),
-    Repaired(ReplicaIndex, Result<(), PeerFailure>),
+/// The tag of a call.
+#[derive(Clone, Copy)]
+struct ReadCall {
+    reading: usize,
+    attempt: u32,
+    replica: ReplicaIndex,
+    purpose: Purpose,
 }
 
-/// One read under way.
-struct Reading<'a, D> {
-    coordinator: &'a Arc<Coordinator>,
-    /// The memory reserved for the values that it holds.
-    share: &'a mut Growing,
-    set: &'a ReplicaSet,
-    job: &'a ReadJob,
-    core: Get<D>,
-    reports: Reports,
-    events: FuturesUnordered<BoxFuture<'static, Event<D>>>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Ask(Want),
+    /// The whole record, in a message of its own.
+    AskAlone,
+    Repair,
+}
+
+/// Reads under way.
+struct ReadDriver<'r, 'a, D: Fetched> {
+    coordinator: &'r Coordinator,
+    terms: &'r CallTerms,
+    readings: &'r mut [Reading<'a, D>],
+    /// How many readings have no outcome yet.
+    open: usize,
+    calls: Calls<ReadCall>,
     /// When to ask one more replica because the others are slow.
     race_at: Instant,
-    /// Whether the next race is a hedge, which the budget has to allow.
+    /// The next race is a hedge, which the budget has to allow. Later races replace a silent replica.
     is_hedge: bool,
-    /// A replica knows of a later purge than what was read.
-    is_overtaken: bool,
-    /// How many replicas have only a damaged copy.
-    damaged: u8,
-    /// See [`Found::replaced`].
-    replaced: SmallVec<[ReplicaIndex; 2]>,
-    /// When it began, in ms since 1970.
-    begun_ms: u64,
-}
-
-enum Ended {
-    Finished,
-    Failed,
-    TimedOut,
 }
 
 impl Coordinator {
-    /// The sets that a read must reach, each with its level.
-    pub(super) fn read_groups(&self, set: &ReplicaSet, level: Level) -> SmallVec<[Group; 2]> {
-        let mut groups = set.read_groups(level);
-        if self.runtime.instruments.has(PlantedBug::ReadFromNewTooEarly) {
-            groups = set.write_groups(level);
-            groups.drain(..groups.len() - 1);
-        }
-        groups
-    }
-
-    /// Reads a key from its replicas at a level. Fails if `share` lacks memory: the caller then
-    /// waits and reads again.
-    pub async fn read<D: Fetched>(
-        self: &Arc<Self>,
-        set: &ReplicaSet,
-        job: &ReadJob,
-        share: &mut Growing,
-    ) -> Result<Found<D>, OperationError> {
-        refuse_unavailable(set, &job.groups)?;
-        match read_pair(self, set, job, share).await {
-            Ok(found) => Ok(found),
-            // Boxed, since few reads need it: it would make the futures of all operations larger.
-            Err(NoPair(slow)) => Box::pin(read_any(self, set, job, slow, share)).await,
-        }
-    }
-
-    /// One attempt at a read. The flag says whether a replica refused a repair because of a purge.
-    async fn read_once<D: Fetched>(
-        self: &Arc<Self>,
-        set: &ReplicaSet,
-        job: &ReadJob,
-        slow: Option<ReplicaIndex>,
-        share: &mut Growing,
-    ) -> (Result<Found<D>, OperationError>, bool) {
-        share.begin();
-        let plan = GetPlan {
-            groups: job.groups.clone(),
-            mended: set.mended(),
-            places: set.places(),
-            candidates: self.candidates_for(set, job, slow),
-            digests: D::DIGESTS,
-            repair: job.repair,
-        };
-        self.hedging.earn();
-        let (core, commands) = Get::start(plan);
-        let mut reading = Reading {
-            coordinator: self,
-            share,
-            set,
-            job,
-            core,
-            reports: Reports::new(set),
-            events: FuturesUnordered::new(),
-            // Operations of a batch wait for one another's answers, so that only silence counts.
-            race_at: match self.batch {
-                Some(_) => Instant::now() + FAIL_OVER_AFTER,
-                None => job.deadline,
-            },
-            is_hedge: self.batch.is_none(),
-            is_overtaken: false,
-            damaged: 0,
-            replaced: SmallVec::new(),
-            begun_ms: self.runtime.shared_ms(),
-        };
-        let ended = reading.drive(commands).await;
-        let is_overtaken = reading.is_overtaken;
-        (reading.conclude(ended), is_overtaken)
-    }
-
-    /// The replicas to ask, best first. One that has told what it holds comes right after this node.
-    fn candidates_for(
+    /// Prepares a read that needs the level of each group.
+    ///
+    /// # Errors
+    /// Too few replicas are up.
+    pub(super) fn reading<'a, D: Fetched>(
         &self,
-        set: &ReplicaSet,
-        job: &ReadJob,
-        slow: Option<ReplicaIndex>,
-    ) -> SmallVec<[ReplicaIndex; 5]> {
-        let mut candidates = self.candidates(set);
-        if slow.is_some() {
-            candidates.sort_by_key(|replica| Some(*replica) == slow);
+        subject: &'a D::Subject,
+        set: Cow<'a, ReplicaSet>,
+        groups: SmallVec<[Group; 2]>,
+        repair: RepairMode,
+        told: Places,
+    ) -> Result<Reading<'a, D>, OperationError> {
+        refuse_unavailable(&set, &groups)?;
+        let mut candidates = self.candidates(&set);
+        if told != Places::default() {
+            candidates.sort_by_key(|replica| !told.has(*replica));
         }
-        if let Some((told, _)) = job.told {
-            candidates.sort_by_key(|replica| (!set.is_here(*replica), *replica != told));
-        }
-        candidates
+        let (required, mended, places) = (required_of(&groups), set.mended(), set.places());
+        let plan = GetPlan { groups, mended, places, candidates, digests: D::DIGESTS, repair };
+        Ok(Reading {
+            subject,
+            reports: Reports::new(&set),
+            set,
+            share: Growing::default(),
+            told,
+            core: Get::new(plan),
+            required,
+            attempt: 0,
+            begun_ms: 0,
+            is_overtaken: false,
+            is_damaged: false,
+            replaced: SmallVec::new(),
+            outcome: None,
+        })
     }
 
-    /// Sends the merged record to stale replicas. The client's answer does not wait for this.
-    pub(super) fn repair_in_background(
-        self: &Arc<Self>,
-        set: &ReplicaSet,
-        stale: &[ReplicaIndex],
-        stored: &Carried,
-        job: &ReadJob,
+    /// Reads until each reading has an outcome. Repairs that no outcome has to wait for go on afterwards.
+    pub(super) async fn read<D: Fetched>(
+        &self,
+        terms: &CallTerms,
+        readings: &mut [Reading<'_, D>],
     ) {
-        for replica in stale {
-            let repair = self.repair(set, *replica, stored.clone(), job);
-            let phase = self.runtime.phase();
-            self.runtime.tasks.spawn(async move {
-                tokio::select! {
-                    biased;
-                    _ = repair => {}
-                    _ = phase.wait_for(|phase| *phase == Phase::Stopping) => {}
+        let open = readings.len();
+        let mut driver = ReadDriver {
+            coordinator: self,
+            terms,
+            readings,
+            open,
+            calls: Calls::new(&self.peers, terms.clone(), open),
+            race_at: Instant::now() + FAIL_OVER_AFTER,
+            // A message about many keys takes longer than a peer's usual answer, so only silence counts then.
+            is_hedge: D::IS_HEDGED && open == 1,
+        };
+        if driver.is_hedge {
+            self.hedging.earn();
+        }
+        let now_ms = self.runtime.shared_ms();
+        (0..open).for_each(|index| driver.begin(index, now_ms));
+        while driver.open > 0 {
+            match driver.calls.next_until(driver.race_at.min(terms.deadline)).await {
+                Some((call, answer)) => driver.take(call, answer),
+                None if driver.calls.is_empty() || driver.is_over() => driver.fail_all(),
+                None => driver.race(),
+            }
+        }
+        if !driver.calls.is_empty() {
+            let metrics = Arc::clone(&self.runtime.metrics);
+            driver.calls.finish_elsewhere(move |call, answer| {
+                if call.purpose == Purpose::Repair {
+                    metrics.read_repair(if answer.is_ok() { "ok" } else { "failed" });
                 }
             });
         }
     }
 
-    /// Sends one replica a merged record.
-    pub fn repair(
-        self: &Arc<Self>,
-        set: &ReplicaSet,
-        replica: ReplicaIndex,
-        stored: Carried,
-        job: &ReadJob,
-    ) -> BoxFuture<'static, Result<(), PeerFailure>> {
-        let coordinator = Arc::clone(self);
-        let peer = Arc::clone(set.peer(replica));
-        let (at, place) = (set.at, Place::new(set.vnode_at(replica), job.path.clone()));
-        let (deadline, request_id) = (job.deadline, job.request_id.clone());
-        let (is_local, is_new) = (set.is_here(replica), replica.0 >= set.n());
-        Box::pin(async move {
-            let outcome = if is_local {
-                // Runs to its end even if the read does not wait for it.
-                let merging = Arc::clone(&coordinator);
-                let merged = coordinator.runtime.tasks.spawn(async move {
-                    merging.replica.merge(&at, &place, stored, &peer.id, deadline).await
-                });
-                let merged = merged.await.unwrap_or(Err(Refusal::StoreFailed));
-                merged.map(drop).map_err(PeerFailure::Refused)
-            } else {
-                let (table, path) = (place.vnode.table, place.path);
-                let request = Request::Merge { path, table, record: stored, answers: false };
-                let peer = (&peer, is_new);
-                let answer =
-                    coordinator.call_replica(&at, peer, request, deadline, request_id).await;
-                answer.and_then(|answer| match answer {
-                    Answer::Merged(_) => Ok(()),
-                    _ => Err(PeerFailure::WrongAnswer),
-                })
-            };
-            coordinator.runtime.metrics.read_repair(if outcome.is_ok() { "ok" } else { "failed" });
-            outcome
-        })
-    }
-}
-
-/// Reads from as many replicas as it takes, a slow one last.
-async fn read_any<D: Fetched>(
-    coordinator: &Arc<Coordinator>,
-    set: &ReplicaSet,
-    job: &ReadJob,
-    slow: Option<ReplicaIndex>,
-    share: &mut Growing,
-) -> Result<Found<D>, OperationError> {
-    loop {
-        let (ended, is_overtaken) = coordinator.read_once::<D>(set, job, slow, share).await;
-        let starts_over = match &ended {
-            // By now, or by the clock of a replica, something has expired that had not when the read began.
-            Ok(found) => {
-                let now_ms = coordinator.runtime.shared_ms();
-                found.finished.merged.expires_between(found.time_ms, now_ms)
-            }
-            // A purge came between the answers and the repair.
-            Err(_) => is_overtaken,
-        };
-        let is_over = !starts_over || coordinator.layout.is_past(&set.at);
-        if is_over || Instant::now() >= job.deadline {
-            return ended;
-        }
+    /// Reads one key. If `share` is lacking afterwards, the caller waits for memory and reads again.
+    pub(super) async fn read_one<D: Fetched>(
+        &self,
+        terms: &CallTerms,
+        mut reading: Reading<'_, D>,
+        share: &mut Growing,
+    ) -> Result<Found<D>, OperationError> {
+        reading.share = std::mem::take(share);
+        self.read(terms, std::slice::from_mut(&mut reading)).await;
+        *share = std::mem::take(&mut reading.share);
+        reading.take_outcome()
     }
 }
 
 impl<D: Fetched> Reading<'_, D> {
-    async fn drive(&mut self, commands: Vec<GetCommand>) -> Ended {
-        let mut commands = commands;
-        loop {
-            if let Some(ended) = self.carry_out(&commands) {
-                return ended;
-            }
-            commands = tokio::select! {
-                biased;
-                event = self.events.next() => match event {
-                    Some(event) => self.take(event),
-                    // Nothing is under way and nothing was asked for: it can't go on.
-                    None => return Ended::Failed,
-                },
-                () = tokio::time::sleep_until(self.race_at.min(self.job.deadline)) => {
-                    if Instant::now() >= self.job.deadline {
-                        return Ended::TimedOut;
-                    }
-                    self.race()
-                }
-            };
-        }
+    /// How the read has ended. To be taken once, after [`Coordinator::read`].
+    pub fn take_outcome(&mut self) -> Result<Found<D>, OperationError> {
+        self.outcome.take().expect("the driver gives each reading an outcome")
+    }
+}
+
+impl<D: Fetched> ReadDriver<'_, '_, D> {
+    fn begin(&mut self, index: usize, now_ms: u64) {
+        let reading = &mut self.readings[index];
+        reading.share.begin();
+        reading.begun_ms = now_ms;
+        let commands = reading.core.begin();
+        self.carry_out(index, commands);
     }
 
-    fn carry_out(&mut self, commands: &[GetCommand]) -> Option<Ended> {
-        for command in commands {
-            match *command {
-                GetCommand::Ask(replica, want) => self.ask(replica, want),
-                GetCommand::Repair(replica) => self.mend(replica),
-                GetCommand::Finish => return Some(Ended::Finished),
-                // Calls also end at the deadline, so this failure is a timeout.
-                GetCommand::Fail if Instant::now() >= self.job.deadline => {
-                    return Some(Ended::TimedOut);
-                }
-                GetCommand::Fail => return Some(Ended::Failed),
-            }
+    /// Begins a read again, unless its time or its epoch is over.
+    fn begin_again(&mut self, index: usize) -> bool {
+        if Instant::now() >= self.terms.deadline || self.coordinator.layout.is_past(&self.terms.at)
+        {
+            return false;
         }
-        None
-    }
-
-    fn ask(&mut self, replica: ReplicaIndex, want: Want) {
-        self.reports.set(replica, ReplicaOutcome::Timeout);
-        let coordinator = Arc::clone(self.coordinator);
-        let peer = Arc::clone(self.set.peer(replica));
-        let path = self.job.path.clone();
-        let is_stand_in = self.set.is_stand_in(replica);
-        if self.set.is_here(replica) {
-            // The local disk may be silent too.
-            self.race_at = self.race_at.min(Instant::now() + FAIL_OVER_AFTER);
-            let place = Place::new(self.set.vnode_at(replica), path);
-            let at = self.set.at;
-            self.events.push(Box::pin(async move {
-                let read = match is_stand_in {
-                    true => D::hinted(&coordinator, &place.path).await,
-                    false => D::local(&coordinator, &at, &place).await,
-                };
-                let answer = read.map(ReplicaAnswer::Full).map_err(PeerFailure::Refused);
-                Event::Answered(replica, answer)
-            }));
-            return;
-        }
-        if let Some((_, answer)) = self.job.told.as_ref().filter(|told| told.0 == replica) {
-            let answer = D::parse(answer.clone()).ok_or(PeerFailure::WrongAnswer);
-            let told = Event::Answered(replica, answer.map(ReplicaAnswer::Full));
-            return self.events.push(Box::pin(std::future::ready(told)));
-        }
-        if self.is_hedge {
-            self.race_at = self.race_at.min(Instant::now() + peer.latency.hedge_after());
-        }
-        let (deadline, request_id) = (self.job.deadline, Some(self.job.request_id.clone()));
-        let (at, table) = (self.set.at, self.set.vnode_at(replica).table);
-        self.events.push(Box::pin(async move {
-            let part = if want == Want::Full { D::PART } else { Part::Digest };
-            let request = Request::Read { path, table, part, hinted: is_stand_in };
-            let answer = coordinator.call(&at, &peer, request, deadline, request_id).await;
-            let answer = answer.and_then(|answer| match answer {
-                Answer::Digest(digest) if part == Part::Digest => Ok(ReplicaAnswer::Digest(digest)),
-                other => D::parse(other).map(ReplicaAnswer::Full).ok_or(PeerFailure::WrongAnswer),
-            });
-            Event::Answered(replica, answer)
-        }));
-    }
-
-    /// Asks a fallback in place of a replica that does not answer. False if no fallback is left.
-    fn ask_spare(&mut self, replica: ReplicaIndex) -> bool {
-        let Some(spare) = self.set.spares().get(self.replaced.len()).cloned() else { return false };
-        self.replaced.push(replica);
-        let (coordinator, path) = (Arc::clone(self.coordinator), self.job.path.clone());
-        let (deadline, request_id) = (self.job.deadline, Some(self.job.request_id.clone()));
-        let (at, table) = (self.set.at, self.set.vnode.table);
-        self.events.push(Box::pin(async move {
-            let request = Request::Read { path, table, part: D::PART, hinted: true };
-            let answer = coordinator.call(&at, &spare, request, deadline, request_id).await;
-            let answer = answer
-                .and_then(|answer| D::parse(answer).ok_or(PeerFailure::WrongAnswer))
-                .map(ReplicaAnswer::Full);
-            Event::Answered(replica, answer)
-        }));
+        let reading = &mut self.readings[index];
+        reading.attempt += 1;
+        reading.reports = Reports::new(&reading.set);
+        (reading.is_overtaken, reading.is_damaged) = (false, false);
+        reading.replaced.clear();
+        self.begin(index, self.coordinator.runtime.shared_ms());
         true
     }
 
-    fn mend(&mut self, replica: ReplicaIndex) {
-        if self.replaced.contains(&replica) {
-            // It can't be reached; it is repaired once it is back.
-            self.events.push(Box::pin(std::future::ready(Event::Repaired(replica, Ok(())))));
+    /// Whether to give up. Reads that failed in a past epoch have to start over, so they must not wait for slow ones.
+    fn is_over(&self) -> bool {
+        let has_failed = |reading: &Reading<'_, D>| matches!(reading.outcome, Some(Err(_)));
+        Instant::now() >= self.terms.deadline
+            || (self.coordinator.layout.is_past(&self.terms.at)
+                && self.readings.iter().any(has_failed))
+    }
+
+    fn carry_out(&mut self, index: usize, commands: Vec<GetCommand>) {
+        for command in commands {
+            match command {
+                GetCommand::Ask(replica, want) => self.ask(index, replica, Purpose::Ask(want)),
+                GetCommand::Repair(replica) => self.repair_now(index, replica),
+                GetCommand::Finish => self.finish(index),
+                // A purge came between the answers and the repair.
+                GetCommand::Fail
+                    if self.readings[index].is_overtaken && self.begin_again(index) => {}
+                GetCommand::Fail => self.fail(index),
+            }
+        }
+    }
+
+    fn call(&self, index: usize, replica: ReplicaIndex, purpose: Purpose) -> ReadCall {
+        ReadCall { reading: index, attempt: self.readings[index].attempt, replica, purpose }
+    }
+
+    fn ask(&mut self, index: usize, replica: ReplicaIndex, purpose: Purpose) {
+        let call = self.call(index, replica, purpose);
+        let reading = &mut self.readings[index];
+        if reading.told.has(replica) {
+            return self.count(index, replica, Ok(ReplicaAnswer::Full(D::default())));
+        }
+        reading.reports.set(replica, ReplicaOutcome::Timeout);
+        let (set, peer) = (&reading.set, reading.set.peer(replica));
+        if self.is_hedge {
+            self.race_at = self.race_at.min(Instant::now() + peer.latency.hedge_after());
+        }
+        let want = if let Purpose::Ask(want) = purpose { want } else { Want::Full };
+        let request =
+            D::request(reading.subject, set.vnode_at(replica), want, set.is_stand_in(replica));
+        match purpose {
+            Purpose::AskAlone => self.calls.ask_alone(peer, call, request),
+            _ => self.calls.ask(peer, call, request),
+        }
+    }
+
+    /// Asks a fallback for its hints, in place of a replica that does not answer. False if no fallback is left.
+    fn ask_spare(&mut self, index: usize, replica: ReplicaIndex) -> bool {
+        let call = self.call(index, replica, Purpose::AskAlone);
+        let reading = &mut self.readings[index];
+        let Some(spare) = reading.set.spares().get(reading.replaced.len()) else { return false };
+        reading.replaced.push(replica);
+        let request = D::request(reading.subject, reading.set.vnode, Want::Full, true);
+        self.calls.ask_alone(spare, call, request);
+        true
+    }
+
+    /// Sends the merged record to a replica, for an outcome that waits for it.
+    fn repair_now(&mut self, index: usize, replica: ReplicaIndex) {
+        let call = self.call(index, replica, Purpose::Repair);
+        let reading = &mut self.readings[index];
+        if reading.replaced.contains(&replica) {
+            // The replica can't be reached. It is repaired once it is back.
+            let commands = reading.core.repaired(replica);
+            return self.carry_out(index, commands);
+        }
+        // An earlier command of the same step may have finished the read.
+        let Some(merged) = reading.core.merged() else { return };
+        let (path, mut record) = merged.repair(reading.subject).expect("only records repair");
+        record.record = self.coordinator.runtime.memory.clients.count(record.record);
+        self.calls.give((&reading.set, replica), call, path, record);
+    }
+
+    fn take(&mut self, call: ReadCall, answer: Answered) {
+        let ReadCall { reading: index, attempt, replica, purpose } = call;
+        if purpose == Purpose::Repair {
+            self.coordinator.runtime.metrics.read_repair(if answer.is_ok() {
+                "ok"
+            } else {
+                "failed"
+            });
+        }
+        let is_packed = self.readings.len() > 1;
+        let reading = &mut self.readings[index];
+        if reading.attempt != attempt || reading.outcome.is_some() {
             return;
         }
-        self.race_at = self.race_at.min(Instant::now() + FAIL_OVER_AFTER);
-        let merged = self.core.merged().and_then(D::stored);
-        let mut stored = merged.expect("only reads of whole records mend");
-        stored.record = self.coordinator.runtime.memory.clients.count(stored.record);
-        let repair = self.coordinator.repair(self.set, replica, stored, self.job);
-        self.events.push(Box::pin(async move { Event::Repaired(replica, repair.await) }));
-    }
-
-    fn take(&mut self, event: Event<D>) -> Vec<GetCommand> {
-        match event {
-            Event::Answered(_, Ok(ReplicaAnswer::Full(read)))
-                if !self
-                    .share
-                    .has_room(&self.coordinator.runtime.memory.clients, read.value_bytes()) =>
+        match (purpose, answer) {
+            (Purpose::Repair, answer) => {
+                let commands = match answer {
+                    Ok(Answer::Merged(_)) => reading.core.repaired(replica),
+                    other => {
+                        let failure = other.err().unwrap_or(PeerFailure::WrongAnswer);
+                        reading.is_overtaken |=
+                            matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)));
+                        reading.reports.set(replica, failure.outcome());
+                        reading.core.repair_failed(replica)
+                    }
+                };
+                self.carry_out(index, commands);
+            }
+            (Purpose::Ask(Want::Digest), Ok(Answer::Digest(digest))) => {
+                self.count(index, replica, Ok(ReplicaAnswer::Digest(digest)));
+            }
+            // The record did not fit into the answer to a batch.
+            (Purpose::Ask(Want::Full), Err(PeerFailure::Refused(Refusal::TooLate)))
+                if is_packed =>
             {
-                vec![GetCommand::Fail]
+                self.ask(index, replica, Purpose::AskAlone);
             }
-            Event::Answered(replica, Ok(answer)) => {
-                self.reports.set(replica, ReplicaOutcome::Ok);
-                self.core.answered(replica, answer)
-            }
-            Event::Answered(replica, Err(PeerFailure::Transport(_))) if self.ask_spare(replica) => {
-                Vec::new()
-            }
-            Event::Answered(replica, Err(failure)) => {
-                let is_damaged = matches!(failure, PeerFailure::Refused(Refusal::Quarantined));
-                self.damaged += u8::from(is_damaged);
-                self.reports.set(replica, failure.outcome());
-                self.core.failed(replica)
-            }
-            Event::Repaired(replica, Ok(())) => self.core.repaired(replica),
-            Event::Repaired(replica, Err(failure)) => {
-                self.is_overtaken |=
-                    matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)));
-                self.reports.set(replica, failure.outcome());
-                self.core.repair_failed(replica)
+            (_, answer) => {
+                let parsed = answer.and_then(|answer| D::parse(reading.subject, answer));
+                let room = &self.coordinator.runtime.memory.clients;
+                match parsed {
+                    Ok(read) if !reading.share.has_room(room, read.value_bytes()) => {
+                        self.end(index, Err(OperationError::Overloaded));
+                    }
+                    Err(PeerFailure::Transport(_)) if self.ask_spare(index, replica) => {}
+                    parsed => self.count(index, replica, parsed.map(ReplicaAnswer::Full)),
+                }
             }
         }
     }
 
-    /// Asks one more replica because the others are slow. The first time this is a hedge, which the
-    /// budget has to allow. After that the replica counts as silent, and another one is asked in
-    /// any case.
-    fn race(&mut self) -> Vec<GetCommand> {
+    /// Tells a reading's core what a replica has answered.
+    fn count(
+        &mut self,
+        index: usize,
+        replica: ReplicaIndex,
+        answer: Result<ReplicaAnswer<D>, PeerFailure>,
+    ) {
+        let reading = &mut self.readings[index];
+        let commands = match answer {
+            Ok(answer) => {
+                reading.reports.set(replica, ReplicaOutcome::Ok);
+                reading.core.answered(replica, answer)
+            }
+            Err(failure) => {
+                reading.is_damaged |= failure == PeerFailure::Refused(Refusal::Quarantined);
+                reading.reports.set(replica, failure.outcome());
+                reading.core.failed(replica)
+            }
+        };
+        self.carry_out(index, commands);
+    }
+
+    /// Asks one more replica for each open reading.
+    fn race(&mut self) {
         self.race_at = Instant::now() + FAIL_OVER_AFTER;
-        let is_hedge = std::mem::replace(&mut self.is_hedge, false);
+        let is_hedge = std::mem::take(&mut self.is_hedge);
         if is_hedge && !self.coordinator.hedging.spend() {
-            return Vec::new();
+            return;
         }
-        let commands = self.core.hedge();
-        match (commands.is_empty(), is_hedge) {
-            (true, _) => {}
-            (false, true) => self.coordinator.runtime.metrics.hedged_read(),
-            (false, false) => self.coordinator.runtime.metrics.failed_over_read(),
+        for index in 0..self.readings.len() {
+            let reading = &mut self.readings[index];
+            let commands =
+                if reading.outcome.is_none() { reading.core.hedge() } else { Vec::new() };
+            match (commands.is_empty(), is_hedge) {
+                (true, _) => {}
+                (false, true) => self.coordinator.runtime.metrics.hedged_read(),
+                (false, false) => self.coordinator.runtime.metrics.failed_over_read(),
+            }
+            self.carry_out(index, commands);
         }
-        commands
     }
 
-    fn conclude(self, ended: Ended) -> Result<Found<D>, OperationError> {
-        let reached = |got: u8| self.reports.reached(self.set, got, required_of(&self.job.groups));
-        match ended {
-            Ended::Finished => {
-                let finished = self.core.finish();
-                let (reached, replaced) = (reached(finished.got), self.replaced);
-                Ok(Found { finished, reached, time_ms: self.begun_ms, replaced })
+    fn finish(&mut self, index: usize) {
+        let runtime = &self.coordinator.runtime;
+        let reading = &self.readings[index];
+        // By this node's clock or by that of a replica, a value has expired since the read began.
+        let has_expired =
+            |merged: &D| merged.expires_between(reading.begun_ms, runtime.shared_ms());
+        if reading.core.merged().is_some_and(has_expired) && self.begin_again(index) {
+            return;
+        }
+        let reading = &mut self.readings[index];
+        let (finished, set) = (reading.core.finish(), &*reading.set);
+        // A replica that a fallback stands in for is repaired once it is back.
+        let mut stale =
+            finished.stale.iter().filter(|replica| !set.is_stand_in(**replica)).peekable();
+        let needs_repair = stale.peek().is_some();
+        if needs_repair && let Some((path, mut record)) = finished.merged.repair(reading.subject) {
+            record.record = runtime.memory.clients.count(record.record);
+            for &replica in stale {
+                let (attempt, purpose) = (reading.attempt, Purpose::Repair);
+                let call = ReadCall { reading: index, attempt, replica, purpose };
+                self.calls.give((set, replica), call, path.clone(), record.clone());
             }
-            Ended::Failed if self.damaged > 0 => {
-                Err(OperationError::Damaged(reached(self.core.got())))
+        }
+        let reached = reading.reports.reached(set, finished.got, reading.required);
+        let (time_ms, replaced) = (reading.begun_ms, std::mem::take(&mut reading.replaced));
+        self.end(index, Ok(Found { finished, reached, time_ms, needs_repair, replaced }));
+    }
+
+    fn fail(&mut self, index: usize) {
+        let reading = &self.readings[index];
+        let reached = reading.reports.reached(&reading.set, reading.core.got(), reading.required);
+        let (maybe_applied, context) = (false, None);
+        // Calls also end at the deadline, so a failure then is a timeout.
+        let error = if Instant::now() >= self.terms.deadline {
+            OperationError::Timeout { reached, maybe_applied, context }
+        } else if reading.is_damaged {
+            OperationError::Damaged(reached)
+        } else {
+            OperationError::LevelNotReached { reached, maybe_applied, context }
+        };
+        self.end(index, Err(error));
+    }
+
+    fn fail_all(&mut self) {
+        for index in 0..self.readings.len() {
+            if self.readings[index].outcome.is_none() {
+                self.fail(index);
             }
-            Ended::Failed => Err(OperationError::LevelNotReached {
-                reached: reached(self.core.got()),
-                maybe_applied: false,
-                context: None,
-            }),
-            Ended::TimedOut => Err(OperationError::Timeout {
-                reached: reached(self.core.got()),
-                maybe_applied: false,
-                context: None,
-            }),
+        }
+    }
+
+    fn end(&mut self, index: usize, outcome: Result<Found<D>, OperationError>) {
+        let reading = &mut self.readings[index];
+        reading.core.forget();
+        if reading.outcome.replace(outcome).is_none() {
+            self.open -= 1;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Hinted handoff: finds hints whose targets are back (Dynamo, section 4.6; correctness, section 4), and
 //! drops those that are too old. `replay` delivers them.
 
-mod replay;
+mod deliver;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use crate::node::below::Below;
 use crate::node::disk::Disk;
 use crate::node::layout::{CurrentLayout, ReplicaSet};
 use crate::node::peers::Peers;
+use crate::node::reach::Reach;
 use crate::node::replica::HintStore;
 use crate::node::replica::Replica;
 use crate::node::replica::hints::{PAGE, Target};
@@ -49,6 +50,7 @@ pub struct Handoff {
     replica: Arc<Replica>,
     hint_store: HintStore,
     peers: Arc<Peers>,
+    reach: Reach,
     /// The bytes of records that were sent since the last rest.
     sent_bytes: AtomicU64,
 }
@@ -89,7 +91,16 @@ impl Handoff {
     pub fn new(below: &Below) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         let (hint_store, sent_bytes) = (HintStore::new(&replica), AtomicU64::default());
-        Self { hint_store, runtime, layout, disk, replica, peers, sent_bytes }
+        Self {
+            hint_store,
+            runtime,
+            layout,
+            disk,
+            replica,
+            peers,
+            sent_bytes,
+            reach: Reach::new(below),
+        }
     }
 
     /// Delivers hints as their targets come back, until the node stops.
@@ -249,7 +260,7 @@ impl Handoff {
             let most = if pace.are_clients_served() { BESIDE_CLIENTS } else { entries.len() };
             let (piece, rest) = entries.split_at(most.min(entries.len()));
             entries = rest;
-            let is_brought = self.replay_piece(piece).await;
+            let is_brought = self.deliver_piece(piece).await;
             pace.rest(self.sent_bytes.swap(0, Ordering::Relaxed)).await;
             if !is_brought {
                 return false;

@@ -30,8 +30,15 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a call is tried again while the peer's name is being looked up.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// How soon a newly added replica is asked again.
-const NEW_REPLICA_AFTER: Duration = Duration::from_millis(20);
+/// What all calls for one operation have in common.
+#[derive(Clone, Debug)]
+pub struct CallTerms {
+    /// The cluster state that the operation belongs to.
+    pub at: StateStamp,
+    pub deadline: Instant,
+    /// The client's request, if there is one.
+    pub request_id: Option<RequestId>,
+}
 
 /// A request on its way to an address.
 pub struct Outgoing {
@@ -206,7 +213,7 @@ impl Peers {
         }
     }
 
-    /// Calls a node of the layout; counts and times the call. The request belongs to the epoch
+    /// Calls a node of the layout, which may be this one. Counts and times calls to others. The request belongs to the epoch
     /// `at`. A peer that does not know that epoch is told the state and asked again, except for
     /// forwarded writes. If the peer is ahead, this node adopts its state before it returns
     /// [`Refusal::StaleEpoch`], if that is possible in time.
@@ -218,6 +225,10 @@ impl Peers {
         deadline: Instant,
         request_id: Option<RequestId>,
     ) -> Result<Answer, PeerFailure> {
+        if let Some(this) = self.this_if(peer) {
+            let reply = this.answer(request, CallTerms { at: *at, deadline, request_id }).await;
+            return reply.map_err(PeerFailure::Refused);
+        }
         let (name, lane) = request.kind();
         let begun = Instant::now();
         let to = Some(peer.incarnation);
@@ -279,12 +290,7 @@ impl Peers {
     }
 
     /// Adopts the state of a peer that is ahead.
-    pub(super) async fn catch_up(
-        self: &Arc<Self>,
-        at: &StateStamp,
-        peer: &Peer,
-        deadline: Instant,
-    ) {
+    pub async fn catch_up(self: &Arc<Self>, at: &StateStamp, peer: &Peer, deadline: Instant) {
         let epochs = self.layout.present.clone();
         let _one = tokio::select! {
         biased;
@@ -413,43 +419,7 @@ impl Peers {
     }
 }
 
-/// Whether a node may just not serve yet.
-fn is_not_there_yet(failure: &PeerFailure) -> bool {
-    match failure {
-        PeerFailure::Transport(error) => error.is_not_sent(),
-        PeerFailure::Refused(refusal) => *refusal == Refusal::NotServing,
-        PeerFailure::WrongAnswer => false,
-    }
-}
-
 /// When a request that came with this much time left must be done.
 pub fn deadline_of(envelope: &Envelope) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(envelope.timeout_ms))
-}
-
-impl Peers {
-    /// Calls a replica for a write or a repair. A replica that was just added may not serve yet, so
-    /// it is asked again until the deadline.
-    pub async fn call_replica(
-        self: &Arc<Self>,
-        at: &StateStamp,
-        (peer, is_new): (&Peer, bool),
-        request: Request,
-        deadline: Instant,
-        request_id: RequestId,
-    ) -> Result<Answer, PeerFailure> {
-        if !is_new {
-            return self.call(at, peer, request, deadline, Some(request_id)).await;
-        }
-        let is_in_time = || Instant::now() + NEW_REPLICA_AFTER < deadline;
-        loop {
-            let request_id = Some(request_id.clone());
-            match self.call(at, peer, request.clone(), deadline, request_id).await {
-                Err(failure) if is_not_there_yet(&failure) && is_in_time() => {
-                    tokio::time::sleep(NEW_REPLICA_AFTER).await;
-                }
-                answer => return answer,
-            }
-        }
-    }
 }

@@ -2,16 +2,16 @@
 
 pub mod calls;
 pub mod membership;
-mod together;
 
 use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::time::Instant;
 
+use self::calls::CallTerms;
 use self::membership::Membership;
 use crate::node::layout::{CurrentLayout, Layout, Peer};
 use crate::node::runtime::Runtime;
-use crate::peer::messages::Hello;
+use crate::peer::messages::{Hello, Reply, Request};
 use crate::peer::{Condition, PeerAddress, Transport};
 use crate::storage::BoxFuture;
 use crate::types::NodeId;
@@ -26,14 +26,27 @@ pub trait Learn: Send + Sync {
     ) -> BoxFuture<'static, ()>;
 }
 
+/// Answers the calls that this node makes to itself. They are not encoded, and they need no connection.
+pub trait ThisNode: Send + Sync {
+    fn answer(self: Arc<Self>, request: Request, terms: CallTerms) -> BoxFuture<'static, Reply>;
+
+    /// Answers the requests of a batch.
+    fn answer_all(
+        self: Arc<Self>,
+        requests: Vec<Request>,
+        terms: CallTerms,
+    ) -> BoxFuture<'static, Vec<Reply>>;
+}
+
 /// See the module's head.
 pub struct Peers {
-    runtime: Arc<Runtime>,
+    pub runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     pub transport: Arc<dyn Transport>,
     pub membership: Membership,
     /// Weak, because it calls peers itself.
     learner: OnceLock<Weak<dyn Learn>>,
+    this: OnceLock<Weak<dyn ThisNode>>,
 }
 
 impl Peers {
@@ -44,12 +57,24 @@ impl Peers {
     ) -> Self {
         let (runtime, layout) = (Arc::clone(runtime), Arc::clone(layout));
         let (membership, learner) = (Membership::new(), OnceLock::new());
-        Self { runtime, layout, transport, membership, learner }
+        Self { runtime, layout, transport, membership, learner, this: OnceLock::new() }
     }
 
     /// Sets what adopts later cluster states. To be called once.
     pub fn set_learner(&self, learner: Weak<dyn Learn>) {
         drop(self.learner.set(learner));
+    }
+
+    /// Sets what answers calls to this node. To be called once.
+    pub fn set_this(&self, this: Weak<dyn ThisNode>) {
+        drop(self.this.set(this));
+    }
+
+    /// This node, if the peer is this node.
+    pub fn this_if(&self, peer: &Peer) -> Option<Arc<dyn ThisNode>> {
+        let identity = &self.runtime.opened.identity;
+        let is_this = peer.incarnation == identity.incarnation && peer.id == identity.node;
+        self.this.get().filter(|_| is_this)?.upgrade()
     }
 
     fn learner(&self) -> Option<Arc<dyn Learn>> {

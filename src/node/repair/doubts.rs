@@ -16,7 +16,7 @@ use crate::node::disk::directory::DirectoryError;
 use crate::node::layout::{CurrentLayout, Place};
 use crate::node::repair::indexed::read_page;
 use crate::node::replica::Replica;
-use crate::node::replica::edit::{Edit, Health, Next, Stored, Terms};
+use crate::node::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
 use crate::node::replica::imprint::Imprint;
 use crate::node::replica::trees::PAGE;
 use crate::node::runtime::Runtime;
@@ -187,9 +187,9 @@ impl Doubts {
 
     /// Checks one record that may be missing or outdated, and corrects it or quarantines its key.
     async fn settle_doubt(&self, place: &Place) -> anyhow::Result<()> {
-        let terms = Terms { syncing: Syncing::Always, ..Terms::verifying() };
+        let terms = ChangeTerms { syncing: Syncing::Always, ..ChangeTerms::verifying() };
         let (_, done) = self.replica.change(place, Doubted, &terms).await?;
-        Ok(done.wait().await?)
+        Ok(done.await?)
     }
 }
 

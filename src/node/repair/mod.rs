@@ -17,6 +17,7 @@ use crate::node::below::Below;
 use crate::node::disk::Disk;
 use crate::node::layout::CurrentLayout;
 use crate::node::peers::Peers;
+use crate::node::reach::Reach;
 use crate::node::replica::Disposal;
 use crate::node::replica::Replica;
 use crate::node::runtime::Runtime;
@@ -35,6 +36,7 @@ pub struct Repair {
     replica: Arc<Replica>,
     disposal: Disposal,
     peers: Arc<Peers>,
+    reach: Reach,
     /// How far this node's replicas agree with others.
     pub proofs: Proofs,
 }
@@ -50,6 +52,7 @@ impl Repair {
             disk,
             replica,
             peers,
+            reach: Reach::new(below),
         }
     }
 

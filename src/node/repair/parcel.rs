@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::node::layout::{Peer, Place};
 use crate::node::peers::calls::PeerFailure;
+use crate::node::reach::RecordSource;
 use crate::node::repair::Repair;
 use crate::node::repair::exchange::{
     CALL_TIMEOUT, Failure, KEYS_AT_ONCE, LEAVES_AT_ONCE, Moved, RECORD_BYTES, call, path_bytes,
@@ -21,7 +22,7 @@ use crate::peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, R
 use crate::protocol::cluster::StateStamp;
 use crate::protocol::merkle::LeafIndex;
 use crate::storage::Syncing;
-use crate::types::{KeyPath, PurgeNumber, VnodeId};
+use crate::types::{KeyPath, VnodeId};
 
 /// How many more messages one comparison may send about the leaves of a vnode, beyond the first
 /// ones. The next comparison does the rest. This bounds what a faulty peer can ask for.
@@ -222,23 +223,22 @@ impl<'a> Parcel<'a> {
             if batch.is_empty() {
                 return Ok(());
             }
-            let sent: Vec<(VnodeId, Vec<KeyPath>)> = batch
-                .iter()
-                .map(|(vnode, records)| (*vnode, records.iter().map(|(p, _)| p.clone()).collect()))
-                .collect();
-            let request = Request::Deliver(std::mem::take(&mut batch).into_iter().collect());
+            let sent: Vec<(VnodeId, Records)> = std::mem::take(&mut batch).into_iter().collect();
+            let request = Request::Deliver(sent.clone());
             let answers = match call(self.repair, &self.at, self.peer, request).await? {
                 Answer::Delivered(answers) if answers.len() == sent.len() => answers,
                 _ => return Err(PeerFailure::WrongAnswer),
             };
             let mut met = Vec::new();
-            for ((vnode, paths), answer) in sent.into_iter().zip(answers) {
+            for ((vnode, records), answer) in sent.into_iter().zip(answers) {
                 match answer {
-                    Ok(answer) => met.push((vnode, different(paths, answer))),
-                    // Purged meanwhile: read again, the records are what is left.
+                    Ok(answer) => met.push((vnode, different(records, answer))),
                     Err(Refusal::StalePurge(number)) => {
-                        let again = self.read_again(vnode, paths, number).await;
-                        batch.extend(again.map(|again| (vnode, again)));
+                        let source = RecordSource::Replica(vnode);
+                        match self.repair.reach.read_again(source, vnode, records, number).await {
+                            Ok(again) => drop(batch.insert(vnode, again)),
+                            Err(refusal) => self.fail(vnode, PeerFailure::Refused(refusal)),
+                        }
                     }
                     Err(refusal) => {
                         self.refused.insert(vnode);
@@ -253,31 +253,9 @@ impl<'a> Parcel<'a> {
         });
         Ok(())
     }
-
-    /// Reads some keys again, once this node has adopted a purge number.
-    async fn read_again(
-        &mut self,
-        vnode: VnodeId,
-        paths: Vec<KeyPath>,
-        number: PurgeNumber,
-    ) -> Option<Records> {
-        if let Err(refusal) = self.repair.replica.meet_purge_number(vnode, number).await {
-            self.fail(vnode, PeerFailure::Refused(refusal));
-            return None;
-        }
-        let mut again = Records::new();
-        for path in paths {
-            if let Ok(Some(carried)) =
-                self.repair.replica.carried(&Place::new(vnode, path.clone())).await
-            {
-                again.push((path, carried));
-            }
-        }
-        Some(again)
-    }
 }
 
 /// The different records that the peer has in place of the sent ones.
-fn different(paths: Vec<KeyPath>, met: Vec<Option<Carried>>) -> Records {
-    paths.into_iter().zip(met).filter_map(|(path, met)| Some((path, met?))).collect()
+fn different(sent: Records, met: Vec<Option<Carried>>) -> Records {
+    sent.into_iter().zip(met).filter_map(|((path, _), met)| Some((path, met?))).collect()
 }

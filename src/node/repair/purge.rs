@@ -356,18 +356,10 @@ impl Round<'_> {
     }
 
     async fn one(&self, peer: &Arc<Peer>, order: PurgeOrder) -> Result<PurgeAnswer, Stop> {
-        let answer = if peer.id == self.repair.runtime.settings.id {
-            self.repair.answer_purge(&self.layout.stamp, self.vnode, order).await?
-        } else {
-            let request = Request::Purge { vnode: self.vnode, order };
-            let phase = self.repair.runtime.phase();
-            tokio::select! {
-                biased;
-                _ = phase.wait_for(|phase| phase.is_over()) => return Err(Refusal::NotServing.into()),
-                answer = self.repair.peers.call(&self.layout.stamp, peer, request, Instant::now() + ORDER_TIMEOUT, None) => answer?,
-            }
-        };
-        match answer {
+        let (request, deadline) =
+            (Request::Purge { vnode: self.vnode, order }, Instant::now() + ORDER_TIMEOUT);
+        match self.repair.peers.call_until_stop(&self.layout.stamp, peer, request, deadline).await?
+        {
             Answer::Purge(answer) => Ok(answer),
             _ => Err(PeerFailure::WrongAnswer.into()),
         }

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use crate::node::layout::Place;
 use crate::node::repair::Repair;
 use crate::node::repair::purge::CHANGES_AT_ONCE;
-use crate::node::replica::edit::{Changed, Edit, Health, Next, Stored, Terms};
+use crate::node::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored};
 use crate::node::replica::imprint::{Deleted, Imprint};
 use crate::node::replica::reading::warm;
 use crate::node::replica::sending::Sending;
@@ -178,8 +178,8 @@ impl Repair {
             let edits: Vec<(Place, E)> = edits.collect();
             // Read from disk before the locks are taken, so that clients don't wait for it.
             warm(&self.replica, edits.iter().map(|(place, _)| place)).await;
-            let (changed, done) = self.replica.change_all(edits, &Terms::at(*at)).await;
-            let is_durable = done.wait().await.is_ok();
+            let (changed, done) = self.replica.change_all(edits, &ChangeTerms::at(*at)).await;
+            let is_durable = done.await.is_ok();
             all.extend(changed.into_iter().map(|changed| changed.ok().filter(|_| is_durable)));
         }
         all

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::node::layout::Place;
 use crate::node::repair::Repair;
 use crate::node::repair::indexed::{Indexed, read_page};
-use crate::node::replica::edit::{Health, Look, Terms};
+use crate::node::replica::edit::{ChangeTerms, Health, Look};
 use crate::node::replica::trees::PAGE;
 use crate::node::runtime::pace::Pace;
 use crate::node::runtime::runner::{Recurring, Report, Stand};
@@ -148,7 +148,7 @@ impl Repair {
     /// changed between the two looks, so only what is found under the key's lock counts.
     async fn look_again(self: &Arc<Self>, place: &Place) -> Result<Health, ReadError> {
         let (replica, place) = (Arc::clone(&self.replica), place.clone());
-        let looking = async move { replica.change(&place, Look, &Terms::verifying()).await };
+        let looking = async move { replica.change(&place, Look, &ChangeTerms::verifying()).await };
         match self.runtime.tasks.in_foreground(looking).await {
             // If a crash loses the repair, the next scrub finds the damage again.
             Ok((changed, _)) => Ok(changed.health),

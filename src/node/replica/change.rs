@@ -4,7 +4,7 @@
 //! lock the key ─▶ read ─▶ the edit says what comes next ─▶ one batch: record, indexes, hints ─▶ unlock
 //! ```
 //!
-//! A separate task holds the lock until the batch is durable or has failed (correctness, section 2), even if
+//! The lock is held until the batch is durable or has failed (correctness, section 2), even if
 //! the caller stops waiting. So no change builds on a batch whose outcome is unknown, and a failed batch
 //! fails only the changes that were grouped with it.
 
@@ -14,13 +14,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use smallvec::{SmallVec, smallvec};
 use tokio::time::timeout_at;
 
 use crate::node::disk::Disk;
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
-use crate::node::replica::edit::{Changed, Done, Edit, Health, Stored, Terms, WhenFull};
+use crate::node::replica::edit::{
+    ChangeTerms, Changed, Committing, Edit, Health, Stored, WhenFull,
+};
 use crate::node::replica::hints::HintsOfBatch;
 use crate::node::replica::imprint::{Imprint, ImprintChange};
 use crate::node::replica::locks::KeyGuard;
@@ -30,8 +31,9 @@ use crate::node::replica::vnodes::Retirement;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::Refusal;
 use crate::protocol::causality::{Record, decode_with_digest};
-use crate::storage::{Batch, CommitError, EngineError, Space, Syncing};
+use crate::storage::{Batch, CommitError, Space, Syncing};
 use crate::telemetry::Scope;
+use crate::types::NodeId;
 
 /// A change whose batch is on its way.
 #[derive(Debug)]
@@ -41,13 +43,17 @@ pub(super) struct Queued {
     pub(super) ends_quarantine: bool,
 }
 
-/// What is held until a batch has ended.
-struct Held {
-    changes: SmallVec<[Queued; 1]>,
+/// The latest record of a key that comes more than once in a batch, and where its change is queued.
+type Repeated = Option<(usize, Box<Record>, Imprint)>;
+
+/// A batch, and what is held until it has ended.
+struct Changing {
+    batch: Batch,
+    changes: Vec<Queued>,
     /// The batch holds a new dot, which other nodes may know of.
     is_minted: bool,
-    _hints: HintsOfBatch,
-    _guard: KeyGuard,
+    hints: HintsOfBatch,
+    guard: KeyGuard,
 }
 
 impl Replica {
@@ -59,119 +65,92 @@ impl Replica {
         self: &Arc<Self>,
         place: &Place,
         edit: E,
-        terms: &Terms,
-    ) -> Result<(Changed, Done), E::Refused> {
-        // What few changes wait for is boxed, here and below: the futures of all would be as large as the largest.
-        let guard = match self.locks.lock_at_once(place.key()) {
-            Some(guard) => guard,
-            None => Box::pin(in_time(terms, self.locks.lock(place.key()))).await?,
-        };
-        self.admit_by(terms, &guard)?;
-        let stored = self.stored(place, terms, &guard).await?;
-        let next = edit.next(&stored)?;
-        self.prepare(place, &stored, &next, &guard).await?;
-        let staged = self.stage(place, stored, next, terms)?;
-        let mut batch = Batch::default();
-        let queued = self.add_to(&mut batch, place, &staged);
-        if !batch.is_empty() {
-            refuse_if_full(&self.disk, terms, staged.stores_a_value())?;
-        }
-        let hints = match terms.keep_for.as_slice() {
-            [] => HintsOfBatch::default(),
-            targets => Box::pin(self.hints.hints_for_absent(place, targets)).await,
-        };
-        batch.append(hints.batch.clone());
-        let Staged { changed, .. } = staged;
-        if batch.is_empty() {
-            return Ok((changed, self.already_there(&[place], terms)));
-        }
-        let is_minted = changed.wrote.is_some();
-        let held = Held { changes: smallvec![queued], is_minted, _hints: hints, _guard: guard };
-        let done = self.commit((batch, terms.syncing), held)?;
-        Ok((changed, done))
+        terms: &ChangeTerms,
+    ) -> Result<(Changed, Committing), E::Refused> {
+        let (mut changed, committing) = self.change_all(vec![(place.clone(), edit)], terms).await;
+        Ok((changed.swap_remove(0)?, committing))
     }
 
-    /// Changes many records in one batch. Each edit sees the result of those before it. If one is refused,
-    /// the others still apply.
+    /// Changes records in one batch. Each edit sees the result of those before it. If one is refused, the others still
+    /// apply.
     pub async fn change_all<E: Edit>(
         self: &Arc<Self>,
         edits: Vec<(Place, E)>,
-        terms: &Terms,
-    ) -> (Vec<Result<Changed, E::Refused>>, Done) {
-        let lock = self.locks.lock_all(edits.iter().map(|(place, _)| &place.key()[..]));
-        let locked = in_time(terms, lock).await;
-        let admitted = locked.and_then(|guard| self.admit_by(terms, &guard).map(|()| guard));
-        let guard = match admitted {
-            Ok(guard) => guard,
-            Err(refusal) => return refuse_all(edits.len(), &refusal),
+        terms: &ChangeTerms,
+    ) -> (Vec<Result<Changed, E::Refused>>, Committing) {
+        let count = edits.len();
+        if count == 0 {
+            return (Vec::new(), Committing::default());
+        }
+        let keys = || edits.iter().map(|(place, _)| &place.key()[..]);
+        // What few changes wait for is boxed, here and below. Otherwise all futures would be as large as the largest.
+        let locked = match self.locks.lock_at_once(keys()) {
+            Some(guard) => Ok(guard),
+            None => Box::pin(in_time(terms, self.locks.lock_all(keys()))).await,
         };
-        let mut batch = Batch::default();
-        let mut queued: BTreeMap<Bytes, Queued> = BTreeMap::new();
-        // The latest record of each key that comes more than once.
-        let mut left: BTreeMap<Bytes, (Box<Record>, Imprint)> = repeated(&edits);
-        let mut all = Vec::with_capacity(edits.len());
-        let mut places = Vec::with_capacity(edits.len());
-        let mut stores_a_value = false;
+        let guard = match locked.and_then(|guard| self.admit_by(terms, &guard).map(|()| guard)) {
+            Ok(guard) => guard,
+            Err(refusal) => return refuse_all(count, &refusal),
+        };
+        let (batch, changes, hints) =
+            (Batch::default(), Vec::with_capacity(count), HintsOfBatch::default());
+        let mut changing = Changing { batch, changes, is_minted: false, hints, guard };
+        let (mut repeated, mut all) = (repeated(&edits), Vec::with_capacity(count));
+        let mut hinted: Vec<(Place, Vec<NodeId>)> = Vec::new();
         for (place, edit) in edits {
-            let known = left.get(place.key()).filter(|_| queued.contains_key(place.key())).cloned();
-            let staged = self.change_one_of_all(&place, edit, known, terms, &guard).await;
-            all.push(staged.map(|staged| {
-                let next = self.add_to(&mut batch, &place, &staged);
-                stores_a_value |= staged.stores_a_value();
-                if let Some(left) = left.get_mut(place.key()) {
-                    *left = (staged.changed.record.clone(), staged.changed.after);
-                }
-                let before = queued.get(place.key()).map(|queued| queued.change.before);
-                let change =
-                    ImprintChange { before: before.unwrap_or(next.change.before), ..next.change };
-                queued.insert(place.key().clone(), Queued { change, ..next });
-                staged.changed
-            }));
-            places.push(place);
+            let (targets, earlier) = (edit.hinted().to_vec(), repeated.get_mut(place.key()));
+            let known = earlier.as_deref().and_then(Option::as_ref);
+            all.push(self.staged(&place, edit, known, terms, &changing.guard).await.map(
+                |staged| {
+                    if !targets.is_empty() {
+                        hinted.push((place.clone(), targets));
+                    }
+                    self.add_to(&mut changing, place, &staged, earlier);
+                    staged.changed
+                },
+            ));
         }
-        if batch.is_empty() {
-            let places: Vec<&Place> = places.iter().collect();
-            return (all, self.already_there(&places, terms));
+        if changing.batch.is_empty() {
+            return (all, self.already_there(&changing.changes, terms));
         }
-        if let Err(refusal) = refuse_if_full(&self.disk, terms, stores_a_value) {
-            return refuse_all(all.len(), &refusal);
+        for (place, targets) in &hinted {
+            Box::pin(self.hints.add_for_absent(&mut changing.hints, place, targets)).await;
         }
-        let is_minted = all.iter().flatten().any(|changed| changed.wrote.is_some());
-        let (changes, hints) = (queued.into_values().collect(), HintsOfBatch::default());
-        match self.commit(
-            (batch, terms.syncing),
-            Held { changes, is_minted, _hints: hints, _guard: guard },
-        ) {
-            Ok(done) => (all, done),
-            Err(refusal) => refuse_all(all.len(), &refusal),
+        match self.commit(changing, terms.syncing) {
+            Ok(committing) => (all, committing),
+            Err(refusal) => refuse_all(count, &refusal),
         }
     }
 
-    async fn change_one_of_all<E: Edit>(
+    /// Computes one change. `known` is what an earlier edit of the batch has made of the record.
+    async fn staged<E: Edit>(
         self: &Arc<Self>,
         place: &Place,
         edit: E,
-        known: Option<(Box<Record>, Imprint)>,
-        terms: &Terms,
+        known: Option<&(usize, Box<Record>, Imprint)>,
+        terms: &ChangeTerms,
         held: &KeyGuard,
     ) -> Result<Staged, E::Refused> {
         let stored = match known {
-            Some((record, imprint)) => Stored { record, imprint, health: Health::Sound },
+            Some((_, record, imprint)) => {
+                Stored { record: record.clone(), imprint: *imprint, health: Health::Sound }
+            }
             None => self.stored(place, terms, held).await?,
         };
         let next = edit.next(&stored)?;
         self.prepare(place, &stored, &next, held).await?;
-        Ok(self.stage(place, stored, next, terms)?)
+        let staged = self.stage(place, stored, next, terms)?;
+        refuse_if_full(&self.disk, terms, &staged)?;
+        Ok(staged)
     }
 
     /// Checks the terms under a key's lock.
-    fn admit_by(&self, terms: &Terms, held: &KeyGuard) -> Result<(), Refusal> {
+    fn admit_by(&self, terms: &ChangeTerms, held: &KeyGuard) -> Result<(), Refusal> {
         if let Some(at) = &terms.at {
             self.admit(at, held)?;
         }
         match terms.when_full {
             WhenFull::Done => Ok(()),
-            WhenFull::Refused => self.disk.refuse_writes(),
             WhenFull::RefusedIfItWrites => self.disk.refuse_while_failing(),
         }
     }
@@ -181,7 +160,7 @@ impl Replica {
     async fn stored(
         self: &Arc<Self>,
         place: &Place,
-        terms: &Terms,
+        terms: &ChangeTerms,
         held: &KeyGuard,
     ) -> Result<Stored, Refusal> {
         if terms.verify {
@@ -217,7 +196,15 @@ impl Replica {
     }
 
     /// Adds to a batch all that a change writes.
-    fn add_to(&self, batch: &mut Batch, place: &Place, staged: &Staged) -> Queued {
+    fn add_to(
+        &self,
+        changing: &mut Changing,
+        place: Place,
+        staged: &Staged,
+        repeated: Option<&mut Repeated>,
+    ) {
+        let Changing { batch, changes, is_minted, .. } = changing;
+        *is_minted |= staged.changed.wrote.is_some();
         match &staged.act {
             Act::Nothing => {}
             Act::Put(record) => batch.put(Space::Records, place.key().clone(), record.clone()),
@@ -227,16 +214,29 @@ impl Replica {
             batch.delete(Space::Quarantine, place.key().clone());
         }
         let change = staged.in_indexes();
-        change.add_to(batch, place, self.layout.shape(), self.runtime.time());
-        Queued { place: place.clone(), change, ends_quarantine: staged.ends_quarantine }
+        change.add_to(batch, &place, self.layout.shape(), self.runtime.time());
+        let mut at = changes.len();
+        match repeated.as_deref() {
+            Some(Some((earlier, ..))) => {
+                at = *earlier;
+                changes[at].change.after = change.after;
+                changes[at].ends_quarantine |= staged.ends_quarantine;
+            }
+            _ => changes.push(Queued { place, change, ends_quarantine: staged.ends_quarantine }),
+        }
+        if let Some(repeated) = repeated {
+            *repeated = Some((at, staged.changed.record.clone(), staged.changed.after));
+        }
     }
 
     /// Queues a batch. If the store refuses it at once, this fails before anyone has seen a dot of it.
     fn commit(
         self: &Arc<Self>,
-        (batch, syncing): (Batch, Syncing),
-        held: Held,
-    ) -> Result<Done, Refusal> {
+        changing: Changing,
+        syncing: Syncing,
+    ) -> Result<Committing, Refusal> {
+        let Changing { mut batch, changes, is_minted, mut hints, guard } = changing;
+        batch.append(std::mem::take(&mut hints.batch));
         let mut span = Scope::begin_span(|branch| branch.part("commit"));
         let mut queued = self.disk.queue(batch, syncing);
         let at_once = (&mut queued).now_or_never();
@@ -244,8 +244,8 @@ impl Replica {
             self.note_failed_batch(error);
             return Err(Refusal::StoreFailed);
         }
-        let replica = Arc::clone(self);
-        let applied = self.runtime.tasks.spawn(async move {
+        let (replica, tracked) = (Arc::clone(self), self.runtime.tasks.token());
+        let ending = async move {
             let outcome = match at_once {
                 Some(outcome) => outcome,
                 None => queued.await,
@@ -254,14 +254,11 @@ impl Replica {
                 span.fail("failed-batch");
             }
             drop(span);
-            replica.finish(&held.changes, held.is_minted, &outcome).await;
-            drop(held);
+            replica.finish(&changes, is_minted, &outcome).await;
+            drop((hints, guard, tracked));
             outcome
-        });
-        Ok(Done(Some(Box::pin(async move {
-            let died = |error| CommitError::Unknown { cause: EngineError::new(&error) };
-            applied.await.unwrap_or_else(|error| Err(died(error)))
-        }))))
+        };
+        Ok(Committing(Some((Arc::clone(&self.runtime), Box::pin(ending)))))
     }
 
     /// Updates trees and quarantine after a batch, failed or not. Needs the locks of its keys.
@@ -308,43 +305,52 @@ impl Replica {
 
     /// For edits that changed nothing. The stored record has to be durable before the caller reports success,
     /// and one that was received in a transition a moment ago may not be.
-    fn already_there(self: &Arc<Self>, places: &[&Place], terms: &Terms) -> Done {
-        let is_unsynced = |place: &&Place| self.layout.is_received(place.vnode, &place.path);
-        if terms.syncing == Syncing::Later || !places.iter().any(is_unsynced) {
-            return Done(None);
+    fn already_there(self: &Arc<Self>, changes: &[Queued], terms: &ChangeTerms) -> Committing {
+        let is_unsynced =
+            |Queued { place, .. }: &Queued| self.layout.is_received(place.vnode, &place.path);
+        if terms.syncing == Syncing::Later || !changes.iter().any(is_unsynced) {
+            return Committing::default();
         }
-        let replica = Arc::clone(self);
-        Done(Some(Box::pin(async move {
-            replica.disk.commit(Batch::default(), Syncing::AsConfigured).await
-        })))
+        let disk = Arc::clone(&self.disk);
+        let syncing = async move { disk.commit(Batch::default(), Syncing::AsConfigured).await };
+        Committing(Some((Arc::clone(&self.runtime), Box::pin(syncing))))
     }
 }
 
-/// Refuses what a full disk has no room for, now that it is known what is to be written.
-fn refuse_if_full(disk: &Disk, terms: &Terms, stores_a_value: bool) -> Result<(), Refusal> {
-    match terms.when_full {
-        WhenFull::RefusedIfItWrites if stores_a_value => disk.refuse_writes(),
-        WhenFull::RefusedIfItWrites => disk.refuse_deletions(),
-        WhenFull::Done | WhenFull::Refused => Ok(()),
+/// Refuses a change that a full disk has no room for.
+fn refuse_if_full(disk: &Disk, terms: &ChangeTerms, staged: &Staged) -> Result<(), Refusal> {
+    match (terms.when_full, &staged.act) {
+        (WhenFull::Done, _) | (_, Act::Nothing) => Ok(()),
+        _ if staged.stores_a_value() => disk.refuse_writes(),
+        _ => disk.refuse_deletions(),
     }
 }
 
 /// Waits for a lock until the deadline.
-async fn in_time(terms: &Terms, lock: impl Future<Output = KeyGuard>) -> Result<KeyGuard, Refusal> {
+async fn in_time(
+    terms: &ChangeTerms,
+    lock: impl Future<Output = KeyGuard>,
+) -> Result<KeyGuard, Refusal> {
     match terms.deadline {
         Some(deadline) => timeout_at(deadline, lock).await.map_err(|_| Refusal::TooLate),
         None => Ok(lock.await),
     }
 }
 
-fn refuse_all<T, R: From<Refusal>>(count: usize, refusal: &Refusal) -> (Vec<Result<T, R>>, Done) {
-    ((0..count).map(|_| Err(R::from(refusal.clone()))).collect(), Done(None))
+fn refuse_all<T, R: From<Refusal>>(
+    count: usize,
+    refusal: &Refusal,
+) -> (Vec<Result<T, R>>, Committing) {
+    ((0..count).map(|_| Err(R::from(refusal.clone()))).collect(), Committing::default())
 }
 
 /// The keys that come more than once.
-fn repeated<E>(edits: &[(Place, E)]) -> BTreeMap<Bytes, (Box<Record>, Imprint)> {
+fn repeated<E>(edits: &[(Place, E)]) -> BTreeMap<Bytes, Repeated> {
+    if edits.len() < 2 {
+        return BTreeMap::new();
+    }
     let mut keys: Vec<&Bytes> = edits.iter().map(|(place, _)| place.key()).collect();
     keys.sort_unstable();
     let twice = keys.windows(2).filter(|two| two[0] == two[1]);
-    twice.map(|two| (two[0].clone(), (Box::default(), Imprint::Absent))).collect()
+    twice.map(|two| (two[0].clone(), None)).collect()
 }

@@ -3,7 +3,7 @@
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
 use crate::node::replica::change::Queued;
-use crate::node::replica::edit::{Edit, Health, Next, Stored, Terms};
+use crate::node::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
 use crate::node::replica::imprint::{Imprint, ImprintChange};
 use crate::node::replica::locks::KeyGuard;
 use crate::node::replica::quarantine::Quarantine;
@@ -63,9 +63,9 @@ impl Replica {
     /// Takes a key out of quarantine. Returns false if its record was found damaged again, so that
     /// it stays.
     pub async fn release(self: &Arc<Self>, place: &Place) -> Result<bool, Refusal> {
-        let terms = Terms { syncing: Syncing::Always, ..Terms::verifying() };
+        let terms = ChangeTerms { syncing: Syncing::Always, ..ChangeTerms::verifying() };
         let (changed, done) = self.change(place, LeaveQuarantine, &terms).await?;
-        done.wait().await.map_err(|_| Refusal::StoreFailed)?;
+        done.await.map_err(|_| Refusal::StoreFailed)?;
         Ok(changed.health != Health::Damaged)
     }
 }

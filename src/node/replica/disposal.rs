@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::node::layout::{Layout, Place};
 use crate::node::replica::Replica;
-use crate::node::replica::edit::{Edit, Next, Stored, Terms};
+use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
 use crate::node::replica::imprint::leaf_of;
 use crate::node::replica::vnodes::Retirement;
 use crate::node::runtime::instruments::PlantedBug;
@@ -69,12 +69,12 @@ impl Disposal {
 
     /// Drops some records of a bucket that went to another table, in one batch.
     pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
-        let terms = Terms { verify: true, ..Terms::at(layout.stamp) };
+        let terms = ChangeTerms { verify: true, ..ChangeTerms::at(layout.stamp) };
         let replica = Arc::clone(&self.replica);
         let edits: Vec<(Place, Drop)> = places.iter().map(|place| (place.clone(), Drop)).collect();
         let dropping = async move {
             let (dropped, done) = replica.change_all(edits, &terms).await;
-            done.wait().await?;
+            done.await?;
             dropped.into_iter().try_for_each(|dropped| Ok(dropped.map(drop)?))
         };
         self.replica.runtime.tasks.in_foreground(dropping).await

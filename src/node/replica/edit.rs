@@ -1,23 +1,31 @@
 //! How a record may be changed: an edit sees the stored record and decides what to store next. `change` takes
 //! care of the lock, the batch, the indexes and the hints.
 
-use futures_util::FutureExt;
-use futures_util::future::Shared;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use crate::node::replica::imprint::Imprint;
 use crate::node::replica::merge::Received;
+use crate::node::runtime::Runtime;
 use crate::peer::messages::{Carried, Refusal};
 use crate::protocol::causality::{Context, Dot, New, Record};
 use crate::protocol::cluster::StateStamp;
 use crate::storage::{BoxFuture, CommitError, Syncing};
 use crate::types::NodeId;
-use std::time::Duration;
 
 /// One kind of change. It only computes: it reads no clock and no disk, and never waits.
 pub trait Edit: Send {
     /// Why nothing is changed.
     type Refused: From<Refusal> + Send;
+
+    /// The nodes for which the change is kept as a hint, in the same batch.
+    fn hinted(&self) -> &[NodeId] {
+        &[]
+    }
 
     /// What to store in place of `now`.
     ///
@@ -39,7 +47,7 @@ pub struct Stored {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Sound,
-    /// The record's indexes hold this imprint instead of its own. Detected only with [`Terms::verify`].
+    /// The record's indexes hold this imprint instead of its own. Detected only with [`ChangeTerms::verify`].
     WrongIndexes(Imprint),
     /// The record was damaged earlier, and no other replica's record has replaced it yet.
     Quarantined,
@@ -72,8 +80,6 @@ pub enum Next {
 pub enum WhenFull {
     /// It is done all the same.
     Done,
-    /// It is refused before anything is read.
-    Refused,
     /// On a full disk it is refused only if it writes something, and a deletion only once the reserve is used up. So a
     /// full node still confirms to others that it has what they send, and they can drop theirs.
     RefusedIfItWrites,
@@ -81,7 +87,7 @@ pub enum WhenFull {
 
 /// The conditions and options of a change.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct ChangeTerms {
     /// Refused in any other cluster state.
     pub at: Option<StateStamp>,
     /// The latest time to get the lock and, for a new version, to mint its dot.
@@ -92,11 +98,9 @@ pub struct Terms {
     /// Reads the record from the disk, and compares its indexes with it.
     pub verify: bool,
     pub syncing: Syncing,
-    /// Nodes for which the change is kept, in the same batch.
-    pub keep_for: Vec<NodeId>,
 }
 
-impl Default for Terms {
+impl Default for ChangeTerms {
     fn default() -> Self {
         Self {
             at: None,
@@ -105,12 +109,11 @@ impl Default for Terms {
             when_full: WhenFull::Done,
             verify: false,
             syncing: Syncing::AsConfigured,
-            keep_for: Vec::new(),
         }
     }
 }
 
-impl Terms {
+impl ChangeTerms {
     /// For a change that checks the record against its indexes, in any cluster state.
     pub fn verifying() -> Self {
         Self { verify: true, ..Self::default() }
@@ -119,6 +122,11 @@ impl Terms {
     /// For a change that is valid in one cluster state only.
     pub fn at(at: StateStamp) -> Self {
         Self { at: Some(at), ..Self::default() }
+    }
+
+    /// For a change that stores what clients write.
+    pub fn for_clients(at: StateStamp, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), when_full: WhenFull::RefusedIfItWrites, ..Self::at(at) }
     }
 }
 
@@ -145,31 +153,29 @@ pub struct Wrote {
     pub replaced: Vec<Dot>,
 }
 
-/// Lets the caller wait for the end of a change.
-pub struct Done(pub(super) Option<BoxFuture<'static, Result<(), CommitError>>>);
+/// Ends when the batch of a change is durable or has failed; if nothing was changed, when the stored record is durable.
+///
+/// It holds the locks of the batch's keys until then, so await it soon. If it is dropped first, a task takes it over.
+#[derive(Default)]
+pub struct Committing(
+    pub(super) Option<(Arc<Runtime>, BoxFuture<'static, Result<(), CommitError>>)>,
+);
 
-/// The end of a change that many wait for.
-pub type Ended = Shared<BoxFuture<'static, Result<(), CommitError>>>;
+impl Future for Committing {
+    type Output = Result<(), CommitError>;
 
-impl From<Ended> for Done {
-    fn from(ended: Ended) -> Self {
-        Self(Some(Box::pin(ended)))
+    fn poll(mut self: Pin<&mut Self>, context: &mut std::task::Context<'_>) -> Poll<Self::Output> {
+        let Some((_, ending)) = &mut self.0 else { return Poll::Ready(Ok(())) };
+        let outcome = ready!(ending.as_mut().poll(context));
+        self.0 = None;
+        Poll::Ready(outcome)
     }
 }
 
-impl Done {
-    /// For many who wait.
-    pub fn shared(self) -> Ended {
-        let ended: BoxFuture<'static, _> = Box::pin(self.wait());
-        ended.shared()
-    }
-
-    /// Waits until the batch is durable or has failed; if nothing was changed, until the stored record is
-    /// durable. A batch holds the key's lock until it ends, whether or not anybody waits here.
-    pub async fn wait(self) -> Result<(), CommitError> {
-        match self.0 {
-            Some(ended) => ended.await,
-            None => Ok(()),
+impl Drop for Committing {
+    fn drop(&mut self) {
+        if let Some((runtime, ending)) = self.0.take() {
+            runtime.tasks.adopt(async { drop(ending.await) });
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
-use crate::node::replica::hints::{Hint, PAGE, Target, is_damaged};
+use crate::node::replica::hints::{Hint, HintsOfBatch, PAGE, Target, is_damaged};
 use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::{Answer, Carried, Refusal, Reply};
 use crate::protocol::causality::{Liveness, Record};
@@ -59,7 +59,8 @@ impl HintStore {
     /// Keeps hints for replicas that turned out not to take a write. Returns whether any were stored.
     pub async fn keep_for(&self, place: &Place, targets: &[NodeId]) -> bool {
         let _guard = self.replica.locks.lock(place.key()).await;
-        let hints = self.replica.hints.hints_for_absent(place, targets).await;
+        let mut hints = HintsOfBatch::default();
+        self.replica.hints.add_for_absent(&mut hints, place, targets).await;
         if hints.batch.is_empty() {
             return self.replica.runtime.instruments.has(PlantedBug::SkippedHint);
         }

@@ -76,7 +76,7 @@ pub struct Hints {
 #[derive(Debug, Default)]
 pub struct HintsOfBatch {
     pub batch: Batch,
-    _writing: Option<OwnedRwLockReadGuard<()>>,
+    writing: Option<OwnedRwLockReadGuard<()>>,
 }
 
 impl Hints {
@@ -213,14 +213,21 @@ pub(super) fn is_damaged(key: &[u8], value: &[u8]) -> bool {
 }
 
 impl Hints {
-    /// The hints to add to a write's batch for replicas that are known not to take the write. Needs
-    /// the key's lock.
-    pub(super) async fn hints_for_absent(&self, place: &Place, absent: &[NodeId]) -> HintsOfBatch {
+    /// Adds the hints for replicas that are known not to take a write. Needs the key's lock.
+    pub(super) async fn add_for_absent(
+        &self,
+        hints: &mut HintsOfBatch,
+        place: &Place,
+        absent: &[NodeId],
+    ) {
         if absent.is_empty() || self.runtime.instruments.has(PlantedBug::SkippedHint) {
-            return HintsOfBatch::default();
+            return;
         }
-        let mut batch = Batch::default();
-        let writing = Arc::clone(&self.writing).read_owned().await;
+        // Taken only once: a second time would wait behind a count, which waits for the first.
+        if hints.writing.is_none() {
+            hints.writing = Some(Arc::clone(&self.writing).read_owned().await);
+        }
+        let batch = &mut hints.batch;
         for (i, target) in absent.iter().enumerate() {
             // A node that takes its own place again is there twice: as it was, and as it is to be.
             if absent[..i].contains(target) {
@@ -253,7 +260,6 @@ impl Hints {
             }
             batch.put(Space::Hints, key, value);
         }
-        HintsOfBatch { batch, _writing: Some(writing) }
     }
 
     /// Notes for a simulation that replicas did not take a write, and that it is kept for them.

@@ -43,11 +43,16 @@ impl KeyLocks {
         Self { stripes: (0..STRIPES).map(|_| Arc::default()).collect(), gate: Arc::default() }
     }
 
-    /// Locks a key, given in its stored form, if that takes no waiting.
-    pub fn lock_at_once(&self, record_key: &[u8]) -> Option<KeyGuard> {
-        let guard = Arc::clone(&self.stripes[stripe_of(record_key)]).try_lock_owned().ok()?;
-        let gate = Arc::clone(&self.gate).try_read_owned().ok()?;
-        Some(KeyGuard { _guards: smallvec![guard], _gate: gate })
+    /// Locks keys, given in their stored form, if that takes no waiting and no two share a lock.
+    pub fn lock_at_once<'a>(
+        &self,
+        record_keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<KeyGuard> {
+        let mut guards = SmallVec::new();
+        for key in record_keys {
+            guards.push(Arc::clone(&self.stripes[stripe_of(key)]).try_lock_owned().ok()?);
+        }
+        Some(KeyGuard { _guards: guards, _gate: Arc::clone(&self.gate).try_read_owned().ok()? })
     }
 
     /// Locks a key, given in its stored form; first come, first served.

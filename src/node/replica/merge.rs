@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
-use crate::node::replica::edit::{Edit, Next, Stored, Terms, WhenFull};
+use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
 use crate::node::replica::reading::warm;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::{Answer, Carried, Refusal, Reply};
@@ -68,8 +68,7 @@ impl Edit for Result<Received, Refusal> {
 }
 
 impl Replica {
-    /// Merges another replica's record into this node's; durable when it returns. Returns the merged record
-    /// if it differs from the received one.
+    /// Merges another replica's record into this node's; durable when it returns.
     pub async fn merge(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -77,25 +76,20 @@ impl Replica {
         carried: Carried,
         from: &NodeId,
         deadline: Instant,
-    ) -> Result<Option<Carried>, Refusal> {
+    ) -> Result<(), Refusal> {
         let mut received = self.received(at, place, carried, from)?;
         if self.runtime.instruments.has(PlantedBug::MergeOutsideTheLock) {
-            let early = self.load(place, Record::from_stored_bytes).await.ok().flatten();
+            let early = Box::pin(self.load(place, Record::from_stored_bytes)).await.ok().flatten();
             received.too_early = early.map(Box::new);
         }
         if self.runtime.instruments.has(PlantedBug::EpochCheckedBeforeCommit) {
             // Imitates a slow disk: the epoch was checked long before the commit.
             let ms = if self.runtime.random.u64().is_multiple_of(3) { 3_000 } else { 0 };
-            tokio::time::sleep(Duration::from_millis(ms)).await;
+            Box::pin(tokio::time::sleep(Duration::from_millis(ms))).await;
         }
-        let terms = Terms {
-            deadline: Some(deadline),
-            when_full: WhenFull::RefusedIfItWrites,
-            ..Terms::at(*at)
-        };
-        let (changed, done) = self.change(place, received, &terms).await?;
-        done.wait().await.map_err(|_| Refusal::StoreFailed)?;
-        Ok(changed.carried)
+        let (_, committing) =
+            self.change(place, received, &ChangeTerms::for_clients(*at, deadline)).await?;
+        committing.await.map_err(|_| Refusal::StoreFailed)
     }
 
     /// Decodes a received record, and checks that its key belongs to this vnode. The epoch is checked again
@@ -156,12 +150,7 @@ impl Replica {
         // Read from disk before the locks are taken, so that clients don't wait for it.
         let places = edits.iter().flat_map(|(_, edits)| edits).map(|(place, _)| place);
         warm(self, places).await;
-        let terms = Terms {
-            deadline: Some(deadline),
-            when_full: WhenFull::RefusedIfItWrites,
-            syncing,
-            ..Terms::at(*at)
-        };
+        let terms = ChangeTerms { syncing, ..ChangeTerms::for_clients(*at, deadline) };
         let replica = Arc::clone(self);
         // In the foreground, since clients may wait for the keys' locks.
         let merging = async move {
@@ -174,18 +163,14 @@ impl Replica {
         self.runtime.tasks.in_foreground(merging).await
     }
 
-    /// Merges records of many keys in one batch, for clients that wait. Returns for each what
-    /// [`Replica::merge`] returns.
+    /// Merges records of many keys in one batch, for clients that wait.
     pub async fn merge_many(
         self: &Arc<Self>,
         at: &StateStamp,
         records: Vec<(Place, Carried)>,
         from: &NodeId,
         deadline: Instant,
-    ) -> Vec<Result<Option<Carried>, Refusal>> {
-        if records.is_empty() {
-            return Vec::new();
-        }
+    ) -> Merged {
         let edits = records.into_iter().map(|(place, carried)| {
             let received = self.received(at, &place, carried, from);
             (place, received)
@@ -193,17 +178,11 @@ impl Replica {
         let edits: Vec<Arriving> = edits.collect();
         // Read from disk before the locks are taken, so that others don't wait for it.
         warm(self, edits.iter().map(|(place, _)| place)).await;
-        let terms = Terms {
-            deadline: Some(deadline),
-            when_full: WhenFull::RefusedIfItWrites,
-            ..Terms::at(*at)
-        };
-        let merged = self.merge_together(edits, &terms).await;
-        merged.into_iter().map(|(_, merged)| merged).collect()
+        self.merge_together(edits, &ChangeTerms::for_clients(*at, deadline)).await
     }
 
     /// Merges some records after the others, so that clients' writes get to their locks in between.
-    async fn merge_by_turns(self: &Arc<Self>, edits: Vec<Arriving>, terms: &Terms) -> Merged {
+    async fn merge_by_turns(self: &Arc<Self>, edits: Vec<Arriving>, terms: &ChangeTerms) -> Merged {
         let mut merged = Merged::with_capacity(edits.len());
         let mut left = edits.into_iter().peekable();
         while left.peek().is_some() {
@@ -213,10 +192,10 @@ impl Replica {
         merged
     }
 
-    async fn merge_together(self: &Arc<Self>, edits: Vec<Arriving>, terms: &Terms) -> Merged {
+    async fn merge_together(self: &Arc<Self>, edits: Vec<Arriving>, terms: &ChangeTerms) -> Merged {
         let paths: Vec<KeyPath> = edits.iter().map(|(place, _)| place.path.clone()).collect();
         let (merged, done) = self.change_all(edits, terms).await;
-        let stored = done.wait().await.map_err(|_| Refusal::StoreFailed);
+        let stored = done.await.map_err(|_| Refusal::StoreFailed);
         let met = merged.into_iter().map(|merged| {
             let changed = merged?;
             stored.clone()?;

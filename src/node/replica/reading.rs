@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
-use crate::node::replica::edit::{Look, Terms};
+use crate::node::replica::edit::{ChangeTerms, Look};
 use crate::node::replica::imprint::Imprint;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::{Carried, Refusal};
 use crate::protocol::causality::{DecodeError, Record, Summary};
 use crate::protocol::cluster::StateStamp;
 use crate::storage::{Cached, ReadError, Space};
-use crate::types::PurgeNumber;
+use crate::types::{PurgeNumber, VnodeId};
 
 /// How many bytes of records are held at once while only a part of each is wanted.
 const READ_AT_ONCE: usize = 1 << 20;
@@ -57,22 +57,58 @@ impl Replica {
         }
     }
 
-    /// The record of a key for a read that counts towards R, with the purge number under which it was read.
-    /// The record is an absent one if nothing is stored.
-    pub async fn record(
+    /// What is stored under a key, for a read that counts towards R, and the purge number under which it was read.
+    pub async fn read<T: Default>(
         self: &Arc<Self>,
         at: &StateStamp,
         place: &Place,
-    ) -> Result<(Record, PurgeNumber), Refusal> {
+        decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+    ) -> Result<(T, PurgeNumber), Refusal> {
         self.layout.refuse_stale(at)?;
         let findings = self.refuse_incomplete(place)?;
         let purge = self.vnodes.purge_number(place.vnode);
-        let loaded = self.load(place, Record::from_stored_bytes).await;
+        let loaded = self.load(place, decode).await;
         self.refuse_if_found_since(findings)?;
         // The vnode may have been dropped while it was read.
         self.layout.refuse_stale(at)?;
         let record = loaded.map(Option::unwrap_or_default);
         record.map(|record| (record, purge)).map_err(|why| self.unreadable(place, why))
+    }
+
+    /// What is stored under many keys, for reads that count towards R. `None` where only a read of the key by itself
+    /// can tell, and for all that come after so many bytes of records.
+    pub async fn read_many<T: Default>(
+        &self,
+        at: &StateStamp,
+        places: &[Place],
+        most_bytes: usize,
+        decode: impl Fn(Bytes) -> Result<T, DecodeError>,
+    ) -> Vec<Option<T>> {
+        let mut read: Vec<Option<T>> = Vec::with_capacity(places.len());
+        let findings = self.vnodes.findings();
+        let is_stale = self.layout.refuse_stale(at).is_err();
+        let whole = places.iter().map(|place| !is_stale && self.refuse_incomplete(place).is_ok());
+        let whole: Vec<bool> = whole.collect();
+        let mut bytes = 0;
+        while read.len() < places.len() && bytes <= most_bytes {
+            let rest = read.len()..;
+            let keys = places[rest.clone()].iter().map(|place| place.key().clone()).collect();
+            let found = self.disk.store.get_first(Space::Records, keys, READ_AT_ONCE).await;
+            for (is_whole, found) in whole[rest].iter().zip(found) {
+                read.push(found.ok().filter(|_| *is_whole).and_then(|found| {
+                    let Some(found) = found else { return Some(T::default()) };
+                    bytes += found.len();
+                    decode(found).ok()
+                }));
+            }
+        }
+        // Vnodes may have been dropped, or records found damaged, while they were read.
+        let has_found = self.refuse_if_found_since(findings).is_err();
+        if has_found || self.layout.refuse_stale(at).is_err() {
+            read.clear();
+        }
+        read.resize_with(places.len(), || None);
+        read
     }
 
     /// The stored record of a key, to be sent to other nodes. Does not count towards R.
@@ -84,16 +120,11 @@ impl Replica {
         }
     }
 
-    /// The stored record of a key, once all changes of it that are under way have ended. If `after` is given,
-    /// the vnode first goes on to that purge number.
+    /// The stored record of a key, once all changes of it that are under way have ended.
     pub async fn carried_when_settled(
         self: &Arc<Self>,
         place: &Place,
-        after: Option<PurgeNumber>,
     ) -> Result<Option<Carried>, Refusal> {
-        if let Some(number) = after {
-            self.meet_purge_number(place.vnode, number).await?;
-        }
         drop(self.locks.lock(place.key()).await);
         self.carried(place).await
     }
@@ -104,24 +135,16 @@ impl Replica {
         loaded.ok().map(|summary| Imprint::of(&summary.unwrap_or_default()))
     }
 
-    /// The heads of a key's versions, for a read that counts towards R.
-    pub async fn summary(
-        self: &Arc<Self>,
-        at: &StateStamp,
-        place: &Place,
-    ) -> Result<Summary, Refusal> {
-        self.layout.refuse_stale(at)?;
-        let findings = self.refuse_incomplete(place)?;
-        let loaded = self.load(place, |bytes| Summary::from_stored_bytes(&bytes)).await;
-        self.refuse_if_found_since(findings)?;
-        self.layout.refuse_stale(at)?;
-        loaded.map(Option::unwrap_or_default).map_err(|why| self.unreadable(place, why))
-    }
-
     /// The record of a key, for operators. Does not count towards R.
     pub async fn inspect(&self, place: &Place) -> Option<Record> {
         let loaded = self.load(place, Record::from_stored_bytes).await;
         loaded.ok().map(Option::unwrap_or_default)
+    }
+
+    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then its records count in reads.
+    pub fn is_whole(&self, vnode: VnodeId) -> bool {
+        !self.vnodes.is_incomplete(vnode)
+            || self.runtime.instruments.has(PlantedBug::IncompleteCounts)
     }
 
     /// Refuses a read of a key whose acknowledged data may be missing here. The result is for
@@ -166,60 +189,17 @@ impl Replica {
 
     /// Puts a record that can't be read into quarantine.
     async fn drop_if_corrupt(self: &Arc<Self>, place: &Place) {
-        if let Err(refusal) = self.change(place, Look, &Terms::verifying()).await {
+        if let Err(refusal) = self.change(place, Look, &ChangeTerms::verifying()).await {
             tracing::error!(key = ?place.path, %refusal, "a corrupt record could not be dropped");
         }
     }
 }
 
-/// Loads the records of these keys into memory, so that reading them one by one is quick.
+/// Loads the records of these keys into memory, so that reading them one by one is quick. One key gains nothing by it.
 pub async fn warm(replica: &Replica, places: impl Iterator<Item = &Place>) {
+    if places.size_hint().1.is_some_and(|most| most < 2) {
+        return;
+    }
     let keys = places.map(|place| place.key().clone()).collect();
     replica.disk.store.warm(Space::Records, keys).await;
-}
-
-/// What is stored under many keys, for reads that count towards R. `None` where only a read of the key by itself
-/// can tell, and for all that come after so many bytes of records.
-pub async fn read_many<T: Default>(
-    replica: &Replica,
-    at: &StateStamp,
-    places: &[Place],
-    most_bytes: usize,
-    decode: impl Fn(Bytes) -> Result<T, DecodeError>,
-) -> Vec<Option<T>> {
-    let mut read: Vec<Option<T>> = Vec::with_capacity(places.len());
-    let findings = replica.vnodes.findings();
-    let is_stale = replica.layout.refuse_stale(at).is_err();
-    let whole = places.iter().map(|place| !is_stale && replica.refuse_incomplete(place).is_ok());
-    let whole: Vec<bool> = whole.collect();
-    let mut bytes = 0;
-    while read.len() < places.len() && bytes <= most_bytes {
-        let rest = read.len()..;
-        let keys = places[rest.clone()].iter().map(|place| place.key().clone()).collect();
-        let found = replica.disk.store.get_first(Space::Records, keys, READ_AT_ONCE).await;
-        for (is_whole, found) in whole[rest].iter().zip(found) {
-            read.push(found.ok().filter(|_| *is_whole).and_then(|found| {
-                let Some(found) = found else { return Some(T::default()) };
-                bytes += found.len();
-                decode(found).ok()
-            }));
-        }
-    }
-    // Vnodes may have been dropped, or records found damaged, while they were read.
-    let has_found = replica.refuse_if_found_since(findings).is_err();
-    if has_found || replica.layout.refuse_stale(at).is_err() {
-        read.clear();
-    }
-    read.resize_with(places.len(), || None);
-    read
-}
-
-/// The heads of the versions of many keys, as [`read_many`] reads them.
-pub async fn summaries(
-    replica: &Replica,
-    at: &StateStamp,
-    places: &[Place],
-) -> Vec<Option<Summary>> {
-    let decode = |bytes: Bytes| Summary::from_stored_bytes(&bytes);
-    read_many(replica, at, places, usize::MAX, decode).await
 }

@@ -24,8 +24,8 @@ pub struct SendGuard {
 
 impl Sending {
     /// A key's record is being sent until the guard is dropped.
-    pub fn begin(&self, place: &Place) -> SendGuard {
-        let path = place.path.clone();
+    pub fn begin(&self, path: &KeyPath) -> SendGuard {
+        let path = path.clone();
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         *keys.entry(path.clone()).or_default() += 1;
         drop(keys);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
-use crate::node::replica::edit::{Changed, Health, Next, Stored, Terms, Wrote};
+use crate::node::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
 use crate::node::replica::imprint::{Imprint, ImprintChange};
 use crate::node::replica::locks::KeyGuard;
 use crate::node::replica::merge::Received;
@@ -95,7 +95,7 @@ impl Replica {
         place: &Place,
         stored: Stored,
         next: Next,
-        terms: &Terms,
+        terms: &ChangeTerms,
     ) -> Result<Staged, Refusal> {
         match next {
             Next::Write { new, seen } => self.stage_write(place, stored, (new, seen), terms),
@@ -146,7 +146,7 @@ impl Replica {
         place: &Place,
         stored: Stored,
         (new, seen): (New, Context),
-        terms: &Terms,
+        terms: &ChangeTerms,
     ) -> Result<Staged, Refusal> {
         // It was there a moment ago. Where another key's batch has failed since, no dot is minted.
         let Minter { actor, floor } =

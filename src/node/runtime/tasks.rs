@@ -59,6 +59,13 @@ impl Tasks {
         }
     }
 
+    /// Like [`Tasks::spawn`], for work whose owner is being dropped. Does nothing if the runtime is gone.
+    pub fn adopt(&self, work: impl Future<Output = ()> + Send + 'static) {
+        if tokio::runtime::Handle::try_current().is_ok() {
+            self.spawn(work);
+        }
+    }
+
     /// Begins work that ends by itself when the node stops, and that a stop does not wait for.
     pub fn spawn_untracked<F>(&self, work: F)
     where

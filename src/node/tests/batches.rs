@@ -9,7 +9,7 @@ use crate::protocol::causality::{Content, Intent, Value};
 use crate::protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
 use crate::storage::schema::record_key;
 use crate::storage::{CommitFault, Space};
-use crate::types::{KeyPath, Level, Lifespan, Release};
+use crate::types::{KeyPath, Level, Lifespan, Release, RequestId};
 
 type Outcomes = Vec<Result<WriteAnswer, OperationError>>;
 
@@ -30,8 +30,7 @@ async fn write_if(
 }
 
 async fn send(world: &World, through: usize, writes: Vec<Write>) -> Outcomes {
-    let batch = world.member(through).node.begin_batch().expect("a node has them");
-    batch.write_all(writes).await
+    world.member(through).node.write_all(writes).await
 }
 
 fn plain(path: &KeyPath, value: &'static str) -> Write {
@@ -48,9 +47,8 @@ async fn write(world: &World, through: usize, keys: &[KeyPath], value: &'static 
 
 /// Asserts that a batch reads this value under all keys.
 async fn assert_all_have(world: &World, through: usize, keys: &[KeyPath], value: &str) {
-    let batch = world.member(through).node.begin_batch().expect("a node has them");
     let gets = keys.iter().map(|key| reading(key, Level::Quorum)).collect();
-    let read = batch.get_all(gets).await;
+    let read = world.member(through).node.get_all(gets).await;
     for (key, read) in keys.iter().zip(read) {
         assert_eq!(values_of(&read.expect("a quorum is up")), [value], "{key:?}");
     }
@@ -208,4 +206,50 @@ async fn a_write_of_a_batch_does_not_count_a_damaged_copy_as_read() {
     let written = write(&world, 1, std::slice::from_ref(key), "new").await;
     assert!(written[0].is_ok(), "{written:?}");
     assert_eq!(world.values(5 - second, key).await, ["new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_needs_few_messages_with_conditions_and_with_a_node_down() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.crash(3);
+    world.settle().await;
+    let (keys, before) = (keys(300), calls(&world, 2));
+    let written =
+        write_if((&world, 1), (&keys, "v"), &[Condition::NothingLive], Level::Quorum).await;
+    assert!(written.iter().all(Result::is_ok), "{written:?}");
+    let asked = calls(&world, 2) - before;
+    assert!(asked < 20.0, "{asked} messages for 300 writes");
+    world.start(&[3]).await;
+    let is_everywhere = |world: &World| keys.iter().all(|key| world.is_everywhere(key));
+    world.within(30, "the hints are delivered", is_everywhere).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_waits_for_its_turn_holds_up_no_other() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    let keys = keys(30);
+    // A lost writer has the turn of every third key, whichever replica gives it.
+    let lost = RequestId::from_random(1);
+    for (i, key) in keys.iter().step_by(3).flat_map(|key| (1..=3).map(move |i| (i, key))) {
+        assert!(world.member(i).node.replica.turns.take_now(key, &lost));
+    }
+    let looking = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        keys.iter().map(|key| world.is_everywhere(key) && world.stored(1, key).is_some()).collect()
+    };
+    let (written, early): (_, Vec<bool>) = tokio::join!(write(&world, 1, &keys, "v"), looking);
+    assert!(written.iter().all(Result::is_ok), "{written:?}");
+    assert_eq!(early, (0..30).map(|i| i % 3 != 0).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_reads_more_bytes_than_fit_into_one_message() {
+    let world = World::new(5).started().await;
+    let (keys, value) = (keys(100), "v".repeat(60_000));
+    for key in &keys {
+        world.put(1, key, &value).ok().await;
+    }
+    assert_all_have(&world, 2, &keys, &value).await;
 }

@@ -9,7 +9,7 @@ use super::topology::{assert_converged, assert_read_everywhere, write_all};
 use super::world::{World, path};
 use crate::node::layout::Place;
 use crate::node::operation::{BucketChange, BucketPatch, TopologyError};
-use crate::node::replica::edit::{Look, Terms};
+use crate::node::replica::edit::{ChangeTerms, Look};
 use crate::node::view::BucketView;
 use crate::storage::Space;
 use crate::storage::schema::record_key;
@@ -162,7 +162,7 @@ async fn a_damaged_record_of_a_bucket_that_has_moved_leaves_nothing_behind() {
         let damaged = Bytes::from_static(b"no record");
         member.store.damage(Space::Records, place.key().clone(), damaged);
         // As a scrub does, which finds the damage before the record is dropped.
-        let looked = member.node.replica.change(place, Look, &Terms::verifying()).await;
+        let looked = member.node.replica.change(place, Look, &ChangeTerms::verifying()).await;
         looked.expect("the store works");
     }
     world.settled(60).await;

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::world::{World, id, path};
 use crate::node::layout::Place;
-use crate::node::replica::edit::{Edit, Look, Next, Stored, Terms};
+use crate::node::replica::edit::{ChangeTerms, Edit, Look, Next, Stored};
 use crate::peer::messages::{Carried, Refusal};
 use crate::protocol::causality::{Content, Context, Record, Value};
 use crate::storage::{CommitFault, Space, Syncing};
@@ -50,8 +50,9 @@ async fn a_failed_batch_is_told_and_leaves_a_true_tree_whatever_the_edit() {
         // A record that is dropped.
         world.put(1, &key, "v").ok().await;
         member.store.fail_next_commit(fault);
-        let (_, done) = node.replica.change(&place, Drop, &Terms::at(at)).await.expect("queued");
-        assert!(done.wait().await.is_err());
+        let (_, done) =
+            node.replica.change(&place, Drop, &ChangeTerms::at(at)).await.expect("queued");
+        assert!(done.await.is_err());
         told += 1;
         assert_eq!(member.metrics.alarms("failed-batch"), told);
         assert_eq!(node.wrong_trees().await, Vec::<String>::new());
@@ -89,9 +90,9 @@ async fn a_look_puts_wrong_indexes_right() {
     let place = Place::new(world.state(1).vnode_of(&key), key.clone());
     let digest = place.tree_key(member.node.layout.shape());
     member.store.damage(Space::Trees, digest, "something else".into());
-    let looked = member.node.replica.change(&place, Look, &Terms::verifying()).await;
+    let looked = member.node.replica.change(&place, Look, &ChangeTerms::verifying()).await;
     let (_, done) = looked.expect("it reads");
-    done.wait().await.expect("the store works");
+    done.await.expect("the store works");
     assert_eq!(member.metrics.alarms("wrong-tree"), 1);
     assert_eq!(member.node.wrong_trees().await, Vec::<String>::new());
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::world::{World, address, id, path, values_of};
+use super::world::{World, address, id, keys, path, values_of};
 use crate::node::layout::Place;
 use crate::node::view::{NodeState, Readiness};
 use crate::peer::messages::{Carried, Refusal};
 use crate::protocol::causality::Liveness;
-use crate::protocol::operation::{OperationError, ReplicaOutcome};
+use crate::protocol::operation::{Condition, OperationError, ReplicaOutcome};
 use crate::storage::schema::record_key;
 use crate::storage::{Batch, Space, Store, Syncing};
 use crate::types::{KeyPath, Level};
@@ -239,10 +239,29 @@ async fn a_full_node_confirms_what_it_has_and_takes_nothing_new() {
         let deadline = Instant::now() + Duration::from_secs(5);
         node.replica.merge(&layout.stamp, place, carried, &id(2), deadline).await
     };
-    assert!(matches!(merge(&place, old).await, Ok(Some(_))), "it has a newer one");
+    assert_eq!(merge(&place, old).await, Ok(()), "it has a newer one");
     assert_eq!(merge(&new_place, new).await, Err(Refusal::DiskFull));
     let refused = world.put(1, &key, "v").level(Level::All).send().await;
     assert!(refused.is_err(), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_node_has_other_replicas_do_its_writes() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    world.member(1).store.leave_free(Some(0));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    // The full node is the first replica of some of them.
+    for key in keys(12) {
+        world.put(1, &key, "plain").ok().await;
+        world.put(1, &key, "if it is there").only_if(Condition::SomethingLive).ok().await;
+        assert_eq!(world.values(1, &key).await, ["if it is there"]);
+        assert!(world.stored(1, &key).is_none());
+    }
+    (2..=3).for_each(|i| world.member(i).store.leave_free(Some(0)));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let refused = world.put(1, &path("b", "k"), "v").send().await;
+    assert!(matches!(refused, Err(OperationError::DiskFull { .. })), "{refused:?}");
 }
 
 /// Otherwise nobody could make room without another disk.

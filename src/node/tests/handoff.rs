@@ -232,7 +232,7 @@ async fn what_is_kept_for_an_answer_is_not_removed_with_the_hint_that_stood_in_i
     tokio::time::sleep(Duration::from_millis(10)).await;
     world.network.heal_all();
     // Delivers the hint as it was read before.
-    assert!(world.member(1).node.handoff.replay_piece(&before).await);
+    assert!(world.member(1).node.handoff.deliver_piece(&before).await);
     let now = world.member(1).store.entries(Space::Hints);
     assert!(now.iter().any(|(key, value)| *key == before[0].0 && *value != before[0].1));
     let has_both = |world: &World| world.stored(3, &key).is_some_and(|r| r.versions().len() == 2);

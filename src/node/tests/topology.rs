@@ -97,7 +97,7 @@ async fn what_was_taken_in_is_fsynced_before_a_merge_that_it_left_nothing_to_do_
     };
     assert!(!after_a_power_cut());
     let merged = member.node.replica.merge(&layout.stamp, &place, carried, &id(1), deadline).await;
-    assert_eq!(merged, Ok(None), "nothing to do");
+    assert_eq!(merged, Ok(()), "nothing to do");
     assert!(after_a_power_cut());
 }
 

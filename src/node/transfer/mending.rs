@@ -191,10 +191,10 @@ impl Mending {
         loop {
             let (after_key, max_bytes) = (after.clone(), PAGE_BYTES);
             let request = Request::Page { vnode, after: after_key, max_bytes, to: None };
-            let Answer::Page(page) = self.holders.ask_holder(layout, peer, request).await? else {
+            let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
-            if self.holders.has_adopted(layout, peer, vnode, page.purge).await? {
+            if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                 continue;
             }
             taken += page.records.len();
@@ -293,11 +293,11 @@ impl Mending {
     ) -> anyhow::Result<Option<Carried>> {
         loop {
             let request = Request::Take { path: place.path.clone(), table: place.vnode.table };
-            let Answer::Taken(taken) = self.holders.ask_holder(layout, peer, request).await? else {
+            let Answer::Taken(taken) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
             let Some(carried) = taken else { return Ok(None) };
-            if !self.holders.has_adopted(layout, peer, place.vnode, carried.purge).await? {
+            if !self.reach.must_fetch_again(layout, peer, place.vnode, carried.purge).await? {
                 return Ok(Some(carried));
             }
         }

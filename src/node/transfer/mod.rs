@@ -1,15 +1,15 @@
 //! Moves data between nodes when the ring changes, and fetches what a node has lost.
 //!
-//! `source` sends what this node holds, `receive` and `reconcile` fetch what it is to hold, `release` drops
+//! `source` sends what this node holds, `receive` and `reconcile` fetch what it is to hold, `handover` drops
 //! what it held before, `mending` fetches what is missing.
 
 mod epochs;
-mod holders;
+mod handover;
 pub mod incoming;
 mod mending;
 mod receive;
 mod reconcile;
-mod release;
+
 pub mod roles;
 mod source;
 
@@ -19,7 +19,7 @@ use crate::node::below::Below;
 use crate::node::disk::Disk;
 use crate::node::disk::directory::DirectoryError;
 use crate::node::layout::{CurrentLayout, Place};
-use crate::node::peers::Peers;
+use crate::node::reach::Reach;
 use crate::node::replica::{Disposal, Replica};
 use crate::node::runtime::Runtime;
 use crate::protocol::cluster::StateStamp;
@@ -34,20 +34,12 @@ pub struct Source {
     replica: Arc<Replica>,
 }
 
-/// Asks the nodes that hold a vnode.
-pub struct Holders {
-    runtime: Arc<Runtime>,
-    replica: Arc<Replica>,
-    peers: Arc<Peers>,
-    source: Arc<Source>,
-}
-
 /// Fetches what incomplete vnodes lack, and replaces damaged records.
 pub struct Mending {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     replica: Arc<Replica>,
-    holders: Arc<Holders>,
+    reach: Reach,
     /// The damaged records that could not be replaced at the last try.
     unmended: Mutex<Vec<Unmended>>,
 }
@@ -68,7 +60,7 @@ pub struct Release {
     replica: Arc<Replica>,
     disposal: Disposal,
     source: Arc<Source>,
-    holders: Arc<Holders>,
+    reach: Reach,
     /// The cluster state in which this node has dropped, durably, all that it held before.
     released: Mutex<Option<StateStamp>>,
 }
@@ -81,7 +73,7 @@ pub struct Transfer {
     replica: Arc<Replica>,
     disposal: Disposal,
     pub source: Arc<Source>,
-    holders: Arc<Holders>,
+    reach: Reach,
     pub mending: Arc<Mending>,
     pub release: Arc<Release>,
     pub incoming: Incoming,
@@ -90,24 +82,19 @@ pub struct Transfer {
 impl Transfer {
     /// Loads the progress of receiving vnodes.
     pub async fn load(below: &Below) -> Result<Self, DirectoryError> {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+        let Below { runtime, layout, disk, replica, .. } = below.clone();
         let source = Arc::new(Source {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),
             disk: Arc::clone(&disk),
             replica: Arc::clone(&replica),
         });
-        let holders = Arc::new(Holders {
-            runtime: Arc::clone(&runtime),
-            replica: Arc::clone(&replica),
-            source: Arc::clone(&source),
-            peers,
-        });
+        let reach = Reach::new(below);
         let mending = Arc::new(Mending {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),
             replica: Arc::clone(&replica),
-            holders: Arc::clone(&holders),
+            reach: reach.clone(),
             unmended: Mutex::default(),
         });
         let release = Arc::new(Release {
@@ -117,7 +104,7 @@ impl Transfer {
             replica: Arc::clone(&replica),
             disposal: Disposal::new(&replica),
             source: Arc::clone(&source),
-            holders: Arc::clone(&holders),
+            reach: reach.clone(),
             released: Mutex::default(),
         });
         let incoming = Incoming::load(&*disk.store).await?;
@@ -128,7 +115,7 @@ impl Transfer {
             disk,
             replica,
             source,
-            holders,
+            reach,
             mending,
             release,
             incoming,

@@ -265,12 +265,12 @@ impl Transfer {
                 false => PAGE_BYTES,
             };
             let request = Request::Page { vnode: source, after: after.clone(), max_bytes, to };
-            let Answer::Page(page) = self.holders.ask_holder(layout, peer, request).await? else {
+            let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
             if table == vnode.table {
                 self.replica.vnodes.take_purge(vnode, page.purge, page.purge).await?;
-                if self.holders.has_adopted(layout, peer, vnode, page.purge).await? {
+                if self.reach.must_fetch_again(layout, peer, vnode, page.purge).await? {
                     continue;
                 }
             }

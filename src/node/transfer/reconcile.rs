@@ -96,7 +96,7 @@ impl Transfer {
             Some(((*vnode, passed.clone()), (source, self.replica.trees.known_root(*vnode)?)))
         };
         let (asked, roots): (Vec<_>, Vec<_>) = passes.iter().filter_map(root).unzip();
-        let same = self.holders.same_roots(layout, peer, roots).await?;
+        let same = self.reach.same_roots(layout, peer, roots).await?;
         let mut incoming: BTreeMap<VnodeId, TakenIn> = BTreeMap::new();
         for ((vnode, passed), same) in asked.into_iter().zip(same) {
             let Some(same) = same.filter(|same| !same.may_have_husks) else { continue };
@@ -183,13 +183,12 @@ impl Transfer {
         loop {
             let (to, root) = (vnode.table, root.take());
             let request = Request::Digests { vnode: source, to, after, root };
-            let Answer::Digests(page) = self.holders.ask_holder(layout, peer, request).await?
-            else {
+            let Answer::Digests(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
             if table == vnode.table {
                 self.replica.vnodes.take_purge(vnode, page.purge, page.promised).await?;
-                self.holders.has_adopted(layout, peer, vnode, page.purge).await?;
+                self.reach.must_fetch_again(layout, peer, vnode, page.purge).await?;
             }
             let listed = page.entries.len() as u64 * 32;
             let missing = self.source.lacking(vnode, page.entries).await?;
@@ -203,7 +202,7 @@ impl Transfer {
         let mut after: Option<KeyPath> = None;
         loop {
             let request = Request::Husks { vnode: source, to: vnode.table, after };
-            let Answer::Page(page) = self.holders.ask_holder(layout, peer, request).await? else {
+            let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
             };
             let (husks, next) = page.carried();
@@ -225,8 +224,7 @@ impl Transfer {
     ) -> anyhow::Result<()> {
         while !missing.is_empty() {
             let request = Request::Fetch { vnode: source, paths: missing.clone() };
-            let Answer::Fetched { records } =
-                self.holders.ask_holder(layout, peer, request).await?
+            let Answer::Fetched { records } = self.reach.ask_holder(layout, peer, request).await?
             else {
                 return Err(PeerFailure::WrongAnswer.into());
             };

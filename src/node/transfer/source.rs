@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::node::layout::{Layout, Place};
-use crate::node::replica::edit::{Look, Terms};
+use crate::node::replica::edit::{ChangeTerms, Look};
 use crate::node::replica::imprint::{Deleted, DeletedKind, decode_digest, leaf_of};
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::transfer::Source;
@@ -302,7 +302,7 @@ impl Source {
                 Err(_) => {
                     let place = Place::new(vnode, path);
                     if let Err(refusal) =
-                        self.replica.change(&place, Look, &Terms::verifying()).await
+                        self.replica.change(&place, Look, &ChangeTerms::verifying()).await
                     {
                         tracing::error!(key = ?place.path, %refusal, "a damaged record can't be dropped");
                     }

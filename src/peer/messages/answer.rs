@@ -29,8 +29,8 @@ pub enum Answer {
     Heads(Option<Bytes>),
     /// To [`Part::Digest`](super::Part::Digest).
     Digest(u64),
-    /// To [`Request::Merge`](super::Request::Merge): merged, as durably as `durability` says. Holds the
-    /// merged record, if it was asked for and differs from the one sent.
+    /// To [`Request::Merge`](super::Request::Merge): merged, as durably as `durability` says. It never holds a
+    /// record.
     Merged(Option<Carried>),
     /// To [`Request::Hint`](super::Request::Hint): the hint is stored, as durably as `durability` says.
     Kept,

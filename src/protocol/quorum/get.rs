@@ -27,6 +27,10 @@ pub trait Mergeable {
     fn is_pushed(&self) -> bool {
         true
     }
+    /// Whether it has all that a replica sends when asked for [`Want::Full`]. A page of digests has not.
+    fn is_full(&self) -> bool {
+        true
+    }
 }
 
 /// What to ask a replica for.
@@ -121,6 +125,7 @@ pub struct Get<D> {
     plan: GetPlan,
     heard: SmallVec<[Heard; 5]>,
     merged: Option<D>,
+    merged_digest: u64,
     /// How many answers count. Set once enough are merged; only repairs follow.
     settled: Option<u8>,
     /// Whether the merge was sent to a replica that lacked some of it.
@@ -129,13 +134,22 @@ pub struct Get<D> {
 }
 
 impl<D: Mergeable> Get<D> {
-    /// Begins a read; the commands ask as many of the first candidates as the levels need.
-    pub fn start(plan: GetPlan) -> (Self, Vec<GetCommand>) {
-        let heard = SmallVec::from_elem(Heard::Nothing, plan.places as usize);
-        let mut get =
-            Self { plan, heard, merged: None, settled: None, was_sent: false, done: false };
-        let commands = get.step();
-        (get, commands)
+    /// A read that has not begun.
+    pub fn new(plan: GetPlan) -> Self {
+        let (heard, merged, settled) = (SmallVec::new(), None, None);
+        Self { plan, heard, merged, merged_digest: 0, settled, was_sent: false, done: true }
+    }
+
+    /// Begins the read, or begins it again. The commands ask as many of the first candidates as the levels need.
+    pub fn begin(&mut self) -> Vec<GetCommand> {
+        self.heard = SmallVec::from_elem(Heard::Nothing, self.plan.places as usize);
+        (self.merged, self.settled, self.was_sent, self.done) = (None, None, false, false);
+        self.step()
+    }
+
+    /// Ends the read, and drops what was merged.
+    pub fn forget(&mut self) {
+        (self.merged, self.done) = (None, true);
     }
 
     /// A replica answered.
@@ -147,10 +161,16 @@ impl<D: Mergeable> Get<D> {
             ReplicaAnswer::Digest(digest) => Heard::Digest(digest),
             ReplicaAnswer::Full(contents) => {
                 let digest = contents.digest();
-                match &mut self.merged {
-                    Some(merged) => merged.merge_in(&contents),
-                    none => *none = Some(contents),
-                }
+                self.merged_digest = match &mut self.merged {
+                    Some(merged) => {
+                        merged.merge_in(&contents);
+                        merged.digest()
+                    }
+                    none => {
+                        *none = Some(contents);
+                        digest
+                    }
+                };
                 Heard::Merged(digest)
             }
         };
@@ -180,7 +200,7 @@ impl<D: Mergeable> Get<D> {
         if self.heard[replica.index()] != Heard::Repairing {
             return Vec::new();
         }
-        self.heard[replica.index()] = Heard::Merged(self.merged_digest());
+        self.heard[replica.index()] = Heard::Merged(self.merged_digest);
         self.step()
     }
 
@@ -194,7 +214,7 @@ impl<D: Mergeable> Get<D> {
         // this one is asked for a record too.
         let read = self.plan.groups.iter().map(|group| group.members);
         let read = read.fold(Places::default(), Places::and);
-        self.ask_spare(read, self.merged.is_some()).into_iter().collect()
+        self.ask_spare(read, self.merged.as_ref().is_some_and(D::is_full)).into_iter().collect()
     }
 
     /// The answers that count so far, of the first set.
@@ -207,7 +227,7 @@ impl<D: Mergeable> Get<D> {
     }
 
     /// What to answer, after [`GetCommand::Finish`].
-    pub fn finish(self) -> Finished<D> {
+    pub fn finish(&mut self) -> Finished<D> {
         let got = self.settled.expect("a read finishes once its answers are fixed");
         let mut stale = SmallVec::new();
         if self.plan.repair != RepairMode::Off && self.merged.as_ref().is_some_and(D::is_pushed) {
@@ -217,7 +237,7 @@ impl<D: Mergeable> Get<D> {
             stale.extend(self.replicas(|heard| *heard == Heard::Repairing));
         }
         let unrepaired = self.replicas(|heard| *heard == Heard::Unrepaired);
-        let merged = self.merged.expect("a read finishes on at least one merged answer");
+        let merged = self.merged.take().expect("a read finishes on at least one merged answer");
         Finished { merged, got, stale, unrepaired }
     }
 
@@ -242,10 +262,11 @@ impl<D: Mergeable> Get<D> {
     /// Gathers answers until as many as each level needs are in the merge.
     fn collect(&mut self) -> Vec<GetCommand> {
         let mut commands = Vec::new();
-        for group in self.plan.groups.clone() {
+        for index in 0..self.plan.groups.len() {
+            let group = self.plan.groups[index];
             while self.got_of(group.members) + self.outstanding(group.members) < group.required {
                 let is_on_its_way = self.heard.contains(&Heard::Asked(Want::Full));
-                let has_full = self.merged.is_some() || is_on_its_way;
+                let has_full = is_on_its_way || self.merged.as_ref().is_some_and(D::is_full);
                 match self.ask_spare(group.members, has_full) {
                     Some(command) => commands.push(command),
                     None => return self.end(GetCommand::Fail),
@@ -355,20 +376,16 @@ impl<D: Mergeable> Get<D> {
         vec![command]
     }
 
-    fn merged_digest(&self) -> u64 {
-        self.merged.as_ref().expect("only a merge is repaired from").digest()
-    }
-
     /// Replicas of a set known to hold all of the merge.
     fn standing(&self, set: Places) -> u8 {
-        let digest = self.merged_digest();
+        let digest = self.merged_digest;
         let holds =
             |heard: &Heard| matches!(heard, Heard::Merged(d) | Heard::Digest(d) if *d == digest);
         self.count(set, holds)
     }
 
     fn stale(&self) -> SmallVec<[ReplicaIndex; 5]> {
-        let digest = self.merged_digest();
+        let digest = self.merged_digest;
         self.replicas(|heard| matches!(heard, Heard::Merged(d) | Heard::Digest(d) if *d != digest))
     }
 

@@ -60,6 +60,12 @@ impl Places {
         self.0.count_ones() as u8
     }
 
+    /// Those in both.
+    #[must_use]
+    pub const fn among(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
     /// Those in either.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {

@@ -49,8 +49,7 @@ impl Client {
         let answer = self.send(step, first, move |node| {
             Box::pin(async move {
                 let knows_names = node.cluster().is_ok_and(|cluster| cluster.feature_level > 0);
-                let batch = node.begin_batch().expect("a node has them");
-                let (read, wrote) = tokio::join!(batch.get_all(gets), batch.write_all(writes));
+                let (read, wrote) = tokio::join!(node.get_all(gets), node.write_all(writes));
                 ClientAnswer::Done { read, wrote, knows_names }
             })
         });

@@ -1,16 +1,17 @@
 //! Lists the keys of a bucket, page by page.
 //!
 //! A page goes from partition to partition. Replicas answer with all their records of a range, at the level of the
-//! request (`gather.rs`), and the answers are merged (`protocol/listing/`). Where replicas agree on a record, it
+//! request (`pages.rs`), and the answers are merged (`protocol/listing/`). Where replicas agree on a record, it
 //! stands on as many of them as the level asks for, so later reads at this level find it too. A key on which they
 //! differ is read as a GET reads it, which repairs stale replicas first. Only then are deleted keys left out. After many
 //! deleted keys in a row, the list skips those that follow, as far as the replicas agree on them (`skip.rs`).
 //!
 //! A page ends early if it has looked at many keys, or has used half of its time: the client goes on from there.
 
-mod gather;
+mod pages;
 mod skip;
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -18,9 +19,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use self::gather::PageJob;
+use self::pages::PageJob;
 use crate::node::coordinator::Coordinator;
-use crate::node::coordinator::read::ReadJob;
+use crate::node::coordinator::fetched::ReadRecord;
 use crate::node::layout::Layout;
 use crate::node::memory::{Growing, PATIENCE, Share};
 use crate::node::operation::{List, ListAnswer, ListError, ListedKey};
@@ -32,6 +33,7 @@ use crate::protocol::causality::{
 use crate::protocol::cluster::groups::partition_of_group;
 use crate::protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
 use crate::protocol::operation::{EtagSet, OperationError};
+use crate::protocol::quorum::Places;
 use crate::storage::BoxFuture;
 use crate::types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
 
@@ -99,7 +101,7 @@ struct ReadKey {
 
 impl Coordinator {
     /// Lists keys for a client.
-    pub async fn coordinate_list(self: &Arc<Self>, list: List) -> Result<ListAnswer, ListError> {
+    pub async fn list(self: &Arc<Self>, list: List) -> Result<ListAnswer, ListError> {
         let _serving = self.runtime.clients.serve();
         let room = &self.runtime.memory.clients;
         let until = (Instant::now() + PATIENCE).min(list.terms.deadline);
@@ -219,21 +221,11 @@ impl Coordinator {
             true => Level::One,
             false => self.level_of(layout, list),
         };
-        let job = ReadJob {
-            path: path.clone(),
-            groups: self.read_groups(&set, level),
-            repair: self.repair_mode(&set),
-            deadline: list.terms.deadline,
-            request_id: list.terms.request_id.clone(),
-            told: None,
-        };
-        let mut share = Growing::default();
-        let read = self.read_and_repair(&set, &job, &mut share).await;
-        if share.is_lacking() {
-            return Err(OperationError::Overloaded);
-        }
-        let (record, _, now_ms) = read?;
-        let record = record.at(now_ms).into_owned();
+        let (groups, repair) = (self.read_groups(&set, level), self.repair_mode(&set));
+        let reading = self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
+        let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());
+        let found = self.read_one::<ReadRecord>(&terms, reading, &mut share).await?;
+        let record = found.finished.merged.record.at(found.time_ms).into_owned();
         if list.with_values {
             let (lengths, share) = (BodyLengths::default(), share.take_share());
             return Ok(ReadKey { path, record, lengths, share });
@@ -305,7 +297,7 @@ impl Paging<'_> {
         let begun_ms = self.coordinator.runtime.shared_ms();
         let partitions = (partition..partition + count).map(PartitionId::new);
         let sets = partitions.map(|partition| layout.set_in(&job.bucket, partition));
-        for pages in self.coordinator.gather(&job, sets.collect()).await? {
+        for pages in self.coordinator.read_pages(&job, sets.collect()).await? {
             let merged = merge(pages?, job.order);
             let is_done = self.take(layout, begun_ms, merged).await?;
             if !is_done || self.is_full() {
@@ -331,8 +323,7 @@ impl Paging<'_> {
             part: if self.list.with_values { Part::Record } else { Part::Outline },
             max_records: u32::try_from(wanted.max(self.steps.least_records)).unwrap_or(u32::MAX),
             max_bytes: READ_BYTES,
-            deadline: self.list.terms.deadline,
-            request_id: self.list.terms.request_id.clone(),
+            terms: self.list.terms.of_calls(layout.stamp),
         }
     }
 

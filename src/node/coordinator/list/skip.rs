@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::gather::PageJob;
+use super::pages::PageJob;
 use super::{Paging, Position};
 use crate::node::layout::Layout;
 use crate::peer::messages::Part;
@@ -29,8 +29,8 @@ impl Paging<'_> {
         };
         let set = layout.set_in(&job.bucket, PartitionId::new(position.partition));
         // If too few replicas answer, the read that follows says so.
-        let gathered = self.coordinator.gather(&job, vec![set]).await.unwrap_or_default();
-        let Some(Ok(pages)) = gathered.into_iter().next() else { return position };
+        let read = self.coordinator.read_pages(&job, vec![set]).await.unwrap_or_default();
+        let Some(Ok(pages)) = read.into_iter().next() else { return position };
         let Some(last) = last_common_checkpoint(&pages) else { return position };
         let bound = Some(job.order.behind(last.as_bytes()));
         let position = Position { bound, ..position };

@@ -38,9 +38,15 @@ const fn r(index: u8) -> ReplicaIndex {
     ReplicaIndex(index)
 }
 
+fn start<D: Mergeable>(plan: GetPlan) -> (Get<D>, Vec<GetCommand>) {
+    let mut get = Get::new(plan);
+    let commands = get.begin();
+    (get, commands)
+}
+
 #[test]
 fn equal_replicas_cost_one_record_and_digests() {
-    let (mut get, commands) = Get::start(plan(2, 3, RepairMode::Blocking));
+    let (mut get, commands) = start(plan(2, 3, RepairMode::Blocking));
     let asks = [GetCommand::Ask(r(0), Want::Full), GetCommand::Ask(r(1), Want::Digest)];
     assert_eq!(commands, asks);
     assert_eq!(get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[3]).digest())), []);
@@ -53,7 +59,7 @@ fn equal_replicas_cost_one_record_and_digests() {
 
 #[test]
 fn a_differing_digest_is_fetched_and_the_stale_one_mended_before_the_answer() {
-    let (mut get, _) = Get::start(plan(2, 3, RepairMode::Blocking));
+    let (mut get, _) = start(plan(2, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     let fetch = get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1, 2]).digest()));
     assert_eq!(fetch, [GetCommand::Ask(r(1), Want::Full)]);
@@ -65,7 +71,7 @@ fn a_differing_digest_is_fetched_and_the_stale_one_mended_before_the_answer() {
 
 #[test]
 fn a_repair_that_fails_goes_to_a_replica_that_was_not_asked() {
-    let (mut get, _) = Get::start(plan(2, 3, RepairMode::Blocking));
+    let (mut get, _) = start(plan(2, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1, 2]).digest()));
     get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[1, 2])));
@@ -76,7 +82,7 @@ fn a_repair_that_fails_goes_to_a_replica_that_was_not_asked() {
 
 #[test]
 fn a_replica_that_refuses_its_repair_is_told_of() {
-    let (mut get, _) = Get::start(plan(3, 3, RepairMode::Blocking));
+    let (mut get, _) = start(plan(3, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1, 2])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1]).digest()));
     let fetch = get.answered(r(2), ReplicaAnswer::Digest(Writes::of(&[1]).digest()));
@@ -93,7 +99,7 @@ fn a_replica_that_refuses_its_repair_is_told_of() {
 
 #[test]
 fn a_replica_that_is_silent_about_its_repair_is_passed_over() {
-    let (mut get, _) = Get::start(plan(2, 3, RepairMode::Blocking));
+    let (mut get, _) = start(plan(2, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1, 2]).digest()));
     get.answered(r(1), ReplicaAnswer::Full(Writes::of(&[1, 2])));
@@ -103,7 +109,7 @@ fn a_replica_that_is_silent_about_its_repair_is_passed_over() {
 
 #[test]
 fn at_level_all_one_stale_replica_of_three_does_not_hold_up_the_answer() {
-    let (mut get, _) = Get::start(plan(3, 3, RepairMode::Blocking));
+    let (mut get, _) = start(plan(3, 3, RepairMode::Blocking));
     let new = Writes::of(&[1, 2]);
     get.answered(r(1), ReplicaAnswer::Digest(new.digest()));
     get.answered(r(2), ReplicaAnswer::Digest(new.digest()));
@@ -118,7 +124,7 @@ fn at_level_all_one_stale_replica_of_three_does_not_hold_up_the_answer() {
 
 #[test]
 fn a_failed_replica_is_replaced_and_the_last_failure_is_told_at_once() {
-    let (mut get, _) = Get::<Writes>::start(plan(2, 3, RepairMode::Blocking));
+    let (mut get, _) = start::<Writes>(plan(2, 3, RepairMode::Blocking));
     assert_eq!(get.failed(r(0)), [GetCommand::Ask(r(2), Want::Full)]);
     assert_eq!(get.failed(r(2)), [GetCommand::Fail]);
     assert_eq!(get.failed(r(1)), [], "it is over");
@@ -126,7 +132,7 @@ fn a_failed_replica_is_replaced_and_the_last_failure_is_told_at_once() {
 
 #[test]
 fn a_hedge_asks_for_the_record_while_none_has_come() {
-    let (mut get, _) = Get::start(plan(2, 3, RepairMode::Blocking));
+    let (mut get, _) = start(plan(2, 3, RepairMode::Blocking));
     let held = Writes::of(&[5]);
     get.answered(r(1), ReplicaAnswer::Digest(held.digest()));
     assert_eq!(get.hedge(), [GetCommand::Ask(r(2), Want::Full)]);
@@ -149,7 +155,7 @@ fn changing(is_switched: bool) -> GetPlan {
 
 #[test]
 fn before_the_switch_the_old_set_is_read_and_a_repair_stands_on_both() {
-    let (mut get, commands) = Get::start(changing(false));
+    let (mut get, commands) = start(changing(false));
     assert_eq!(commands.len(), 2, "two of the old set");
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[]).digest()));
@@ -161,7 +167,7 @@ fn before_the_switch_the_old_set_is_read_and_a_repair_stands_on_both() {
 
 #[test]
 fn after_the_switch_both_sets_are_read() {
-    let (mut get, commands) = Get::start(changing(true));
+    let (mut get, commands) = start(changing(true));
     let asked = [(0, Want::Full), (1, Want::Digest), (2, Want::Digest)];
     assert_eq!(commands, asked.map(|(i, want)| GetCommand::Ask(r(i), want)));
     let held = Writes::of(&[7]);
@@ -178,7 +184,7 @@ fn after_the_switch_both_sets_are_read() {
 fn below_a_majority_nothing_is_waited_for() {
     let mut plan = plan(1, 3, RepairMode::Blocking);
     plan.candidates = smallvec![r(2), r(0), r(1)];
-    let (mut get, commands) = Get::start(plan);
+    let (mut get, commands) = start(plan);
     assert_eq!(commands, [GetCommand::Ask(r(2), Want::Full)]);
     assert_eq!(get.answered(r(2), ReplicaAnswer::Full(Writes::of(&[]))), [GetCommand::Finish]);
 }
@@ -214,7 +220,7 @@ proptest! {
         let before = store.clone();
         let mut plan = plan(required, n, repair);
         plan.digests = digests;
-        let (mut get, mut pending) = Get::start(plan);
+        let (mut get, mut pending) = start(plan);
         let mut answered = BTreeSet::new();
         let mut steps = 0;
         let outcome = loop {

@@ -12,15 +12,15 @@ use futures_util::StreamExt;
 use tokio::time::Instant;
 
 use crate::node::handoff::Handoff;
-use crate::node::layout::{Layout, Place, ReplicaSet};
-use crate::node::peers::calls::PeerFailure;
+use crate::node::layout::{Layout, ReplicaSet};
+use crate::node::reach::RecordSource;
 use crate::node::replica::hints::Hint;
 use crate::node::replica::reading::warm;
 use crate::node::replica::{KeptHint, Unchanged};
 use crate::peer::messages::{Answer, Carried, Refusal, Request};
 use crate::protocol::quorum::ReplicaIndex;
 use crate::storage::schema::parse_hint_key;
-use crate::types::{KeyPath, NodeId};
+use crate::types::{NodeId, PurgeNumber};
 
 /// How many messages are on their way at once.
 const CONCURRENT: usize = 64;
@@ -32,16 +32,13 @@ const TOGETHER: usize = 64;
 const RECORD_BYTES: usize = 256 << 10;
 
 /// How long a target has to take a message.
-const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How many times to send a record whose purge number is refused.
-const TRIES: u32 = 3;
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of delivering a hint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replayed {
+pub enum Delivery {
     /// The target has the record. The hint is removed, unless it covers a newer write by now.
-    Brought,
+    Delivered,
     /// This node has no record left to deliver.
     Pointless,
     /// The target did not take it.
@@ -50,7 +47,7 @@ pub enum Replayed {
 
 impl Handoff {
     /// Delivers some hints, sorted by target and vnode; false if a delivery failed.
-    pub async fn replay_piece(self: &Arc<Self>, entries: &[(Bytes, Bytes)]) -> bool {
+    pub async fn deliver_piece(self: &Arc<Self>, entries: &[(Bytes, Bytes)]) -> bool {
         let mut groups: Vec<Vec<(KeptHint, Hint)>> = Vec::new();
         for (key, value) in entries {
             let Some(next) = self.parse_kept(key, value) else { continue };
@@ -60,17 +57,17 @@ impl Handoff {
             }
         }
         let has_failed = Arc::new(AtomicBool::new(false));
-        let replays = groups.into_iter().map(|group| {
+        let deliveries = groups.into_iter().map(|group| {
             let (handoff, has_failed) = (Arc::clone(self), Arc::clone(&has_failed));
             async move {
-                if !has_failed.load(Ordering::Relaxed) && !handoff.replay_group(&group).await {
+                if !has_failed.load(Ordering::Relaxed) && !handoff.deliver_group(&group).await {
                     has_failed.store(true, Ordering::Relaxed);
                 }
             }
         });
         // Deliveries under way are completed even if one fails: a hint that is removed on disk has to be
         // removed from the counts too.
-        futures_util::stream::iter(replays).buffer_unordered(CONCURRENT).collect::<()>().await;
+        futures_util::stream::iter(deliveries).buffer_unordered(CONCURRENT).collect::<()>().await;
         !has_failed.load(Ordering::Relaxed)
     }
 
@@ -85,7 +82,7 @@ impl Handoff {
     }
 
     /// Delivers the hints of one vnode, together if there are several; false if a delivery failed.
-    async fn replay_group(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> bool {
+    async fn deliver_group(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> bool {
         if group.len() > 1 {
             warm(&self.replica, group.iter().map(|(kept, _)| &kept.place)).await;
         }
@@ -93,20 +90,20 @@ impl Handoff {
         while let Some((kept, hint)) = left.first() {
             most = most.min(left.len());
             if most > 1 {
-                match self.bring_together(&left[..most]).await {
-                    Some(brought) => {
-                        self.runtime.metrics.hints_replayed(brought as u64);
-                        left = &left[brought..];
+                match self.deliver_together(&left[..most]).await {
+                    Some(delivered) => {
+                        self.runtime.metrics.hints_replayed(delivered as u64);
+                        left = &left[delivered..];
                     }
                     // Halve the group, to isolate the hint that has to go alone.
                     None => most /= 2,
                 }
                 continue;
             }
-            match self.replay_hint(kept, hint).await {
-                Replayed::Brought => self.runtime.metrics.hints_replayed(1),
-                Replayed::Pointless => {}
-                Replayed::Failed => return false,
+            match self.deliver_hint(kept, hint).await {
+                Delivery::Delivered => self.runtime.metrics.hints_replayed(1),
+                Delivery::Pointless => {}
+                Delivery::Failed => return false,
             }
             (left, most) = (&left[1..], group.len());
         }
@@ -116,7 +113,7 @@ impl Handoff {
     /// Delivers several hints for which this node holds the records itself, in one message. Returns how many
     /// of them, from the first on, are done. Returns `None` if they have to go one by one: the target is not
     /// the only replica to deliver to, a record can't be read, or the target refuses one.
-    pub async fn bring_together(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> Option<usize> {
+    pub async fn deliver_together(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> Option<usize> {
         let layout = self.layout.get().expect("hints are of a layout");
         let (first, _) = group.first()?;
         let vnode = first.place.vnode;
@@ -125,7 +122,7 @@ impl Handoff {
             if !is_replica(&layout, kept) {
                 return None;
             }
-            let carried = self.replica.carried_when_settled(&kept.place, None).await.ok()??;
+            let carried = self.replica.carried_when_settled(&kept.place).await.ok()??;
             bytes += carried.record.len();
             records.push((kept.place.path.clone(), carried));
             if bytes >= RECORD_BYTES {
@@ -136,24 +133,24 @@ impl Handoff {
         self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         let peer = layout.peer(first.target.as_ref()?)?;
         let request = Request::Push { vnode, records };
-        let deadline = Instant::now() + self.runtime.time_for_records(REPLAY_TIMEOUT);
+        let deadline = Instant::now() + self.runtime.time_for_records(DELIVERY_TIMEOUT);
         let pushed = self.peers.call_until_stop(&layout.stamp, peer, request, deadline).await;
         // Anti-entropy brings here what only the target has.
         let Ok(Answer::Pushed(_)) = pushed else { return None };
-        let brought =
+        let delivered =
             group.iter().zip(sent).map(|((kept, _), sent)| (kept, Unchanged::Own(Some(sent))));
-        let brought: Vec<_> = brought.collect();
-        self.hint_store.remove_all(&brought).await.then_some(brought.len())
+        let delivered: Vec<_> = delivered.collect();
+        self.hint_store.remove_all(&delivered).await.then_some(delivered.len())
     }
 
-    async fn replay_hint(self: &Arc<Self>, kept: &KeptHint, hint: &Hint) -> Replayed {
+    async fn deliver_hint(self: &Arc<Self>, kept: &KeptHint, hint: &Hint) -> Delivery {
         let layout = self.layout.get().expect("hints are of a layout");
         let set = layout.replica_set(&kept.place.path);
         let may_take =
             |replica: &ReplicaIndex| !set.is_here(*replica) && !set.peer(*replica).is_gone();
         let others: Vec<ReplicaIndex> = set.indices().filter(may_take).collect();
         let Some(id) = &kept.target else {
-            return self.bring_to_any(&set, &others, kept, hint).await;
+            return self.deliver_to_any(&set, &others, kept, hint).await;
         };
         let mut receivers = receivers_of(&set, &others, id);
         if receivers.is_empty() {
@@ -161,171 +158,127 @@ impl Handoff {
             // set alone would not do.
             receivers = others.into_iter().chain(set.local).collect();
             if receivers.iter().all(|replica| replica.0 >= set.n()) {
-                return Replayed::Failed;
+                return Delivery::Failed;
             }
         }
-        self.bring_to_all(&set, &receivers, kept, hint).await
+        self.deliver_to_all(&set, &receivers, kept, hint).await
     }
 
     /// Delivers a hint to the first replica of the present set that takes it. This node's own replica comes
     /// last; with n = 1 there is no other. A replica of the next set alone would not do, as it is dropped if
     /// the transition is aborted. The next set gets the record from the present one, in the transition or
     /// from a former holder.
-    async fn bring_to_any(
+    async fn deliver_to_any(
         self: &Arc<Self>,
         set: &ReplicaSet,
         others: &[ReplicaIndex],
         kept: &KeptHint,
         hint: &Hint,
-    ) -> Replayed {
+    ) -> Delivery {
         let is_asked = |replica: &ReplicaIndex| replica.0 < set.n() && set.peer(*replica).is_up();
         let asked = others.iter().copied().filter(is_asked);
         for replica in asked.chain(set.local) {
-            let brought = self.bring_to_all(set, &[replica], kept, hint).await;
-            if brought != Replayed::Failed {
-                return brought;
+            let delivered = self.deliver_to_all(set, &[replica], kept, hint).await;
+            if delivered != Delivery::Failed {
+                return delivered;
             }
         }
-        Replayed::Failed
+        Delivery::Failed
     }
 
     /// Delivers a hint to some replicas, and removes it once all of them have it.
-    async fn bring_to_all(
+    async fn deliver_to_all(
         self: &Arc<Self>,
         set: &ReplicaSet,
         receivers: &[ReplicaIndex],
         kept: &KeptHint,
         hint: &Hint,
-    ) -> Replayed {
+    ) -> Delivery {
         let mut unchanged = Unchanged::Hint;
         for replica in receivers {
             let to = (set, *replica);
-            let brought = match &hint.record {
-                Some(record) => match self.bring_kept(to, kept, record).await {
-                    Ok(_) if kept.target.is_some() => self.bring_beside(to, kept).await,
-                    brought => brought,
+            let delivered = match &hint.record {
+                Some(record) => match self.deliver_kept(to, kept, record).await {
+                    Ok(_) if kept.target.is_some() => self.deliver_beside(to, kept).await,
+                    delivered => delivered,
                 },
-                None => self.bring_own(to, kept).await,
+                None => self.deliver_own(to, kept).await,
             };
-            match brought {
-                Ok(brought) => unchanged = brought,
+            match delivered {
+                Ok(delivered) => unchanged = delivered,
                 Err(replayed) => return replayed,
             }
         }
         match self.hint_store.remove(kept, unchanged).await {
-            true => Replayed::Brought,
-            false => Replayed::Failed,
+            true => Delivery::Delivered,
+            false => Delivery::Failed,
         }
     }
 
     /// Delivers the record that is stored in a hint.
-    async fn bring_kept(
+    async fn deliver_kept(
         self: &Arc<Self>,
-        (set, replica): (&ReplicaSet, ReplicaIndex),
+        to: (&ReplicaSet, ReplicaIndex),
         kept: &KeptHint,
         record: &Bytes,
-    ) -> Result<Unchanged, Replayed> {
-        let vnode = set.vnode_at(replica);
-        // If the target knows of a purge that this node had not heard of, try again with its number. That
-        // purge can't have deleted records of this partition: this node has not confirmed that it keeps no
-        // hint.
-        for _ in 0..TRIES {
-            let purge = self.replica.vnodes.purge_number(vnode);
-            self.replica.hints.note_told(vnode, purge);
-            let carried = Carried { record: record.clone(), purge };
-            match self.bring(set, replica, &kept.place.path, carried).await {
-                Ok(()) => return Ok(Unchanged::Hint),
-                Err(PeerFailure::Refused(Refusal::StalePurge(number))) => {
-                    if self.hint_store.adopt_purge_number(vnode, number).await.is_err() {
-                        return Err(Replayed::Failed);
-                    }
-                }
-                Err(_) => return Err(Replayed::Failed),
-            }
-        }
-        Err(Replayed::Failed)
+    ) -> Result<Unchanged, Delivery> {
+        let record = Carried { record: record.clone(), purge: PurgeNumber::default() };
+        self.deliver(to, kept, RecordSource::Hint, record).await.map(|_| Unchanged::Hint)
     }
 
     /// Delivers this node's own record too, if the record in the hint was stored before this node became a
     /// replica: both are under one hint.
-    async fn bring_beside(
+    async fn deliver_beside(
         self: &Arc<Self>,
         to: (&ReplicaSet, ReplicaIndex),
         kept: &KeptHint,
-    ) -> Result<Unchanged, Replayed> {
-        match self.replica.carried_when_settled(&kept.place, None).await {
+    ) -> Result<Unchanged, Delivery> {
+        match self.replica.carried_when_settled(&kept.place).await {
             Ok(None) => Ok(Unchanged::Both(None)),
-            Ok(Some(_)) => match self.bring_own(to, kept).await? {
+            Ok(Some(_)) => match self.deliver_own(to, kept).await? {
                 Unchanged::Own(sent) => Ok(Unchanged::Both(sent)),
                 other => Ok(other),
             },
-            Err(_) => Err(Replayed::Failed),
+            Err(_) => Err(Delivery::Failed),
         }
     }
 
     /// Delivers the record that this node holds as a replica.
-    async fn bring_own(
+    async fn deliver_own(
         self: &Arc<Self>,
-        (set, replica): (&ReplicaSet, ReplicaIndex),
+        to: (&ReplicaSet, ReplicaIndex),
         kept: &KeptHint,
-    ) -> Result<Unchanged, Replayed> {
-        for _ in 0..TRIES {
-            let mut carried = match self.replica.carried_when_settled(&kept.place, None).await {
-                Ok(Some(carried)) => carried,
-                // Purged, dropped or damaged here: the target gets the record from other replicas, if there
-                // is one.
-                Ok(None) | Err(Refusal::Quarantined) => {
-                    self.hint_store.remove(kept, Unchanged::Own(None)).await;
-                    return Err(Replayed::Pointless);
-                }
-                Err(_) => return Err(Replayed::Failed),
-            };
-            let record = carried.record.clone();
-            let vnode = set.vnode_at(replica);
-            if vnode != kept.place.vnode {
-                // Each vnode has its own purge number.
-                carried.purge = self.replica.vnodes.purge_number(vnode);
-            }
-            match self.bring(set, replica, &kept.place.path, carried).await {
-                Ok(()) => return Ok(Unchanged::Own(Some(record))),
-                Err(PeerFailure::Refused(Refusal::StalePurge(number))) => {
-                    let met = match vnode == kept.place.vnode {
-                        true => self.replica.meet_purge_number(vnode, number).await,
-                        false => self.hint_store.adopt_purge_number(vnode, number).await,
-                    };
-                    if met.is_err() {
-                        return Err(Replayed::Failed);
-                    }
-                }
-                Err(_) => return Err(Replayed::Failed),
-            }
+    ) -> Result<Unchanged, Delivery> {
+        let source = RecordSource::Replica(kept.place.vnode);
+        let taken = match self.replica.carried_when_settled(&kept.place).await {
+            Ok(Some(record)) => self.deliver(to, kept, source, record).await?,
+            Ok(None) | Err(Refusal::Quarantined) => None,
+            Err(_) => return Err(Delivery::Failed),
+        };
+        if taken.is_none() {
+            // Purged, dropped or damaged here: the target gets the record from another replica, if there is one.
+            self.hint_store.remove(kept, Unchanged::Own(None)).await;
+            return Err(Delivery::Pointless);
         }
-        Err(Replayed::Failed)
+        Ok(Unchanged::Own(taken))
     }
 
-    async fn bring(
-        self: &Arc<Self>,
-        set: &ReplicaSet,
-        replica: ReplicaIndex,
-        path: &KeyPath,
+    /// Returns the record that the replica took; `None` if it was purged meanwhile.
+    async fn deliver(
+        &self,
+        (set, replica): (&ReplicaSet, ReplicaIndex),
+        kept: &KeptHint,
+        source: RecordSource,
         record: Carried,
-    ) -> Result<(), PeerFailure> {
+    ) -> Result<Option<Bytes>, Delivery> {
         self.sent_bytes.fetch_add(record.record.len() as u64, Ordering::Relaxed);
-        let table = set.vnode_at(replica).table;
-        let deadline = Instant::now() + self.runtime.time_for_records(REPLAY_TIMEOUT);
-        if set.is_here(replica) {
-            let (handoff, at, from) = (Arc::clone(self), set.at, set.peer(replica).id.clone());
-            let place = Place::new(set.vnode_at(replica), path.clone());
-            let merging =
-                async move { handoff.replica.merge(&at, &place, record, &from, deadline).await };
-            let merged = self.runtime.tasks.in_foreground(merging).await;
-            return merged.map(drop).map_err(PeerFailure::Refused);
-        }
-        let request = Request::Merge { path: path.clone(), table, record, answers: false };
-        match self.peers.call_until_stop(&set.at, set.peer(replica), request, deadline).await? {
-            Answer::Merged(_) => Ok(()),
-            _ => Err(PeerFailure::WrongAnswer),
-        }
+        let deadline = Instant::now() + self.runtime.time_for_records(DELIVERY_TIMEOUT);
+        let (to, records) = (
+            (&**set.peer(replica), set.vnode_at(replica)),
+            vec![(kept.place.path.clone(), record)],
+        );
+        let taken = self.reach.give(&set.at, to, source, records, deadline).await;
+        Ok(taken.map_err(|_| Delivery::Failed)?.pop().map(|(_, taken)| taken.record))
     }
 }
 

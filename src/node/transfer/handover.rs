@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::node::layout::{Layout, Peer, Place};
 use crate::node::peers::calls::PeerFailure;
+use crate::node::reach::RecordSource;
 use crate::node::replica::former_of_this;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::pace::Pace;
@@ -26,9 +27,6 @@ use crate::protocol::cluster::StateStamp;
 use crate::storage::schema::{bucket_range, parse_record_key, vnode_range};
 use crate::storage::{KeyRange, ReadError, ScanLimit, Space};
 use crate::types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
-
-/// How many times to send records whose purge number is refused.
-const TRIES: u32 = 3;
 
 /// How many vnodes are dropped in one batch. If another epoch comes before the drop, these are compared once
 /// more.
@@ -166,7 +164,7 @@ impl Release {
         for (id, roots) in &by_peer {
             for roots in roots.chunks(ROOTS_AT_ONCE) {
                 let same = match layout.peer(id) {
-                    Some(peer) => self.holders.same_roots(layout, peer, roots.to_vec()).await.ok(),
+                    Some(peer) => self.reach.same_roots(layout, peer, roots.to_vec()).await.ok(),
                     None => None,
                 };
                 for (place, (vnode, _)) in roots.iter().enumerate() {
@@ -289,7 +287,7 @@ impl Release {
         peer: &Arc<Peer>,
     ) -> anyhow::Result<u64> {
         let request = Request::Lacks { vnode: to, entries: entries.to_vec() };
-        let Answer::Lacks(lacking) = self.holders.ask_holder(layout, peer, request).await? else {
+        let Answer::Lacks(lacking) = self.reach.ask_holder(layout, peer, request).await? else {
             return Err(PeerFailure::WrongAnswer.into());
         };
         let (mut records, mut size, mut bytes) = (Vec::new(), 0, entries.len() as u64 * 32);
@@ -320,30 +318,14 @@ impl Release {
         mut records: Vec<(KeyPath, Carried)>,
         peer: &Arc<Peer>,
     ) -> anyhow::Result<()> {
-        if records.is_empty() {
-            return Ok(());
+        if is_elsewhere {
+            // Each vnode has its own purge number. The replica's refusal tells the number of its vnode.
+            records.iter_mut().for_each(|(_, carried)| carried.purge = PurgeNumber::default());
         }
-        // Each vnode has its own purge number. If the replica's vnode is another one, its refusal tells the
-        // number.
-        let own = |carried: &mut Carried| {
-            if is_elsewhere {
-                carried.purge = PurgeNumber::default();
-            }
-        };
-        records.iter_mut().for_each(|(_, carried)| own(carried));
-        for _ in 0..TRIES {
-            let request = Request::Push { vnode, records: records.clone() };
-            match self.holders.ask_holder(layout, peer, request).await {
-                Ok(Answer::Pushed(_)) => return Ok(()),
-                Ok(_) => return Err(PeerFailure::WrongAnswer.into()),
-                // Nothing is purged while this node holds the vnode, so these records are still current.
-                Err(PeerFailure::Refused(Refusal::StalePurge(number))) => {
-                    records.iter_mut().for_each(|(_, carried)| carried.purge = number);
-                }
-                Err(failure) => return Err(failure.into()),
-            }
-        }
-        Err(PeerFailure::Refused(Refusal::TooLate).into())
+        // Nothing is purged while this node holds the vnode.
+        let (source, deadline) = (RecordSource::Unpurged, self.reach.holder_deadline());
+        self.reach.give(&layout.stamp, (peer, vnode), source, records, deadline).await?;
+        Ok(())
     }
 
     /// Whether this node has dropped all that it held before.

@@ -1,0 +1,112 @@
+//! Reads a page of each of some partitions, at the level of a list.
+//!
+//! One replica of a partition sends records, the others send digests. For checkpoints all replicas are asked alike.
+
+use std::borrow::Cow;
+
+use crate::node::coordinator::Coordinator;
+use crate::node::coordinator::fetched::Fetched;
+use crate::node::layout::ReplicaSet;
+use crate::node::peers::calls::{CallTerms, PeerFailure};
+use crate::peer::messages::{Answer, ListAsk, Part, Request};
+use crate::protocol::listing::ListedPage;
+use crate::protocol::operation::OperationError;
+use crate::protocol::quorum::{Mergeable, Places, RepairMode, Want};
+use crate::types::{Bucket, KeyRange, Level, Order, VnodeId};
+
+/// What is read of each partition.
+#[derive(Clone, Debug)]
+pub struct PageJob {
+    pub bucket: Bucket,
+    pub range: KeyRange,
+    pub order: Order,
+    pub level: Level,
+    /// How much one of the replicas sends of each record.
+    pub part: Part,
+    pub max_records: u32,
+    pub max_bytes: u32,
+    pub terms: CallTerms,
+}
+
+/// The pages of a partition's replicas. They are compared key by key once there are enough.
+#[derive(Debug, Default)]
+struct Pages(Vec<ListedPage>);
+
+impl Mergeable for Pages {
+    fn merge_in(&mut self, other: &Self) {
+        self.0.extend(other.0.iter().cloned());
+    }
+
+    fn digest(&self) -> u64 {
+        0
+    }
+
+    fn is_full(&self) -> bool {
+        let has_records = |page: &ListedPage| {
+            page.records.is_empty() || page.records.iter().any(|record| record.found.is_some())
+        };
+        self.0.iter().any(has_records)
+    }
+}
+
+impl Fetched for Pages {
+    type Subject = PageJob;
+    const IS_HEDGED: bool = false;
+
+    fn request(job: &PageJob, vnode: VnodeId, want: Want, _hinted: bool) -> Request {
+        let is_whole = want == Want::Full || job.part == Part::Heads;
+        Request::List(Box::new(ListAsk {
+            bucket: job.bucket.clone(),
+            range: job.range.clone(),
+            order: job.order,
+            vnodes: vec![(vnode, if is_whole { job.part } else { Part::Digest })],
+            max_records: job.max_records,
+            max_bytes: job.max_bytes,
+        }))
+    }
+
+    fn parse(job: &PageJob, answer: Answer) -> Result<Self, PeerFailure> {
+        let Answer::Listed(pages) = answer else { return Err(PeerFailure::WrongAnswer) };
+        let page = pages.into_iter().next().unwrap_or_else(|| Ok(job.unread()));
+        Ok(Self(vec![page.map_err(PeerFailure::Refused)?]))
+    }
+}
+
+impl PageJob {
+    /// The page of a replica that has looked at nothing, because earlier partitions have used up the limits.
+    fn unread(&self) -> ListedPage {
+        let rest = match self.order {
+            Order::Ascending => self.range.start.clone(),
+            Order::Descending => self.range.end.clone().unwrap_or_default(),
+        };
+        ListedPage { records: Vec::new(), rest: Some(rest) }
+    }
+}
+
+impl Coordinator {
+    /// For each of these sets, the pages of enough replicas, or why there are not enough. The first partitions get the
+    /// most records. The result ends before a partition that has too few replicas up.
+    ///
+    /// # Errors
+    /// The level does not fit, or too few replicas of the first partition are up.
+    pub(super) async fn read_pages(
+        &self,
+        job: &PageJob,
+        sets: Vec<ReplicaSet>,
+    ) -> Result<Vec<Result<Vec<ListedPage>, OperationError>>, OperationError> {
+        let mut readings = Vec::with_capacity(sets.len());
+        for set in sets {
+            job.level.for_read(set.n())?;
+            let groups = self.read_groups(&set, job.level);
+            let told = Places::default();
+            match self.reading::<Pages>(job, Cow::Owned(set), groups, RepairMode::Off, told) {
+                Ok(reading) => readings.push(reading),
+                Err(error) if readings.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+        }
+        self.read(&job.terms, &mut readings).await;
+        let outcomes = readings.iter_mut().map(|reading| reading.take_outcome());
+        Ok(outcomes.map(|found| Ok(found?.finished.merged.0)).collect())
+    }
+}

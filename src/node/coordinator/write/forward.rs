@@ -1,0 +1,283 @@
+//! Who mints a write, and how the write gets there (correctness, section 2, "Writes meet" and "Who mints otherwise").
+//!
+//! A write is minted once. So the next replica is tried only if the one before has provably not begun the write: nothing
+//! reached its connection, or it refused before minting. In every other case the client is told that the write may have
+//! been applied.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::node::coordinator::write::group::{
+    Setback, WriteGroup, WriteOutcome, Writing, begun, unbegun,
+};
+use crate::node::coordinator::{Reports, refuse_unavailable};
+use crate::node::layout::{Peer, Place};
+use crate::node::peers::calls::PeerFailure;
+use crate::node::reach::{Answered, Calls};
+use crate::node::runtime::instruments::{MintedWrite, PlantedBug};
+use crate::peer::messages::{Answer, Carried, ForwardedWrite, Mint, Minted, Refusal, Request};
+use crate::protocol::causality::{ContextToken, New, Record, token_cover_after_write};
+use crate::protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
+use crate::protocol::quorum::ReplicaIndex;
+use crate::types::{ActorId, Level, Lifespan, OperationId};
+
+impl WriteGroup {
+    /// Gives each write a minter, or a setback.
+    pub(super) fn choose_minters(&mut self) {
+        for index in 0..self.writes.len() {
+            match self.minter_of(&self.writes[index]) {
+                Ok(minter) => self.writes[index].search.minter = Some(minter),
+                Err(setback) => self.writes[index].setback = Some(setback),
+            }
+        }
+    }
+
+    fn minter_of(&self, writing: &Writing) -> Result<ReplicaIndex, Setback> {
+        let Writing { set, level, search, .. } = writing;
+        if !self.is_forwarded && self.layout.state.features.is_closed(&writing.path().bucket) {
+            return Err(Setback::Closed);
+        }
+        level.for_write(set.n()).map_err(OperationError::from)?;
+        let available =
+            refuse_unavailable(&writing.counted_set(&self.layout), &set.write_groups(*level));
+        let minter = available.and_then(|()| {
+            search.minter.or_else(|| self.next_minter(writing)).ok_or_else(|| unminted(writing))
+        });
+        minter.map_err(|error| match !self.is_forwarded && may_be_kept_as_hint(writing) {
+            true => Setback::NoMinter,
+            false => error.into(),
+        })
+    }
+
+    /// The first live replica if the write needs it, otherwise this node. Only the node that took the write from its
+    /// client goes on to later replicas, so a write never goes in a circle.
+    fn next_minter(&self, writing: &Writing) -> Option<ReplicaIndex> {
+        let set = &writing.set;
+        let is_untried =
+            |replica: &ReplicaIndex| replica.0 < set.n() && !writing.search.passed.has(*replica);
+        if self.is_forwarded {
+            set.local?;
+        }
+        if self.needs_first_replica(writing)
+            && let Some(earlier) = self.coordinator.earlier_live(set).find(is_untried)
+        {
+            return Some(earlier);
+        }
+        let own = set.local.filter(is_untried);
+        if own.is_some() || self.is_forwarded {
+            return own;
+        }
+        self.coordinator.candidates(set).into_iter().find(is_untried)
+    }
+
+    /// Takes the writes of one minter out of the group, unless all writes have the same minter.
+    pub(super) fn split_off_minter(&mut self) -> Option<Self> {
+        let first = self.writes.first()?.minter();
+        let mut others = self.writes.iter().map(Writing::minter);
+        let other = Arc::clone(others.find(|minter| !Arc::ptr_eq(minter, first))?);
+        let writes = self.writes.extract_if(.., |writing| Arc::ptr_eq(writing.minter(), &other));
+        let writes = writes.collect();
+        Some(self.with(writes))
+    }
+
+    /// Has the minter do the writes. Answers those that it has begun, or may have.
+    pub(super) async fn forward(&mut self) {
+        let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), self.writes.len());
+        let is_too_late = self.coordinator.runtime.is_too_late(self.terms.deadline, self.suspended);
+        for index in 0..self.writes.len() {
+            let writing = &self.writes[index];
+            match is_too_late {
+                true => self.take_forwarded(index, Err(PeerFailure::Refused(Refusal::TooLate))),
+                false => calls.ask(writing.minter(), index, self.request_for(writing)),
+            }
+        }
+        while let Some((index, answer)) = calls.next().await {
+            self.take_forwarded(index, answer);
+        }
+    }
+
+    fn request_for(&self, writing: &Writing) -> Request {
+        let runtime = &self.coordinator.runtime;
+        // Replicas refuse an operation id that they have seen, so each attempt has its own.
+        let operation = OperationId::new(runtime.random.u128());
+        let (mutation, level) = (writing.write.mutation.clone(), writing.level);
+        let write = ForwardedWrite { operation, mutation, level, sloppy: writing.is_sloppy };
+        if !self.writes_meet() {
+            return Request::Write(Box::new(write));
+        }
+        // By the minter's clock, if that is known to be ahead.
+        let now_ms = writing.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
+        let left = self.terms.deadline.saturating_duration_since(Instant::now());
+        let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
+        let (intent, lifespan) = (writing.write.intent, writing.write.lifespan);
+        Request::Mint(Box::new(Mint { write, intent, lifespan, deadline_ms }))
+    }
+
+    fn take_forwarded(&mut self, index: usize, answer: Answered) {
+        let goes_on = self.coordinator.runtime.instruments.has(PlantedBug::MintTwiceOnStartingOver);
+        let writing = &mut self.writes[index];
+        let outcome = match answer {
+            Ok(Answer::Written(outcome)) => *outcome,
+            Ok(Answer::Minted(minted)) => {
+                let Minted { outcome, is_replay, expires_ms } = *minted;
+                outcome.map(|answer| WriteAnswer { is_replay, expires_ms, ..answer })
+            }
+            Err(PeerFailure::Refused(Refusal::Unlearnt)) if !writing.search.was_taught => {
+                writing.search.was_taught = true;
+                return writing.setback = Some(Setback::Again);
+            }
+            Err(PeerFailure::Refused(Refusal::LateByClock(theirs_ms)))
+                if writing.search.clock_ms.is_none() =>
+            {
+                writing.search.clock_ms = Some(theirs_ms);
+                return writing.setback = Some(Setback::Again);
+            }
+            Err(failure) if failure.is_out_of_reach() => {
+                return writing.pass_minter(ReplicaOutcome::Down, None);
+            }
+            Err(failure) if failure.is_unbegun() || goes_on => {
+                return writing.pass_minter(failure.outcome(), None);
+            }
+            Ok(_) | Err(_) => maybe_begun(writing),
+        };
+        match outcome {
+            Err(failure) if failure.is_unbegun => match outcome_if_passed(&failure.error) {
+                Some(outcome) => writing.pass_minter(outcome, Some(failure.error)),
+                None => writing.setback = Some(Setback::Failed(failure.error)),
+            },
+            outcome => writing.answer(outcome),
+        }
+    }
+
+    /// Level `any` when no replica can mint: mints here under an actor that is used only once, and keeps the record as a
+    /// hint for the first replica that is back. The write has seen what its token covers, or nothing.
+    pub(super) async fn keep_as_hint(mut self) {
+        let outcome = self.mint_as_hint(&self.writes[0]).await;
+        self.writes[0].answer(outcome);
+    }
+
+    async fn mint_as_hint(&self, writing: &Writing) -> WriteOutcome {
+        let (coordinator, runtime) = (&self.coordinator, &self.coordinator.runtime);
+        let (Writing { write, set, .. }, path) = (writing, writing.path());
+        let seen = write.mutation.seen.without_a_read();
+        let mut record = Record::absent();
+        let actor = ActorId::new(runtime.random.u64());
+        let ttl = coordinator.layout.ttl_of(&path.bucket);
+        let expires_ms = write.expires_ms(runtime.shared_ms(), ttl, std::iter::empty());
+        let (content, intent) = (write.mutation.content.clone(), write.intent);
+        let new = New { expires_ms, intent, ..New::from(content) };
+        let dot = record.update(&seen, new, runtime.next_stamp(None), actor, 0);
+        let purge = coordinator.replica.vnodes.purge_number(set.vnode);
+        let carried = Carried { record: record.to_stored_bytes(), purge };
+        runtime.instruments.minted(|| MintedWrite {
+            request_id: write.terms.request_id.clone(),
+            path: path.clone(),
+            dot,
+            seen: seen.clone(),
+        });
+        let place = Place::new(set.vnode, path.clone());
+        let kept = coordinator.hint_store.keep(&place, None, carried, self.terms.deadline).await;
+        let cover =
+            token_cover_after_write(&record, &seen, &[], dot, runtime.instruments.token_room());
+        let context =
+            ContextToken::seal(&cover, path, coordinator.layout.token_key_of(&self.layout));
+        let reached = Reports::new(set).reached(set, 0, 1);
+        match kept {
+            Ok(()) => Ok(WriteAnswer {
+                version: dot,
+                siblings: 1,
+                set: None,
+                context,
+                acks: Acks { got: 1, required: 1, n: set.n() },
+                epoch: self.layout.state.epoch,
+                is_replay: false,
+                expires_ms: Some(expires_ms).filter(|expires_ms| *expires_ms > 0),
+            }),
+            Err(Refusal::StoreFailed) => {
+                let (maybe_applied, context) = (true, Some(context));
+                Err(begun(OperationError::LevelNotReached { reached, maybe_applied, context }))
+            }
+            Err(refusal) => {
+                // Nothing was stored.
+                runtime.instruments.discarded(dot);
+                Err(unbegun(match refusal {
+                    Refusal::DiskFull => {
+                        OperationError::DiskFull { node: runtime.settings.id.clone() }
+                    }
+                    _ => OperationError::Unavailable(reached),
+                }))
+            }
+        }
+    }
+}
+
+impl Writing {
+    fn minter(&self) -> &Arc<Peer> {
+        self.set.peer(self.search.minter.expect("a minter is chosen first"))
+    }
+
+    /// The minter has provably not begun the write, so the next replica is tried.
+    pub(super) fn pass_minter(
+        &mut self,
+        outcome: ReplicaOutcome,
+        why: Option<Box<OperationError>>,
+    ) {
+        let search = &mut self.search;
+        let minter = search.minter.take().expect("a minter is chosen first");
+        search.passed.insert(minter);
+        search.reports.get_or_insert_with(|| Reports::new(&self.set)).set(minter, outcome);
+        search.refusal = why.or(search.refusal.take());
+        (search.was_taught, search.clock_ms) = (false, None);
+        self.setback = Some(Setback::Again);
+    }
+
+    fn reports(&self) -> Reports {
+        self.search.reports.clone().unwrap_or_else(|| Reports::new(&self.set))
+    }
+}
+
+/// The error for a write that no replica has begun.
+fn unminted(writing: &Writing) -> OperationError {
+    if let Some(refusal) = &writing.search.refusal {
+        return (**refusal).clone();
+    }
+    let reached = writing.reports().reached(&writing.set, 0, writing.required());
+    match reached.replicas.iter().all(|report| report.outcome == ReplicaOutcome::Down) {
+        // Fallbacks can keep a write, but only replicas can mint it.
+        true => OperationError::Unavailable(reached),
+        false => OperationError::LevelNotReached { reached, maybe_applied: false, context: None },
+    }
+}
+
+/// Whether this node may keep a write that no replica has begun. A write with conditions, or one that keeps an expiry,
+/// needs a read, which no replica can serve.
+fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
+    *level == Level::Any
+        && set.local.is_none()
+        && write.mutation.conditions.is_empty()
+        && write.lifespan != Lifespan::Kept
+}
+
+/// What to report of a replica that has refused a write, if another replica may do the write.
+fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
+    match error {
+        OperationError::DiskFull { .. } => Some(ReplicaOutcome::DiskFull),
+        OperationError::NotReady(_) => Some(ReplicaOutcome::Error),
+        // The replica itself refused: its store failed, or its vnode is not in the expected state.
+        OperationError::LevelNotReached { reached, .. } if reached.acks.got == 0 => {
+            Some(ReplicaOutcome::Error)
+        }
+        _ => None,
+    }
+}
+
+/// The minter may have sent the write to all other replicas before its answer was lost.
+fn maybe_begun(writing: &Writing) -> WriteOutcome {
+    let (set, mut reports) = (&writing.set, writing.reports());
+    for replica in set.indices().filter(|replica| set.is_up(*replica)) {
+        reports.set(replica, ReplicaOutcome::Timeout);
+    }
+    let reached = reports.reached(set, 0, writing.required());
+    Err(begun(OperationError::Timeout { reached, maybe_applied: true, context: None }))
+}

@@ -1,0 +1,236 @@
+//! Writes under way, and the group in which they pass the steps of the driver.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::node::coordinator::{Coordinator, Reports, beyond_n, required_of};
+use crate::node::layout::{Layout, ReplicaSet};
+use crate::node::operation::Write;
+use crate::node::peers::calls::CallTerms;
+use crate::node::replica::turns::OwnTurn;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::peer::messages::WriteFailure;
+use crate::protocol::causality::{Receipt, Summary};
+use crate::protocol::operation::{OperationError, Reached, WriteAnswer};
+use crate::protocol::quorum::{Places, ReplicaIndex};
+use crate::types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
+
+/// The feature level from which on writes meet, and have an `Idempotency-Key`.
+const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
+
+/// How a write has ended.
+pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
+
+/// Writes of one request that pass the steps together. No two are of one key.
+pub(super) struct WriteGroup {
+    pub coordinator: Arc<Coordinator>,
+    pub layout: Arc<Layout>,
+    pub terms: CallTerms,
+    /// How long the machine had been suspended when the deadline was set.
+    pub suspended: Duration,
+    /// Another node has forwarded the writes. That node goes on with those that are not begun here.
+    pub is_forwarded: bool,
+    pub writes: Vec<Writing>,
+}
+
+/// One write under way.
+pub(super) struct Writing {
+    pub write: Write,
+    /// W, and whether fallbacks count: as the client asked, or as the bucket is set.
+    pub level: Level,
+    pub is_sloppy: bool,
+    pub set: ReplicaSet,
+    /// `None` once the client is answered.
+    pub client: Option<oneshot::Sender<WriteOutcome>>,
+    pub search: MinterSearch,
+    pub turn: WriteTurn,
+    /// What other replicas hold of the key.
+    pub read: Option<Summary>,
+    /// How far the read got, if replicas had to be asked.
+    pub reached: Option<Reached>,
+    pub own_record: OwnRecord,
+    pub setback: Option<Setback>,
+}
+
+/// The search for a replica that mints a write.
+#[derive(Default)]
+pub(super) struct MinterSearch {
+    /// The replica whose turn it is.
+    pub minter: Option<ReplicaIndex>,
+    /// Replicas that have provably not begun the write.
+    pub passed: Places,
+    /// What those replicas said.
+    pub reports: Option<Reports>,
+    /// The last refusal that another replica might not have given.
+    pub refusal: Option<Box<OperationError>>,
+    /// The minter was told the cluster state.
+    pub was_taught: bool,
+    /// What the minter's clock showed when it refused the write as too late, in ms since 1970.
+    pub clock_ms: Option<u64>,
+}
+
+/// The turn of a write (`node/replica/turns.rs`).
+#[derive(Debug, Default)]
+pub(super) enum WriteTurn {
+    /// The write needs none, or nobody could give it one.
+    #[default]
+    None,
+    /// This node gave it. Dropping it ends the turn.
+    Own { _turn: OwnTurn },
+    /// This replica was asked for it.
+    Asked(ReplicaIndex),
+    /// This replica gave it. The turn ends when the write arrives there.
+    Given(ReplicaIndex),
+}
+
+/// Whether the record that the mint reads under the key's lock is a part of the read before the write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OwnRecord {
+    /// The level is met without it.
+    NotCounted,
+    Counted,
+    /// It was counted once, and turned out to be damaged or incomplete.
+    Distrusted,
+}
+
+/// Why a write leaves its group before it is minted.
+#[derive(Debug)]
+pub(super) enum Setback {
+    /// It has to wait for a turn, for memory or for a slow replica. It goes on in a group of its own.
+    MustWait,
+    /// It starts again in this epoch, perhaps with another minter.
+    Again,
+    /// Its bucket takes no writes in this epoch.
+    Closed,
+    /// No replica can mint it, and its level is `any`.
+    NoMinter,
+    /// This very write was done before.
+    Done(Receipt),
+    Failed(Box<OperationError>),
+}
+
+impl From<OperationError> for Setback {
+    fn from(error: OperationError) -> Self {
+        Self::Failed(Box::new(error))
+    }
+}
+
+/// A failure before anything was minted.
+pub(super) fn unbegun(error: OperationError) -> WriteFailure {
+    WriteFailure { error: Box::new(error), is_unbegun: true }
+}
+
+/// A failure of a write that was minted, or may have been.
+pub(super) fn begun(error: OperationError) -> WriteFailure {
+    WriteFailure { error: Box::new(error), is_unbegun: false }
+}
+
+impl WriteGroup {
+    /// Adds a write, under the settings of its bucket. Returns its level.
+    pub fn add(
+        &mut self,
+        mut write: Write,
+        client: oneshot::Sender<WriteOutcome>,
+    ) -> Result<Level, OperationError> {
+        let Self { coordinator, layout, .. } = &*self;
+        let bucket = coordinator.layout.bucket_settings(layout, &write.mutation.path.bucket);
+        let level = write.terms.level.unwrap_or(bucket.w);
+        let is_sloppy = write.terms.sloppy.unwrap_or(bucket.sloppy) || level == Level::Any;
+        let set = layout.replica_set(&write.mutation.path);
+        level.for_write(set.n()).map_err(|error| beyond_n(&error, write.terms.level, 'w'))?;
+        if !self.writes_meet() || coordinator.runtime.instruments.has(PlantedBug::KeyForgotten) {
+            write.intent = None;
+        }
+        if layout.state.features.level() < EXPIRY_SINCE {
+            if matches!(write.lifespan, Lifespan::Limited(_)) {
+                return Err(OperationError::LevelTooLow("values can have a ttl".into()));
+            }
+            write.lifespan = Lifespan::default();
+        }
+        self.writes.push(Writing {
+            write,
+            level,
+            is_sloppy,
+            set,
+            client: Some(client),
+            search: MinterSearch::default(),
+            turn: WriteTurn::None,
+            read: None,
+            reached: None,
+            own_record: OwnRecord::NotCounted,
+            setback: None,
+        });
+        Ok(level)
+    }
+
+    /// Another group of the same request.
+    pub fn with(&self, writes: Vec<Writing>) -> Self {
+        Self {
+            coordinator: Arc::clone(&self.coordinator),
+            layout: Arc::clone(&self.layout),
+            terms: self.terms.clone(),
+            writes,
+            ..*self
+        }
+    }
+
+    /// Goes on in the epoch of another layout.
+    pub fn move_to(&mut self, layout: Arc<Layout>) {
+        for writing in &mut self.writes {
+            writing.set = layout.replica_set(writing.path());
+            writing.search = MinterSearch::default();
+        }
+        self.terms.at = layout.stamp;
+        self.layout = layout;
+    }
+
+    /// Whether writes meet at one replica (correctness, section 2). Those of release 0.1.0 do not.
+    pub fn writes_meet(&self) -> bool {
+        self.layout.state.features.level() >= MEETING_SINCE
+    }
+
+    /// Whether a write has to be minted by the key's first live replica.
+    pub fn needs_first_replica(&self, writing: &Writing) -> bool {
+        let write = &writing.write;
+        (!write.mutation.conditions.is_empty() || write.intent.is_some()) && self.writes_meet()
+    }
+
+    /// Only a write that is alone may wait. Two groups that waited could each hold a turn that the other one needs.
+    pub fn may_wait(&self) -> bool {
+        self.writes.len() == 1
+    }
+}
+
+impl Writing {
+    pub fn path(&self) -> &KeyPath {
+        &self.write.mutation.path
+    }
+
+    /// How many replicas of the present set the level needs.
+    pub fn required(&self) -> u8 {
+        required_of(&self.set.write_groups(self.level))
+    }
+
+    /// The nodes that count for the write: a sloppy write has fallbacks in place of replicas that are down.
+    pub fn counted_set(&self, layout: &Layout) -> Cow<'_, ReplicaSet> {
+        match self.is_sloppy {
+            true => Cow::Owned(layout.with_stand_ins(&self.set)),
+            false => Cow::Borrowed(&self.set),
+        }
+    }
+
+    /// Whether this node is the chosen minter.
+    pub fn is_minted_here(&self) -> bool {
+        self.search.minter == self.set.local
+    }
+
+    /// Answers the client, unless it is answered. The client may have hung up: the write goes on regardless.
+    pub fn answer(&mut self, outcome: WriteOutcome) {
+        if let Some(client) = self.client.take() {
+            drop(client.send(outcome));
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! What a write does before it is minted: it takes its turn, and reads what it replaces (correctness, section 2, "Writes
+//! meet").
+//!
+//! The key's first live replica gives the turns, so of two writes at once the second sees the first. A plain write asks
+//! that replica for its turn and for what it holds. If the replica dies or hangs meanwhile, the next one is asked: it
+//! was not to write anything. A write with a condition or an `Idempotency-Key` is minted by that replica, and takes its
+//! turn there.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::coordinator::fetched::summary_of;
+use crate::node::coordinator::read::{Found, Reading};
+use crate::node::coordinator::write::group::{OwnRecord, Setback, WriteGroup, WriteTurn, Writing};
+use crate::node::coordinator::write::retried::refuse_known;
+use crate::node::peers::calls::CallTerms;
+use crate::node::reach::Calls;
+use crate::peer::messages::{Answer, Request};
+use crate::protocol::causality::Summary;
+use crate::protocol::operation::{OperationError, Seen};
+use crate::protocol::quorum::{Group, Mergeable, Places, RepairMode, ReplicaIndex};
+use crate::types::Lifespan;
+
+/// How often to look whether a replica that was asked for a turn is still live.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long a request to end a turn may take. The turn ends by itself a little later.
+const END_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Calls for turns, by write and replica.
+type TurnCalls = Calls<(usize, ReplicaIndex)>;
+
+impl WriteGroup {
+    /// The terms for a step that leaves half of the time to the steps after it.
+    fn half_time(&self) -> CallTerms {
+        let now = Instant::now();
+        let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;
+        CallTerms { deadline, ..self.terms.clone() }
+    }
+
+    /// Gets each write its turn. A write whose turn has not come within half of its time goes on without one.
+    pub(super) async fn take_turns(&mut self) {
+        if !self.writes_meet() {
+            return;
+        }
+        let mut calls = None;
+        let mut asked = 0;
+        for index in 0..self.writes.len() {
+            let writing = &self.writes[index];
+            if writing.write.mutation.seen == Seen::OwnRead && !self.needs_first_replica(writing) {
+                asked += usize::from(self.ask_next_giver(index, &mut calls));
+            }
+        }
+        while asked > 0 {
+            asked -= self.hear_givers(&mut calls).await;
+        }
+        for index in 0..self.writes.len() {
+            let writing = &self.writes[index];
+            let needs_turn =
+                writing.write.mutation.seen == Seen::OwnRead || self.needs_first_replica(writing);
+            if !needs_turn || !matches!(writing.turn, WriteTurn::None) || writing.setback.is_some()
+            {
+                continue;
+            }
+            let (turns, writer) =
+                (&self.coordinator.replica.turns, &writing.write.terms.request_id);
+            let turn = match turns.take_own_now(writing.path(), writer) {
+                None if self.may_wait() => {
+                    let until = self.half_time().deadline;
+                    Box::pin(turns.take_own(writing.path(), writer, until)).await
+                }
+                None => {
+                    self.writes[index].setback = Some(Setback::MustWait);
+                    continue;
+                }
+                turn => turn,
+            };
+            self.writes[index].turn =
+                turn.map_or(WriteTurn::None, |_turn| WriteTurn::Own { _turn });
+        }
+    }
+
+    /// Asks the next live replica before this node for a write's turn. False if there is none.
+    fn ask_next_giver(&mut self, index: usize, calls: &mut Option<TurnCalls>) -> bool {
+        let writing = &self.writes[index];
+        let after = if let WriteTurn::Asked(replica) = writing.turn { Some(replica) } else { None };
+        let giver = self.coordinator.earlier_live(&writing.set).find(|next| Some(*next) > after);
+        if let Some(giver) = giver {
+            let peers = &self.coordinator.peers;
+            let calls =
+                calls.get_or_insert_with(|| Calls::new(peers, self.half_time(), self.writes.len()));
+            calls.ask(writing.set.peer(giver), (index, giver), turn_request(writing, false));
+        }
+        self.writes[index].turn = giver.map_or(WriteTurn::None, WriteTurn::Asked);
+        giver.is_some()
+    }
+
+    /// Takes one answer, or passes over the replicas that are no longer live. Returns how many writes have stopped asking.
+    async fn hear_givers(&mut self, calls: &mut Option<TurnCalls>) -> usize {
+        let open = calls.as_mut().expect("a replica was asked");
+        let Some(((index, giver), answer)) = open.next_until(Instant::now() + LOOK_EVERY).await
+        else {
+            let mut stopped = 0;
+            for index in 0..self.writes.len() {
+                let Writing { turn, set, .. } = &self.writes[index];
+                if matches!(turn, WriteTurn::Asked(giver) if !self.coordinator.is_live(set, *giver))
+                {
+                    stopped += usize::from(!self.ask_next_giver(index, calls));
+                }
+            }
+            return stopped;
+        };
+        let writing = &mut self.writes[index];
+        if !matches!(writing.turn, WriteTurn::Asked(asked) if asked == giver) {
+            return 0;
+        }
+        match answer {
+            Ok(Answer::Turn(Some(heads))) => {
+                (writing.turn, writing.read) =
+                    (WriteTurn::Given(giver), heads.ok().and_then(summary_of));
+            }
+            Ok(Answer::Turn(None)) => {
+                (writing.turn, writing.setback) = (WriteTurn::None, Some(Setback::MustWait));
+            }
+            _ => return usize::from(!self.ask_next_giver(index, calls)),
+        }
+        1
+    }
+
+    /// Ends the turns of writes that leave the group, and forgets what they have read.
+    pub(super) fn end_turns(&self, leaving: &mut [Writing]) {
+        let terms = CallTerms { deadline: Instant::now() + END_TIMEOUT, ..self.terms.clone() };
+        let mut calls = Calls::new(&self.coordinator.peers, terms, leaving.len());
+        for writing in leaving {
+            if let WriteTurn::Given(giver) = std::mem::take(&mut writing.turn) {
+                calls.ask(writing.set.peer(giver), (), turn_request(writing, true));
+            }
+            (writing.read, writing.reached) = (None, None);
+        }
+        // If a call fails, its turn ends by itself.
+        calls.finish_elsewhere(|(), _| {});
+    }
+
+    /// Reads the heads of each key at the write's own level, if the write has no context or depends on what is there.
+    ///
+    /// This node's record counts without being read here: the mint reads it under the key's lock. The replica that gave
+    /// the turn has told what it holds. Often these two are enough.
+    pub(super) async fn read_before(&mut self) {
+        for writing in &mut self.writes {
+            if writing.own_record != OwnRecord::Distrusted {
+                let counts =
+                    needs_read(writing) && self.coordinator.replica.is_whole(writing.set.vnode);
+                writing.own_record =
+                    if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
+            }
+        }
+        let (mut readings, mut outcomes) = (Vec::new(), Vec::new());
+        for (index, writing) in self.writes.iter().enumerate() {
+            match self.reading_for(writing) {
+                Some(Ok(reading)) => {
+                    readings.push(reading);
+                    outcomes.push((index, None));
+                }
+                Some(Err(error)) => outcomes.push((index, Some(Err(error)))),
+                None => {}
+            }
+        }
+        if !readings.is_empty() {
+            let terms = if self.may_wait() { self.terms.clone() } else { self.half_time() };
+            Box::pin(self.coordinator.read(&terms, &mut readings)).await;
+            let open = outcomes.iter_mut().filter(|(_, outcome)| outcome.is_none());
+            open.zip(&mut readings)
+                .for_each(|((_, it), reading)| *it = Some(reading.take_outcome()));
+        }
+        drop(readings);
+        for (index, outcome) in outcomes {
+            self.take_read(index, outcome.expect("each was read"));
+        }
+    }
+
+    /// `None` if no replica has to be asked.
+    fn reading_for<'a>(
+        &self,
+        writing: &'a Writing,
+    ) -> Option<Result<Reading<'a, Summary>, OperationError>> {
+        let mut told = Places::default();
+        if let (Some(own), OwnRecord::Counted) = (writing.set.local, writing.own_record) {
+            told.insert(own);
+        }
+        if let (WriteTurn::Given(giver), Some(_)) = (&writing.turn, &writing.read) {
+            told.insert(*giver);
+        }
+        let groups = self.coordinator.read_groups(&writing.set, writing.level);
+        let is_met = |group: &Group| group.members.among(told).count() >= group.required;
+        if !needs_read(writing) || groups.iter().all(is_met) {
+            return None;
+        }
+        let set = writing.counted_set(&self.layout);
+        Some(self.coordinator.reading(writing.path(), set, groups, RepairMode::Off, told))
+    }
+
+    fn take_read(&mut self, index: usize, outcome: Result<Found<Summary>, OperationError>) {
+        let may_wait = self.may_wait();
+        let writing = &mut self.writes[index];
+        match outcome {
+            Ok(Found { finished, reached, .. }) => {
+                let mut read = finished.merged;
+                writing.read.iter().for_each(|heads| read.merge_in(heads));
+                let now_ms = || self.coordinator.runtime.shared_ms();
+                writing.setback = refuse_known(&read, &writing.write, now_ms).err();
+                (writing.read, writing.reached) = (Some(read), Some(reached));
+            }
+            Err(OperationError::Timeout { .. }) if !may_wait => {
+                writing.setback = Some(Setback::MustWait);
+            }
+            Err(error) => writing.setback = Some(error.of_a_write().into()),
+        }
+    }
+}
+
+fn needs_read(Writing { write, .. }: &Writing) -> bool {
+    write.mutation.seen == Seen::OwnRead
+        || !write.mutation.conditions.is_empty()
+        || write.intent.is_some()
+        || write.lifespan == Lifespan::Kept
+}
+
+/// Asks a replica of the present set for a write's turn, or tells it that the turn is over.
+fn turn_request(writing: &Writing, is_over: bool) -> Request {
+    Request::Turn { path: writing.path().clone(), table: writing.set.vnode.table, is_over }
+}

@@ -1,0 +1,345 @@
+//! A client's write as an edit of this node's record. A write that has its dot is *minted*.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::node::coordinator::Reports;
+use crate::node::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
+use crate::node::coordinator::write::retried::refuse_known;
+use crate::node::layout::Place;
+use crate::node::memory::{Growing, PATIENCE, SMALL_BYTES, Share};
+use crate::node::peers::calls::PeerFailure;
+use crate::node::replica::edit::{
+    ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, Wrote,
+};
+use crate::node::replica::reading::warm;
+use crate::node::replica::sending::SendGuard;
+use crate::node::runtime::instruments::MintedWrite;
+use crate::peer::messages::{Carried, Refusal};
+use crate::protocol::causality::{
+    Context, ContextToken, Dot, Liveness, New, Origin, Record, Summary, Version,
+    token_cover_for_get,
+};
+use crate::protocol::operation::{
+    Condition, EtagSet, OperationError, Reached, ReplicaOutcome, Seen,
+};
+use crate::types::{Lifespan, NodeId, VnodeId};
+
+/// How many times a write holds the record's bytes until replicas have taken them: as read, as stored, in the store's
+/// log, and in messages.
+const HELD_BY_WRITE: usize = 4;
+
+/// A new version, whose batch is on its way to the disk.
+pub(super) struct NewVersion {
+    pub dot: Dot,
+    /// The vnode that has minted it.
+    pub vnode: VnodeId,
+    /// The record with the new version.
+    pub record: Box<Record>,
+    /// The same in its stored form.
+    pub stored: Carried,
+    /// The versions that it replaces, found here or by the read before it.
+    pub replaced: Vec<Dot>,
+    /// The replicas for which the write's own batch keeps a hint.
+    pub hinted: Vec<NodeId>,
+    /// The memory reserved for what it holds, if that is much.
+    pub share: Option<Share>,
+    _sending: SendGuard,
+}
+
+/// The edit that a write makes of the record here.
+struct WriteEdit<'a> {
+    group: &'a WriteGroup,
+    writing: &'a Writing,
+    /// The time by which values have expired and receipts are old, in ms since 1970.
+    now_ms: u64,
+    reserved: &'a mut Reserved,
+}
+
+/// What a write needs beside its new version.
+#[derive(Default)]
+struct Reserved {
+    share: Growing,
+    /// The replicas that are down, and for which no fallback will keep the write.
+    hinted: Vec<NodeId>,
+}
+
+/// Why nothing was minted.
+enum MintError {
+    /// This replica refused.
+    Refused(Refusal),
+    /// There is no memory for what the write would hold.
+    NoRoom,
+    /// The record here was counted in the read before the write, but it may lack acknowledged data.
+    NotWhole,
+    Setback(Setback),
+}
+
+impl From<Refusal> for MintError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl WriteGroup {
+    /// Mints the writes in one batch. Returns the new versions of the writes that have no setback, in their order.
+    pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let terms = ChangeTerms {
+            suspended: self.suspended,
+            ..ChangeTerms::for_clients(self.terms.at, self.terms.deadline)
+        };
+        let mut reserved: Vec<Reserved> = self.writes.iter().map(|it| self.reserved(it)).collect();
+        let mut patience = None;
+        let (changed, committing) = loop {
+            let now_ms = coordinator.runtime.shared_ms();
+            let edits = self.writes.iter().zip(&mut reserved).map(|(writing, reserved)| {
+                let place = Place::new(writing.set.vnode, writing.path().clone());
+                (place, WriteEdit { group: self, writing, now_ms, reserved })
+            });
+            let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
+            warm(&coordinator.replica, edits.iter().map(|(place, _)| place)).await;
+            let (changed, committing) = coordinator.replica.change_all(edits, &terms).await;
+            if !matches!(changed[..], [Err(MintError::NoRoom)]) {
+                break (changed, committing);
+            }
+            // A write that is alone waits for memory. The key's lock is free meanwhile.
+            let until = *patience.get_or_insert_with(|| Instant::now() + PATIENCE);
+            let (share, room) = (&mut reserved[0].share, &coordinator.runtime.memory.writes);
+            if !Box::pin(share.wait(room, until.min(self.terms.deadline))).await {
+                break (changed, committing);
+            }
+            share.begin();
+        };
+        let mut minted = Vec::with_capacity(changed.len());
+        for (index, (changed, reserved)) in changed.into_iter().zip(reserved).enumerate() {
+            match changed {
+                Ok(changed) => {
+                    minted.push(self.new_version(&self.writes[index], changed, reserved))
+                }
+                Err(error) => self.take_mint_error(index, error),
+            }
+        }
+        (minted, committing)
+    }
+
+    fn reserved(&self, Writing { set, is_sloppy, .. }: &Writing) -> Reserved {
+        let kept_elsewhere = if *is_sloppy { self.layout.fallbacks(set).len() } else { 0 };
+        let down = set.indices().filter(|replica| !set.is_up(*replica)).skip(kept_elsewhere);
+        let hinted = down.map(|replica| set.peer(replica).id.clone()).collect();
+        Reserved { hinted, ..Reserved::default() }
+    }
+
+    fn new_version(&self, writing: &Writing, changed: Changed, reserved: Reserved) -> NewVersion {
+        let Changed { record, carried, wrote, .. } = changed;
+        let Wrote { dot, seen, mut replaced } = wrote.expect("the edit writes a version");
+        replaced.extend(writing.read.iter().flat_map(|read| seen.intersect(read.dots())));
+        let (request_id, path) = (&writing.write.terms.request_id, writing.path());
+        tracing::trace!(%request_id, %dot, "minted");
+        self.coordinator.runtime.instruments.minted(|| MintedWrite {
+            request_id: request_id.clone(),
+            path: path.clone(),
+            dot,
+            seen,
+        });
+        let Reserved { mut share, hinted } = reserved;
+        NewVersion {
+            dot,
+            vnode: writing.set.vnode,
+            record,
+            stored: carried.expect("a version that was written is sent on"),
+            replaced,
+            hinted,
+            share: share.take_share(),
+            _sending: self.coordinator.replica.sending.begin(path),
+        }
+    }
+
+    fn take_mint_error(&mut self, index: usize, error: MintError) {
+        let (may_wait, coordinator) = (self.may_wait(), &self.coordinator);
+        let writing = &mut self.writes[index];
+        let (maybe_applied, context) = (false, None);
+        let error = match error {
+            MintError::Setback(setback) => return writing.setback = Some(setback),
+            MintError::NoRoom if !may_wait => return writing.setback = Some(Setback::MustWait),
+            MintError::NoRoom => OperationError::Overloaded,
+            MintError::NotWhole => {
+                writing.own_record = OwnRecord::Distrusted;
+                return writing.setback = Some(Setback::Again);
+            }
+            // The other replicas may be enough for the level.
+            MintError::Refused(Refusal::DiskFull) => {
+                let full =
+                    OperationError::DiskFull { node: coordinator.runtime.settings.id.clone() };
+                return writing.pass_minter(ReplicaOutcome::DiskFull, Some(Box::new(full)));
+            }
+            MintError::Refused(Refusal::NotServing) => {
+                let why =
+                    coordinator.disk.failure().unwrap_or_else(|| "the node is stopping".into());
+                OperationError::NotReady(format!("{why}; ask another one"))
+            }
+            MintError::Refused(Refusal::TooLate) => {
+                let reached = only_here(writing, ReplicaOutcome::Timeout);
+                OperationError::Timeout { reached, maybe_applied, context }
+            }
+            MintError::Refused(other) => {
+                let reached = only_here(writing, PeerFailure::Refused(other).outcome());
+                OperationError::LevelNotReached { reached, maybe_applied, context }
+            }
+        };
+        writing.setback = Some(error.into());
+    }
+}
+
+/// The report of a write that was sent to no other replica.
+fn only_here(writing: &Writing, outcome: ReplicaOutcome) -> Reached {
+    let mut reports = Reports::new(&writing.set);
+    writing.set.local.into_iter().for_each(|own| reports.set(own, outcome));
+    reports.reached(&writing.set, u8::from(outcome == ReplicaOutcome::Ok), writing.required())
+}
+
+impl Edit for WriteEdit<'_> {
+    type Refused = MintError;
+
+    fn hinted(&self) -> &[NodeId] {
+        &self.reserved.hinted
+    }
+
+    fn next(self, now: &Stored) -> Result<Next, MintError> {
+        let (coordinator, write) = (&self.group.coordinator, &self.writing.write);
+        let is_whole = || {
+            !matches!(now.health, Health::Quarantined | Health::Damaged)
+                && coordinator.replica.is_whole(self.writing.set.vnode)
+        };
+        if self.writing.own_record == OwnRecord::Counted && !is_whole() {
+            return Err(MintError::NotWhole);
+        }
+        refuse_known(&now.record, write, || self.now_ms).map_err(MintError::Setback)?;
+        self.check_conditions(&now.record).map_err(|error| MintError::Setback(error.into()))?;
+        let seen = self.seen(&now.record);
+        let bytes = write.mutation.content.value().map_or(0, |value| value.body.len());
+        let (held, room) = (now.record.value_bytes() + bytes, &coordinator.runtime.memory.writes);
+        if held > SMALL_BYTES && !self.reserved.share.has_room(room, HELD_BY_WRITE * held) {
+            return Err(MintError::NoRoom);
+        }
+        if !write.mutation.content.is_tombstone() {
+            let checked = self.check_siblings(&now.record, &seen, bytes);
+            checked.map_err(|error| MintError::Setback(error.into()))?;
+        }
+        let new = New {
+            content: write.mutation.content.clone(),
+            origin: self.origin(),
+            expires_ms: self.expires_ms(&now.record, &seen),
+            intent: write.intent,
+            after_s: self.modified_s(&now.record),
+        };
+        Ok(Next::Write { new, seen })
+    }
+}
+
+impl WriteEdit<'_> {
+    /// What this replica holds, and what the read before the write has found.
+    fn known(&self, here: &Record) -> Summary {
+        let mut known = Summary::from(here);
+        if let Some(read) = &self.writing.read {
+            let _ = known.merge(read);
+        }
+        known
+    }
+
+    /// What the write has seen.
+    fn seen(&self, here: &Record) -> Context {
+        let mut seen = self.writing.write.mutation.seen.without_a_read();
+        if self.writing.write.mutation.seen == Seen::OwnRead {
+            seen.clone_from(here.context());
+            if let Some(read) = &self.writing.read {
+                seen.join(read.context());
+            }
+        }
+        seen
+    }
+
+    /// What the writer knew. Equal values are shown as one only if that hides no lost update.
+    fn origin(&self) -> Origin {
+        let mutation = &self.writing.write.mutation;
+        match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
+            _ if !self.group.writes_meet() => Origin::Plain,
+            (false, _) => Origin::Condition,
+            (true, true) => Origin::Context,
+            (true, false) => Origin::Plain,
+        }
+    }
+
+    /// The date of the last change that this replica or the read before the write knows of.
+    fn modified_s(&self, here: &Record) -> Option<u64> {
+        let read = self.writing.read.as_ref().and_then(|read| read.modified(self.now_ms));
+        here.modified(self.now_ms).into_iter().chain(read).map(|modified| modified.dated_s).max()
+    }
+
+    /// From when on the new value counts as deleted, in ms since 1970; 0: never.
+    fn expires_ms(&self, here: &Record, seen: &Context) -> u64 {
+        let write = &self.writing.write;
+        let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
+        let replaced = known.iter().flat_map(Summary::heads).filter(|head| seen.contains(head.dot));
+        let ttl = self.group.coordinator.layout.ttl_of(&write.mutation.path.bucket);
+        write.expires_ms(self.now_ms, ttl, replaced)
+    }
+
+    /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
+    fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
+        let (WriteGroup { coordinator, layout, .. }, path) = (self.group, self.writing.path());
+        let conditions = &self.writing.write.mutation.conditions;
+        if conditions.is_empty() {
+            return Ok(());
+        }
+        let known = self.known(here);
+        let versions = known.at(self.now_ms);
+        let policy = coordinator.layout.bucket_settings(layout, &path.bucket).resolve;
+        let (is_live, set) = (versions.shows_value(policy), EtagSet(versions.etag_set()));
+        let holds = |condition: &Condition| match condition {
+            Condition::NothingLive => !is_live,
+            Condition::SomethingLive => is_live,
+            Condition::SetIsOneOf(sets) => sets.contains(&set),
+            Condition::SetIsNoneOf(sets) => !sets.contains(&set),
+        };
+        if conditions.iter().all(holds) {
+            return Ok(());
+        }
+        let (set, (context, reached)) =
+            ((!versions.is_absent()).then_some(set), self.told(&versions));
+        Err(OperationError::PreconditionFailed { set, context, reached, epoch: layout.state.epoch })
+    }
+
+    /// Refuses a value of this length if it exceeds the limits together with the versions that its writer has not seen.
+    /// Merges have no such limit.
+    fn check_siblings(
+        &self,
+        here: &Record,
+        seen: &Context,
+        bytes: usize,
+    ) -> Result<(), OperationError> {
+        let settings = &self.group.coordinator.runtime.settings;
+        let beside = || here.versions().iter().filter(|version| !seen.contains(version.dot()));
+        let length = |version: &Version| version.value().map_or(0, |value| value.body.len());
+        let siblings = beside().count() + 1;
+        let is_too_large =
+            || bytes + beside().map(length).sum::<usize>() > settings.max_siblings_bytes();
+        if siblings <= settings.max_siblings && (siblings == 1 || !is_too_large()) {
+            return Ok(());
+        }
+        let (count, epoch) = (here.versions().len(), self.group.layout.state.epoch);
+        let (context, reached) = self.told(&Summary::from(here));
+        Err(OperationError::TooManySiblings { count, context, reached, epoch })
+    }
+
+    /// What the client of a refused write is told: the token of these versions, and who has answered the read.
+    fn told(&self, versions: &Summary) -> (String, Reached) {
+        let WriteGroup { coordinator, layout, .. } = self.group;
+        let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
+        let key = coordinator.layout.token_key_of(layout);
+        let reached = self.writing.reached.clone();
+        let reached = reached.unwrap_or_else(|| only_here(self.writing, ReplicaOutcome::Ok));
+        (ContextToken::seal(&cover, self.writing.path(), key), reached)
+    }
+}

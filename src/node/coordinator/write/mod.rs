@@ -1,0 +1,224 @@
+//! The driver of quorum writes, for one key or many (correctness, sections 2 and 3).
+//!
+//! ```text
+//!                 ┌─ here ──────▶ turns ─▶ read ─▶ mint ─▶ replicate
+//! choose minters ─┤
+//!                 └─ elsewhere ─▶ forward
+//! ```
+//!
+//! Writes pass these steps as a [`WriteGroup`], with one message for each node and one commit. A write that can't go on
+//! gets a [`Setback`] and leaves its group, so that it holds up no other write. It then fails, or starts again in a new
+//! group. A PUT is a group of one.
+//!
+//! Each group runs in its own task. A client that hangs up changes nothing, and sends that the client did not wait for go
+//! on until the deadline.
+
+mod forward;
+mod group;
+mod look;
+mod mint;
+mod replicate;
+mod retried;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+pub use self::group::WriteOutcome;
+use self::group::{Setback, WriteGroup, Writing, begun, unbegun};
+use crate::node::coordinator::{Coordinator, Reports, required_of};
+use crate::node::layout::Layout;
+use crate::node::operation::Write;
+use crate::node::peers::calls::CallTerms;
+use crate::peer::messages::Refusal;
+use crate::protocol::cluster::StateStamp;
+use crate::protocol::operation::{OperationError, WriteAnswer};
+use crate::storage::BoxFuture;
+
+/// How long after its deadline a client's write may still report why it failed.
+const ANSWER_MARGIN: Duration = Duration::from_millis(100);
+
+/// The same for a forwarded write. Its sender waits only a little longer than the deadline.
+const FORWARDED_MARGIN: Duration = Duration::from_millis(5);
+
+impl Coordinator {
+    /// Writes keys for one request of a client, no key twice.
+    pub async fn write_all(
+        self: &Arc<Self>,
+        writes: Vec<Write>,
+    ) -> Vec<Result<WriteAnswer, OperationError>> {
+        let layout = match self.layout.serving() {
+            Ok(layout) => layout,
+            Err(error) => return vec![Err(error); writes.len()],
+        };
+        let _serving = self.runtime.clients.serve();
+        let outcomes = self.coordinate(&layout, writes, false).await;
+        outcomes.into_iter().map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
+    }
+
+    /// Writes keys that another node has forwarded in one message.
+    pub async fn write_forwarded(
+        self: &Arc<Self>,
+        at: &StateStamp,
+        writes: Vec<Write>,
+    ) -> Vec<Result<WriteOutcome, Refusal>> {
+        let layout = match self.layout.serving_at(at) {
+            Ok(layout) => layout,
+            Err(refusal) => return vec![Err(refusal); writes.len()],
+        };
+        let told = |outcome: WriteOutcome| match outcome {
+            // The sender starts over.
+            Err(failure) if failure.is_unbegun && self.layout.is_past(at) => {
+                Err(Refusal::StaleEpoch)
+            }
+            // That error is never sent between nodes.
+            Err(failure) if matches!(*failure.error, OperationError::Overloaded) => {
+                Err(Refusal::TooLate)
+            }
+            outcome => Ok(outcome),
+        };
+        self.coordinate(&layout, writes, true).await.into_iter().map(told).collect()
+    }
+
+    /// Starts a group, and waits for the outcome of each write. It comes in time, unless a disk does not answer.
+    async fn coordinate(
+        self: &Arc<Self>,
+        layout: &Arc<Layout>,
+        writes: Vec<Write>,
+        is_forwarded: bool,
+    ) -> Vec<WriteOutcome> {
+        let Some(first) = writes.iter().min_by_key(|write| write.terms.deadline) else {
+            return Vec::new();
+        };
+        let (deadline, request_id) = (first.terms.deadline, Some(first.terms.request_id.clone()));
+        let mut group = WriteGroup {
+            coordinator: Arc::clone(self),
+            layout: Arc::clone(layout),
+            terms: CallTerms { at: layout.stamp, deadline, request_id },
+            suspended: self.runtime.suspended(),
+            is_forwarded,
+            writes: Vec::with_capacity(writes.len()),
+        };
+        let mut awaited = Vec::with_capacity(writes.len());
+        for write in writes {
+            let (client, outcome) = oneshot::channel();
+            let path = write.mutation.path.clone();
+            awaited.push(group.add(write, client).map(|level| (path, level, outcome)));
+        }
+        group.start();
+        let until = deadline + if is_forwarded { FORWARDED_MARGIN } else { ANSWER_MARGIN };
+        let mut outcomes = Vec::with_capacity(awaited.len());
+        for awaited in awaited {
+            outcomes.push(match awaited {
+                Err(error) => Err(unbegun(error)),
+                Ok((path, level, outcome)) => match timeout_at(until, outcome).await {
+                    Ok(Ok(outcome)) => outcome,
+                    Ok(Err(_)) => {
+                        let message =
+                            "the write ended unexpectedly; see the log of the node".into();
+                        Err(begun(OperationError::Internal { message, maybe_applied: true }))
+                    }
+                    Err(_) => {
+                        let set = layout.replica_set(&path);
+                        let required = required_of(&set.write_groups(level));
+                        let reached = Reports::new(&set).reached(&set, 0, required);
+                        let (maybe_applied, context) = (true, None);
+                        Err(begun(OperationError::Timeout { reached, maybe_applied, context }))
+                    }
+                },
+            });
+        }
+        outcomes
+    }
+}
+
+impl WriteGroup {
+    /// Chooses the minter of each write, and starts a task for the writes of each minter.
+    fn start(mut self) {
+        self.choose_minters();
+        self.part_with_setbacks();
+        while let Some(others) = self.split_off_minter() {
+            others.spawn();
+        }
+        if !self.writes.is_empty() {
+            self.spawn();
+        }
+    }
+
+    /// Starts the task for writes that have the same minter.
+    fn spawn(mut self) {
+        let runtime = Arc::clone(&self.coordinator.runtime);
+        let work: BoxFuture<'static, ()> = match self.writes[0].is_minted_here() {
+            true => Box::pin(async move { self.write_here().await }),
+            false => Box::pin(async move {
+                self.forward().await;
+                self.part_with_setbacks();
+            }),
+        };
+        runtime.tasks.spawn(work);
+    }
+
+    async fn write_here(&mut self) {
+        self.take_turns().await;
+        self.part_with_setbacks();
+        self.read_before().await;
+        self.part_with_setbacks();
+        let (minted, committed) = self.mint().await;
+        self.part_with_setbacks();
+        self.replicate(minted, committed).await;
+    }
+
+    /// Takes the writes with a setback out of the group, and sends each on its way. None of them was minted.
+    fn part_with_setbacks(&mut self) {
+        if self.writes.iter().all(|writing| writing.setback.is_none()) {
+            return;
+        }
+        let mut leaving: Vec<Writing> =
+            self.writes.extract_if(.., |writing| writing.setback.is_some()).collect();
+        self.end_turns(&mut leaving);
+        // A write completes in one epoch. The sender of a forwarded write starts it over itself.
+        let may_start_over = !self.is_forwarded
+            && self.coordinator.layout.is_past(&self.terms.at)
+            && Instant::now() < self.terms.deadline;
+        let tasks = &self.coordinator.runtime.tasks;
+        let (mut again, mut later) = (Vec::new(), Vec::new());
+        for mut writing in leaving {
+            match writing.setback.take().expect("it left for a setback") {
+                Setback::Done(receipt) => {
+                    tasks.spawn(self.with(vec![writing]).answer_retried(receipt));
+                }
+                _ if may_start_over => later.push(writing),
+                Setback::Closed => later.push(writing),
+                Setback::MustWait => self.with(vec![writing]).start(),
+                Setback::Again => again.push(writing),
+                Setback::NoMinter => drop(tasks.spawn(self.with(vec![writing]).keep_as_hint())),
+                Setback::Failed(error) => writing.answer(Err(unbegun(*error))),
+            }
+        }
+        if !again.is_empty() {
+            self.with(again).start();
+        }
+        if !later.is_empty() {
+            tasks.spawn(self.with(later).start_in_next_epoch());
+        }
+    }
+
+    async fn start_in_next_epoch(mut self) {
+        let current = Arc::clone(&self.coordinator.layout);
+        let next = current.present.wait_for(|present| *present != Some(self.terms.at));
+        let layout = timeout_at(self.terms.deadline, next).await.map(|()| current.serving());
+        if let Ok(Ok(layout)) = layout {
+            self.move_to(layout);
+            return self.start();
+        }
+        let error = layout.ok().and_then(Result::err);
+        for writing in &mut self.writes {
+            let bucket = &writing.write.mutation.path.bucket;
+            let why = format!("the group_by of bucket {bucket} is being changed");
+            let error = error.clone().unwrap_or(OperationError::NotReady(why));
+            writing.answer(Err(unbegun(error)));
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! Sends minted writes to their replicas, while this node makes its own copies durable.
+//!
+//! Each client is answered as soon as the level is reached or out of reach. An answer counts acknowledgements of one epoch
+//! only. If the epoch passes first, the same records are sent again in the new epoch; they are never minted again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
+
+use crate::node::coordinator::write::group::{WriteGroup, WriteOutcome, WriteTurn, Writing, begun};
+use crate::node::coordinator::write::mint::NewVersion;
+use crate::node::coordinator::{Reports, required_of};
+use crate::node::layout::{Peer, Place};
+use crate::node::peers::calls::PeerFailure;
+use crate::node::reach::{Answered, Calls, RecordSource};
+use crate::node::replica::edit::Committing;
+use crate::node::runtime::Phase;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::peer::messages::{Answer, Carried, Refusal, Request};
+use crate::protocol::causality::{
+    Context, ContextToken, Liveness, Summary, token_cover_after_write,
+};
+use crate::protocol::operation::{
+    Acks, EtagSet, OperationError, ReplicaOutcome, Seen, WriteAnswer,
+};
+use crate::protocol::quorum::{Places, Put, PutProgress, ReplicaIndex};
+use crate::types::{KeyPath, NodeId, PurgeNumber};
+
+/// The sends of a group in one epoch.
+struct SendRound<'a> {
+    group: &'a mut WriteGroup,
+    /// One for each write of the group, and so is `copies`.
+    versions: &'a mut [NewVersion],
+    copies: Vec<Copies>,
+    calls: Calls<SendCall>,
+    /// The epoch is that of the mint, so the mint's batch is this node's copy.
+    is_first: bool,
+    /// How many clients wait.
+    unanswered: usize,
+    /// A write has failed, and the cluster has moved to another epoch.
+    is_overtaken: bool,
+}
+
+/// Where one write is stored so far.
+struct Copies {
+    put: Put,
+    /// W of the present set.
+    required: u8,
+    reports: Reports,
+    /// Nodes that may stand in for replicas that do not take the write. Empty unless the write is sloppy.
+    fallbacks: VecDeque<Arc<Peer>>,
+}
+
+/// The tag of a call.
+#[derive(Clone, Copy)]
+struct SendCall {
+    write: usize,
+    replica: ReplicaIndex,
+    /// A purge has overtaken the first send, or the call goes to a fallback.
+    is_second: bool,
+}
+
+/// This node's copy of all writes of a group.
+struct OwnCopy {
+    /// `None` once the batch has ended.
+    committing: Option<Committing>,
+    is_stored: bool,
+}
+
+impl WriteGroup {
+    /// Returns when every send has ended, and hints are kept for the replicas that did not take a write. If the node
+    /// stops, it waits only for the clients' answers and for its own copy.
+    pub(super) async fn replicate(
+        &mut self,
+        mut versions: Vec<NewVersion>,
+        committing: Committing,
+    ) {
+        if versions.is_empty() {
+            return;
+        }
+        let mut own = OwnCopy { committing: Some(committing), is_stored: false };
+        let mut is_first = true;
+        let copies = loop {
+            let mut round = SendRound::begin(self, &mut versions, is_first);
+            round.run(&mut own).await;
+            if !round.is_overtaken {
+                break round.copies;
+            }
+            // Sends under way go on, but their results no longer count.
+            drop(round);
+            let layout =
+                self.coordinator.layout.get().expect("a node that has moved on has a layout");
+            self.move_to(layout);
+            is_first = false;
+        };
+        let writes = self.writes.iter().zip(&versions).zip(&copies);
+        let untaken = writes.filter_map(|((writing, version), copies)| {
+            let set = &writing.set;
+            let lacks =
+                |replica: &ReplicaIndex| !copies.put.has(*replica) && !set.is_here(*replica);
+            let targets: Vec<NodeId> =
+                set.indices().filter(lacks).map(|replica| set.peer(replica).id.clone()).collect();
+            (!targets.is_empty()).then_some((writing.path(), version, targets))
+        });
+        let untaken: Vec<_> = untaken.collect();
+        if !untaken.is_empty() {
+            let keep =
+                |(path, version, targets)| self.keep_hints(path, version, targets, own.is_stored);
+            Box::pin(join_all(untaken.into_iter().map(keep))).await;
+        }
+    }
+
+    /// Keeps hints for replicas that did not take a write, and for which no fallback keeps it.
+    async fn keep_hints(
+        &self,
+        path: &KeyPath,
+        version: &NewVersion,
+        targets: Vec<NodeId>,
+        is_stored_here: bool,
+    ) {
+        let mut late = targets.clone();
+        late.retain(|target| !version.hinted.contains(target));
+        let place = || Place::new(version.vnode, path.clone());
+        let is_kept =
+            late.is_empty() || self.coordinator.hint_store.keep_for(&place(), &late).await;
+        if is_kept && is_stored_here {
+            self.coordinator.replica.hints.note_untaken(&targets, path, version.dot);
+        }
+    }
+}
+
+impl<'a> SendRound<'a> {
+    fn begin(group: &'a mut WriteGroup, versions: &'a mut [NewVersion], is_first: bool) -> Self {
+        let count = versions.len();
+        let calls = Calls::new(&group.coordinator.peers, group.terms.clone(), count);
+        let unanswered = group.writes.iter().filter(|writing| writing.client.is_some()).count();
+        let copies = Vec::with_capacity(count);
+        let mut round =
+            Self { group, versions, copies, calls, is_first, unanswered, is_overtaken: false };
+        (0..count).for_each(|write| round.send(write));
+        round
+    }
+
+    /// Sends a write to all replicas that are up, and to fallbacks for the others.
+    fn send(&mut self, write: usize) {
+        let (writing, version) = (&self.group.writes[write], &mut self.versions[write]);
+        let set = &writing.set;
+        if set.vnode != version.vnode {
+            // Purge numbers belong to one vnode. The replicas of the other vnode tell theirs.
+            version.stored.purge = PurgeNumber::default();
+        }
+        let mut fallbacks = VecDeque::new();
+        if writing.is_sloppy {
+            fallbacks.extend(self.group.layout.fallbacks(set));
+        }
+        let (mut reports, mut hopeless) = (Reports::new(set), Places::default());
+        for replica in set.indices() {
+            let call = SendCall { write, replica, is_second: false };
+            if set.is_up(replica) {
+                reports.set(replica, ReplicaOutcome::Timeout);
+                if !(self.is_first && set.local == Some(replica)) {
+                    let (path, record) = (writing.path().clone(), version.stored.clone());
+                    self.calls.give((set, replica), call, path, record);
+                }
+            } else if let Some(fallback) = fallbacks.pop_front() {
+                self.calls.ask(&fallback, call, hint_for(writing, replica, &version.stored));
+            } else {
+                hopeless.insert(replica);
+            }
+        }
+        let mut groups = set.write_groups(writing.level);
+        let required = required_of(&groups);
+        let instruments = &self.group.coordinator.runtime.instruments;
+        if instruments.has(PlantedBug::EarlyAcknowledgement) && required > 1 {
+            groups.iter_mut().for_each(|group| group.required -= 1);
+        }
+        let put = Put::start(groups, set.places(), |replica| hopeless.has(replica));
+        self.copies.push(Copies { put, required, reports, fallbacks });
+    }
+
+    async fn run(&mut self, own: &mut OwnCopy) {
+        let (phase, deadline) = (self.group.coordinator.runtime.phase(), self.group.terms.deadline);
+        while (own.committing.is_some() || !self.calls.is_empty()) && !self.is_overtaken {
+            let (is_committing, is_calling) = (own.committing.is_some(), !self.calls.is_empty());
+            tokio::select! {
+                biased;
+                committed = async { own.committing.as_mut().expect("it is under way").await },
+                    if is_committing =>
+                {
+                    (own.committing, own.is_stored) = (None, committed.is_ok());
+                    self.take_own_copy(own.is_stored);
+                }
+                Some((call, answer)) = self.calls.next(), if is_calling => self.take(call, answer),
+                // Calls end at the deadline by themselves. The local disk does not.
+                () = async { Box::pin(sleep_until(deadline)).await },
+                    if self.unanswered > 0 && !is_calling => self.give_up(),
+                () = phase.wait_for(|phase| *phase == Phase::Stopping),
+                    if self.unanswered == 0 && !is_committing => return,
+            }
+        }
+        self.give_up();
+    }
+
+    fn take_own_copy(&mut self, is_stored: bool) {
+        for write in 0..self.copies.len() {
+            let writing = &mut self.group.writes[write];
+            writing.turn = WriteTurn::None;
+            if let Some(own) = writing.set.local.filter(|_| self.is_first) {
+                let failure = PeerFailure::Refused(Refusal::StoreFailed);
+                self.count(write, own, if is_stored { Ok(()) } else { Err(failure) });
+            }
+        }
+    }
+
+    fn take(&mut self, call: SendCall, answer: Answered) {
+        let SendCall { write, replica, is_second } = call;
+        let failure = match answer {
+            Ok(Answer::Merged(_) | Answer::Kept) => return self.count(write, replica, Ok(())),
+            Ok(_) => PeerFailure::WrongAnswer,
+            Err(failure) => failure,
+        };
+        let writing = &self.group.writes[write];
+        let second = SendCall { is_second: true, ..call };
+        if matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)))
+            && !is_second
+            && writing.set.is_up(replica)
+            && let Some(source) = self.source_after_purge(call)
+        {
+            return self.send_after_purge(second, source, failure);
+        }
+        match self.copies[write].fallbacks.pop_front() {
+            Some(fallback) => {
+                let hint = hint_for(writing, replica, &self.versions[write].stored);
+                self.calls.ask(&fallback, second, hint);
+            }
+            None => self.count(write, replica, Err(failure)),
+        }
+    }
+
+    /// Where the record comes from that is sent after a purge has overtaken the first send. `None`: this node no longer
+    /// has a copy to read again.
+    fn source_after_purge(&self, call: SendCall) -> Option<RecordSource> {
+        let set = &self.group.writes[call.write].set;
+        // A purge of an own vnode began after the mint, so it did not cover the write. And nothing of a partition is
+        // purged while former holders still have data of it.
+        let has_moved = set.vnode != self.versions[call.write].vnode;
+        if set.is_here(call.replica)
+            || (has_moved && self.group.layout.state.has_former(set.vnode.partition))
+        {
+            return Some(RecordSource::Unpurged);
+        }
+        set.indices()
+            .any(|replica| set.is_here(replica))
+            .then_some(RecordSource::Replica(set.vnode))
+    }
+
+    fn send_after_purge(&mut self, call: SendCall, source: RecordSource, refusal: PeerFailure) {
+        let (writing, version) = (&self.group.writes[call.write], &self.versions[call.write]);
+        let (peer, vnode) =
+            (Arc::clone(writing.set.peer(call.replica)), writing.set.vnode_at(call.replica));
+        let (records, dot) = (vec![(writing.path().clone(), version.stored.clone())], version.dot);
+        let (reach, terms) = (self.group.coordinator.reach.clone(), self.group.terms.clone());
+        self.calls.run(call, async move {
+            let taken =
+                reach.give(&terms.at, (&peer, vnode), source, records, terms.deadline).await?;
+            // The record that was read again holds the write or what replaced it, unless this node's copy has failed.
+            let has_seen = |(_, taken): &(KeyPath, Carried)| {
+                Summary::from_stored_bytes(&taken.record).is_ok_and(|it| it.context().contains(dot))
+            };
+            if taken.iter().any(has_seen) { Ok(Answer::Merged(None)) } else { Err(refusal) }
+        });
+    }
+
+    /// Notes how a send has ended. Sends that end after the client's answer are only noted.
+    fn count(&mut self, write: usize, replica: ReplicaIndex, sent: Result<(), PeerFailure>) {
+        let Copies { put, reports, .. } = &mut self.copies[write];
+        reports
+            .set(replica, sent.as_ref().map_or_else(PeerFailure::outcome, |()| ReplicaOutcome::Ok));
+        match if sent.is_ok() { put.acknowledged(replica) } else { put.failed(replica) } {
+            PutProgress::Waiting => {}
+            progress => self.answer(write, progress == PutProgress::Reached),
+        }
+    }
+
+    /// Fails the writes whose clients still wait.
+    fn give_up(&mut self) {
+        if self.unanswered > 0 {
+            (0..self.copies.len()).for_each(|write| self.answer(write, false));
+        }
+    }
+
+    fn answer(&mut self, write: usize, is_reached: bool) {
+        if self.group.writes[write].client.is_none() {
+            return;
+        }
+        let is_late = !is_reached && Instant::now() >= self.group.terms.deadline;
+        if !is_reached && !is_late && self.group.coordinator.layout.is_past(&self.group.terms.at) {
+            self.is_overtaken = true;
+            return;
+        }
+        let outcome = self.outcome(write, is_reached, is_late);
+        // From now on only the stored record is held, for replicas that have not taken it yet.
+        let NewVersion { share, stored, .. } = &mut self.versions[write];
+        share.iter_mut().for_each(|share| share.shrink_to(stored.record.len()));
+        self.group.writes[write].answer(outcome);
+        self.unanswered -= 1;
+    }
+
+    fn outcome(&self, write: usize, is_reached: bool, is_late: bool) -> WriteOutcome {
+        let WriteGroup { coordinator, layout, writes, .. } = &*self.group;
+        let (writing, version) = (&writes[write], &self.versions[write]);
+        let Copies { put, required, reports, .. } = &self.copies[write];
+        let context = self.context(writing, version);
+        if !is_reached {
+            let reached = reports.reached(&writing.set, put.got(), *required);
+            let (maybe_applied, context) = (true, Some(context));
+            return Err(begun(match is_late {
+                true => OperationError::Timeout { reached, maybe_applied, context },
+                false => OperationError::LevelNotReached { reached, maybe_applied, context },
+            }));
+        }
+        let record = version.record.at(coordinator.runtime.shared_ms());
+        let policy = coordinator.layout.bucket_settings(layout, &writing.path().bucket).resolve;
+        let siblings = record.shown(policy).sibling_count();
+        coordinator.runtime.metrics.siblings_after_write(siblings);
+        Ok(WriteAnswer {
+            version: version.dot,
+            siblings,
+            set: (siblings == 1).then(|| EtagSet(record.etag_set())),
+            context,
+            acks: Acks { got: put.got(), required: *required, n: writing.set.n() },
+            epoch: layout.state.epoch,
+            is_replay: false,
+            expires_ms: record.expires_ms(policy),
+        })
+    }
+
+    /// The token for the writer. It covers what the writer has seen with this write, and nothing else.
+    fn context(&self, writing: &Writing, version: &NewVersion) -> String {
+        let WriteGroup { coordinator, layout, .. } = &*self.group;
+        let instruments = &coordinator.runtime.instruments;
+        let nothing = Context::empty();
+        let (seen, replaced) = match &writing.write.mutation.seen {
+            _ if instruments.has(PlantedBug::HistoryLeftOutOfToken) => (&nothing, &[][..]),
+            Seen::Token(context) => (context, &version.replaced[..]),
+            Seen::OwnRead | Seen::Nothing => (&nothing, &version.replaced[..]),
+        };
+        let room = instruments.token_room();
+        let cover = token_cover_after_write(&version.record, seen, replaced, version.dot, room);
+        ContextToken::seal(&cover, writing.path(), coordinator.layout.token_key_of(layout))
+    }
+}
+
+/// Asks a fallback to keep a record for a replica.
+pub(super) fn hint_for(writing: &Writing, replica: ReplicaIndex, record: &Carried) -> Request {
+    let target = writing.set.peer(replica).id.clone();
+    Request::Hint { target, path: writing.path().clone(), record: record.clone() }
+}

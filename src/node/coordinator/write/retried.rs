@@ -1,0 +1,165 @@
+//! Writes that are sent again with the same `Idempotency-Key`.
+//!
+//! Such a write mints nothing. But its first attempt may have reached only one replica, whose disk can be lost. So the
+//! record is read and repaired until the level holds the write's receipt, and only then is the client answered.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::coordinator::Reports;
+use crate::node::coordinator::fetched::{Fetched, ReadRecord};
+use crate::node::coordinator::read::Found;
+use crate::node::coordinator::write::group::{Setback, WriteGroup, Writing, begun};
+use crate::node::coordinator::write::replicate::hint_for;
+use crate::node::layout::ReplicaSet;
+use crate::node::memory::{Growing, PATIENCE};
+use crate::node::operation::Write;
+use crate::node::reach::Calls;
+use crate::peer::messages::Answer;
+use crate::protocol::causality::{
+    Content, Context, ContextToken, Entry, Liveness, Receipt, Survivors, Version,
+    token_cover_after_write,
+};
+use crate::protocol::operation::{EtagSet, OperationError, WriteAnswer};
+use crate::protocol::quorum::{Group, Places, RepairMode};
+
+/// How long to wait for replicas that hold a write and did not answer.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Refuses a write that was done before, or whose `Idempotency-Key` was used for another write.
+pub(super) fn refuse_known<E: Entry>(
+    record: &Survivors<E>,
+    write: &Write,
+    now_ms: impl FnOnce() -> u64,
+) -> Result<(), Setback> {
+    let Some(intent) = write.intent else { return Ok(()) };
+    match record.receipts().find(intent.key, now_ms()) {
+        Some(receipt) if receipt.intent == intent => Err(Setback::Done(*receipt)),
+        Some(_) => Err(OperationError::KeyReused.into()),
+        None => Ok(()),
+    }
+}
+
+impl WriteGroup {
+    /// Answers the group's one write, which was done before. A failure leaves open whether the write will stay.
+    pub(super) async fn answer_retried(mut self, receipt: Receipt) {
+        // The value is stored already. Its memory is free for the read.
+        self.writes[0].write.mutation.content = Content::Tombstone;
+        let writing = &self.writes[0];
+        let outcome = match self.read_written(writing, receipt).await {
+            Ok(found) => Ok(self.answer_of(writing, &found, receipt)),
+            Err(error) => Err(begun(match error.of_a_write() {
+                error if error.maybe_applied() => error,
+                _ => {
+                    let set = &writing.set;
+                    let reached = Reports::new(set).reached(set, 0, writing.required());
+                    OperationError::LevelNotReached { reached, maybe_applied: true, context: None }
+                }
+            })),
+        };
+        self.writes[0].answer(outcome);
+    }
+
+    fn answer_of(
+        &self,
+        writing: &Writing,
+        found: &Found<ReadRecord>,
+        receipt: Receipt,
+    ) -> WriteAnswer {
+        let (current, runtime) = (&self.coordinator.layout, &self.coordinator.runtime);
+        let record = &*found.finished.merged.record.at(runtime.shared_ms());
+        let room = runtime.instruments.token_room();
+        let cover = token_cover_after_write(record, &Context::empty(), &[], receipt.dot, room);
+        let policy = current.bucket_settings(&self.layout, &writing.path().bucket).resolve;
+        WriteAnswer {
+            version: receipt.dot,
+            siblings: record.shown(policy).sibling_count(),
+            set: record.dots().eq([receipt.dot]).then(|| EtagSet(record.etag_set())),
+            context: ContextToken::seal(&cover, writing.path(), current.token_key_of(&self.layout)),
+            acks: found.reached.acks,
+            epoch: self.layout.state.epoch,
+            is_replay: true,
+            expires_ms: record.version(receipt.dot).and_then(Version::expires_ms),
+        }
+    }
+
+    /// Reads until a replica shows the write, and repairs replicas until the level holds it.
+    async fn read_written(
+        &self,
+        writing: &Writing,
+        receipt: Receipt,
+    ) -> Result<Found<ReadRecord>, OperationError> {
+        let (coordinator, set) = (&self.coordinator, &*writing.counted_set(&self.layout));
+        let mut groups = coordinator.read_groups(set, writing.level);
+        // Other reads are content with what a fallback shows. This one needs the fallback to keep the write.
+        let repair = if writing.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
+        let mut share = Growing::default();
+        let found = loop {
+            let (asked, told) = (Cow::Borrowed(set), Places::default());
+            let reading =
+                coordinator.reading(writing.path(), asked, groups.clone(), repair, told)?;
+            let found = coordinator.read_one::<ReadRecord>(&self.terms, reading, &mut share).await;
+            let until = (Instant::now() + PATIENCE).min(self.terms.deadline);
+            if share.is_lacking() && share.wait(&coordinator.runtime.memory.clients, until).await {
+                continue;
+            }
+            let found = found?;
+            if found.finished.merged.record.context().contains(receipt.dot) {
+                break found;
+            }
+            // The replicas that have answered lack the write, and agree. Next time all that are up are asked.
+            tokio::time::sleep(PAUSE).await;
+            for group in &mut groups {
+                let up = set.indices().filter(|at| group.members.has(*at) && set.is_up(*at));
+                group.required = group.required.max(up.count() as u8);
+            }
+        };
+        // A quorum read has made sure that a majority has the record. A higher level needs the other replicas too, and so
+        // does a read that did not wait for repairs.
+        let is_above_majority = |group: &Group| group.required > group.members.count() / 2 + 1;
+        let is_enough = !writing.is_sloppy && !groups.iter().any(is_above_majority);
+        if is_enough || self.give_to_lacking(writing, set, &found).await {
+            return Ok(found);
+        }
+        let (reached, maybe_applied, context) = (found.reached, true, None);
+        Err(OperationError::LevelNotReached { reached, maybe_applied, context })
+    }
+
+    /// Sends the record to all replicas that lack it, or has fallbacks keep it for them. False if one is left without.
+    async fn give_to_lacking(
+        &self,
+        writing: &Writing,
+        set: &ReplicaSet,
+        found: &Found<ReadRecord>,
+    ) -> bool {
+        let Some((path, record)) = found.finished.merged.repair(writing.path()) else {
+            return true;
+        };
+        let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
+        // A fallback that has answered for one replica must not count for another one too.
+        let mut unasked = set.spares().iter().skip(found.replaced.len());
+        for &replica in found.finished.stale.iter().chain(&found.finished.unrepaired) {
+            if set.is_stand_in(replica) {
+                calls.ask(set.peer(replica), (replica, None), hint_for(writing, replica, &record));
+                continue;
+            }
+            let fallback = match found.replaced.iter().rposition(|it| *it == replica) {
+                Some(its_own) => set.spares().get(its_own),
+                None => unasked.next(),
+            };
+            calls.give((set, replica), (replica, fallback.cloned()), path.clone(), record.clone());
+        }
+        while let Some(((replica, fallback), answer)) = calls.next().await {
+            match (answer, fallback) {
+                (Ok(Answer::Merged(_) | Answer::Kept), _) => {}
+                (_, Some(peer)) => {
+                    calls.ask(&peer, (replica, None), hint_for(writing, replica, &record))
+                }
+                (_, None) => return false,
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,10 @@
+//! Reaches replicas, on this node or on others.
+//!
+//! [`Calls`] asks about the keys of a client's request, with one message for each node. [`Reach`] moves records between
+//! replicas, and knows what to do when a purge overtakes them.
+
+mod calls;
+mod records;
+
+pub use self::calls::{Answered, Calls};
+pub use self::records::{Reach, RecordSource};

@@ -1,0 +1,171 @@
+//! Moves records between replicas, across purges (correctness, section 6, "Fence").
+//!
+//! A record travels with the purge number under which it was read. A receiver with a greater number refuses it, because
+//! the record may hold a value that was purged since. The sender then adopts that number and reads the record again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::below::Below;
+use crate::node::layout::{Layout, Peer, Place};
+use crate::node::peers::Peers;
+use crate::node::peers::calls::PeerFailure;
+use crate::node::reach::Answered;
+use crate::node::replica::merge::Records;
+use crate::node::replica::{HintStore, Replica};
+use crate::peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
+use crate::protocol::cluster::StateStamp;
+use crate::types::{PurgeNumber, VnodeId};
+
+/// How often records are sent in all, if purges overtake them.
+const TRIES: u32 = 3;
+
+/// How long a request to the holder of a vnode may take.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where records come from. That decides what "read again" means.
+#[derive(Clone, Copy, Debug)]
+pub enum RecordSource {
+    /// This vnode of this node. The records are read again.
+    Replica(VnodeId),
+    /// A hint. Its record stays valid: a purge deletes nothing until this node has confirmed that it keeps no hint.
+    Hint,
+    /// No purge can have covered the records. They only get the receiver's number.
+    Unpurged,
+}
+
+/// Sends records to replicas, and fetches records from them.
+#[derive(Clone)]
+pub struct Reach {
+    replica: Arc<Replica>,
+    peers: Arc<Peers>,
+}
+
+impl Reach {
+    pub fn new(below: &Below) -> Self {
+        Self { replica: Arc::clone(&below.replica), peers: Arc::clone(&below.peers) }
+    }
+
+    /// Has a node merge records into a vnode. Returns the records that the node took. Those that were purged meanwhile
+    /// are missing.
+    pub async fn give(
+        &self,
+        at: &StateStamp,
+        (peer, vnode): (&Peer, VnodeId),
+        source: RecordSource,
+        mut records: Records,
+        deadline: Instant,
+    ) -> Result<Records, PeerFailure> {
+        let mut tries = 0;
+        loop {
+            self.number(source, vnode, &mut records);
+            let request = match records.as_slice() {
+                [] => return Ok(records),
+                [(path, record)] => {
+                    let (path, record) = (path.clone(), record.clone());
+                    Request::Merge { path, table: vnode.table, record, answers: false }
+                }
+                _ => Request::Push { vnode, records: records.clone() },
+            };
+            tries += 1;
+            match self.peers.call_until_stop(at, peer, request, deadline).await {
+                Ok(Answer::Merged(_) | Answer::Pushed(_)) => return Ok(records),
+                Ok(_) => return Err(PeerFailure::WrongAnswer),
+                Err(PeerFailure::Refused(Refusal::StalePurge(number))) if tries < TRIES => {
+                    let again = self.read_again(source, vnode, records, number).await;
+                    records = again.map_err(PeerFailure::Refused)?;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// Each vnode has its own purge number. Records from elsewhere get the number that this node knows of the receiving
+    /// vnode.
+    fn number(&self, source: RecordSource, to: VnodeId, records: &mut Records) {
+        let purge = self.replica.vnodes.purge_number(to);
+        match source {
+            RecordSource::Hint => self.replica.hints.note_told(to, purge),
+            RecordSource::Replica(from) if from != to => {}
+            RecordSource::Replica(_) | RecordSource::Unpurged => return,
+        }
+        records.iter_mut().for_each(|(_, record)| record.purge = purge);
+    }
+
+    /// The records to send in place of those that a vnode has refused with this purge number.
+    pub async fn read_again(
+        &self,
+        source: RecordSource,
+        to: VnodeId,
+        mut records: Records,
+        number: PurgeNumber,
+    ) -> Result<Records, Refusal> {
+        match source {
+            RecordSource::Unpurged => records.iter_mut().for_each(|(_, it)| it.purge = number),
+            RecordSource::Replica(from) if from == to => {
+                self.replica.meet_purge_number(to, number).await?;
+            }
+            RecordSource::Replica(_) | RecordSource::Hint => {
+                HintStore::new(&self.replica).adopt_purge_number(to, number).await?;
+            }
+        }
+        let RecordSource::Replica(from) = source else { return Ok(records) };
+        let mut again = Records::with_capacity(records.len());
+        for (path, _) in records {
+            let place = Place::new(from, path);
+            match self.replica.carried_when_settled(&place).await {
+                Ok(Some(record)) => again.push((place.path, record)),
+                // Purged, or damaged here: the receiver gets the record from another replica, if there is one.
+                Ok(None) | Err(Refusal::Quarantined) => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        Ok(again)
+    }
+
+    /// Asks a node that holds a vnode for some of its data.
+    pub async fn ask_holder(&self, layout: &Layout, peer: &Peer, request: Request) -> Answered {
+        self.peers.call_until_stop(&layout.stamp, peer, request, self.holder_deadline()).await
+    }
+
+    /// Asks a holder which of these vnodes have the same root there; one answer for each.
+    pub async fn same_roots(
+        &self,
+        layout: &Layout,
+        peer: &Peer,
+        roots: Vec<(VnodeId, u64)>,
+    ) -> Result<Vec<Option<SameRoot>>, PeerFailure> {
+        let asked = roots.len();
+        match self.ask_holder(layout, peer, Request::SameRoots(roots)).await? {
+            Answer::SameRoots(same) if same.len() == asked => Ok(same),
+            _ => Err(PeerFailure::WrongAnswer),
+        }
+    }
+
+    /// Until when the holder of a vnode may take for a request that is sent now.
+    pub fn holder_deadline(&self) -> Instant {
+        Instant::now() + self.peers.runtime.time_for_records(HOLDER_TIMEOUT)
+    }
+
+    /// Whether records that were fetched from a holder have to be fetched again, because the holder read them under a
+    /// lower purge number than this node has. A purge may have reached this node and failed before it reached the
+    /// holder, so the holder is told the number first.
+    pub async fn must_fetch_again(
+        &self,
+        layout: &Layout,
+        peer: &Peer,
+        vnode: VnodeId,
+        read_under: PurgeNumber,
+    ) -> Result<bool, PeerFailure> {
+        let purge = self.replica.vnodes.purge_number(vnode);
+        if read_under >= purge {
+            return Ok(false);
+        }
+        match self.ask_holder(layout, peer, Request::Adopt { vnode, purge }).await? {
+            Answer::Purge(PurgeAnswer::Done(true)) => Ok(true),
+            _ => Err(PeerFailure::WrongAnswer),
+        }
+    }
+}
