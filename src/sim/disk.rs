@@ -379,6 +379,10 @@ impl Store for SimDisk {
         self.shared.memory.last_sequence()
     }
 
+    fn synced_sequence(&self) -> u64 {
+        self.shared.memory.synced_sequence()
+    }
+
     fn health(&self) -> Health {
         match self.is_wedged() {
             true => Health::Failing(EngineError::new(&"the simulated disk failed")),

@@ -98,6 +98,11 @@ impl MemoryStore {
         Self { durability: self.durability, state: Mutex::new(survivor) }
     }
 
+    /// Replaces the contents of this open store with those of a copy, as a restored virtual machine finds them.
+    pub fn put_back(&self, copy: &Self) {
+        *self.lock() = copy.lock().clone();
+    }
+
     /// How many batches a power cut would lose.
     pub fn unsynced(&self) -> usize {
         self.lock().unsynced.len()
@@ -300,6 +305,11 @@ impl Store for MemoryStore {
     fn last_sequence(&self) -> u64 {
         let state = self.lock();
         if state.closed { 0 } else { state.sequence }
+    }
+
+    fn synced_sequence(&self) -> u64 {
+        let state = self.lock();
+        state.unsynced.first().map_or(state.sequence, |undo| undo.sequence)
     }
 
     fn free_bytes(&self) -> std::io::Result<u64> {

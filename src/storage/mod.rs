@@ -310,6 +310,10 @@ pub trait Store: Send + Sync + 'static {
     /// store that lost writes reports less than before. 0 for a closed store.
     fn last_sequence(&self) -> u64;
 
+    /// The sequence number of a write that is known to be fsynced: no crash takes the store back before it. 0 until
+    /// the first fsynced write since the store was opened.
+    fn synced_sequence(&self) -> u64;
+
     /// Whether it takes writes now. Never waits for the disk.
     fn health(&self) -> Health {
         Health::Sound

@@ -454,6 +454,10 @@ impl Store for RocksStore {
         database.as_ref().map_or(0, |database| database.db().latest_sequence_number())
     }
 
+    fn synced_sequence(&self) -> u64 {
+        self.inner.writes.synced_sequence()
+    }
+
     fn health(&self) -> Health {
         self.inner.monitor.health()
     }

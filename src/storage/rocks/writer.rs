@@ -30,9 +30,18 @@ pub(super) struct WriteCounters {
     pub(super) failed_groups: AtomicU64,
     pub(super) syncs: AtomicU64,
     pub(super) sync_nanos: AtomicU64,
+    synced_sequence: AtomicU64,
 }
 
 impl WriteCounters {
+    pub(super) fn synced_sequence(&self) -> u64 {
+        self.synced_sequence.load(Ordering::Relaxed)
+    }
+
+    fn note_synced(&self, sequence: u64) {
+        self.synced_sequence.fetch_max(sequence, Ordering::Relaxed);
+    }
+
     fn count_group(&self, group: &[Waiting], outcome: &Result<(), CommitError>) {
         let bytes: usize = group.iter().map(|waiting| waiting.batch.bytes()).sum();
         self.groups.fetch_add(1, Ordering::Relaxed);
@@ -162,6 +171,8 @@ impl Writer {
         let mut writes = WriteBatch::with_capacity_bytes(encoded_bytes(group));
         let deleted_ranges: u64 =
             group.iter().map(|waiting| append(&mut writes, &waiting.batch, &self.database)).sum();
+        // Counted before the write: afterwards, the number could include an unsynced write of another thread.
+        let sequence = self.database.db().latest_sequence_number() + writes.len() as u64;
         let started = Instant::now();
         // RocksDB appends a batch to the log, fsyncs the log (that of earlier, unsynced batches
         // with it), and only then lets readers see the batch.
@@ -176,6 +187,9 @@ impl Writer {
         };
         if sync {
             self.counters.count_sync(started);
+            if written.is_ok() {
+                self.counters.note_synced(sequence);
+            }
         } else if written.is_ok() {
             self.dirty.mark();
         }
@@ -262,12 +276,13 @@ fn sync_at_intervals(
     dirty: &Dirty,
 ) {
     while dirty.wait_until_due() {
-        let started = Instant::now();
+        let (started, sequence) = (Instant::now(), database.db().latest_sequence_number());
         let synced = monitor.sync(database);
         counters.count_sync(started);
-        if synced.is_err() {
+        match synced {
+            Ok(()) => counters.note_synced(sequence),
             // The last writes may be lost if the power fails now.
-            dirty.mark();
+            Err(_) => dirty.mark(),
         }
     }
 }
