@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use rustix::process::set_parent_process_death_signal;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getppid, getrlimit, setrlimit};
 use tracing::{info, warn};
@@ -11,9 +12,10 @@ use tracing::{info, warn};
 use super::exit::{Outcome, WrongUsage};
 use super::signals::StopSignals;
 use crate::config::{Loaded, MemoryLimit, Overrides, Settings};
-use crate::server::{Start, invited, return_freed_memory};
+use crate::server::{NewCluster, Start, invited, return_freed_memory};
 use crate::telemetry;
 use crate::tls::invitation::Invitation;
+use crate::types::NodeId;
 
 /// Runs a node until SIGTERM. Settings come from the file, then from the environment
 /// (STARLING_HTTP, ...), then from these flags; the later wins.
@@ -59,6 +61,17 @@ pub(super) struct ServerArgs {
     /// out of later starts
     #[arg(long)]
     rebuild: bool,
+    /// Open a copied data directory as part of a new cluster, which sends nothing to the old one. Give all copies the
+    /// same NAME. Later starts with that NAME change nothing
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["rebuild", "invitation"])]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    new_cluster: Option<String>,
+    /// With --new-cluster: go on without the folders of these nodes
+    #[arg(long, value_name = "NODE,...", requires = "new_cluster", value_delimiter = ',')]
+    missing: Vec<NodeId>,
+    /// With --new-cluster: merge folders whose layouts differ, or whose ages are more than gc_grace apart
+    #[arg(long, requires = "new_cluster")]
+    accept_differences: bool,
     /// Join with an invitation from `starling cluster invite`; `-` reads it from standard input
     #[arg(long, value_name = "FILE", conflicts_with = "rebuild")]
     invitation: Option<PathBuf>,
@@ -71,7 +84,7 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
     if let Some(parent) = args.parent_pid {
         end_with(parent)?;
     }
-    let start = if args.rebuild { Start::Rebuild } else { Start::GoOn };
+    let start = args.start();
     let invitation = args.invitation.as_deref().map(read_invitation).transpose()?;
     let flags = args.flags();
     let mut loaded = match &invitation {
@@ -101,6 +114,18 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
 }
 
 impl ServerArgs {
+    fn start(&self) -> Start {
+        match &self.new_cluster {
+            Some(name) => Start::NewCluster(NewCluster {
+                name: name.clone(),
+                missing: self.missing.iter().cloned().collect(),
+                accepts_differences: self.accept_differences,
+            }),
+            None if self.rebuild => Start::Rebuild,
+            None => Start::GoOn,
+        }
+    }
+
     fn flags(&self) -> Overrides {
         Overrides {
             id: self.id.clone(),

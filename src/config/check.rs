@@ -182,6 +182,10 @@ fn ports(settings: &Settings, findings: &mut Findings) {
 }
 
 fn formation(settings: &mut Settings, findings: &mut Findings) {
+    if settings.expected_nodes.is_some() && settings.join.is_empty() {
+        let message = "needs `join` in place of `initial_nodes`: a name that leads to all nodes, or their addresses";
+        findings.clash("expected_nodes", message.into());
+    }
     if settings.initial_nodes.is_empty() {
         return;
     }

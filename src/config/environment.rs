@@ -7,7 +7,7 @@ use super::value::{Sourced, Table, Value};
 
 /// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
 /// the name of a bucket does not fit into the name of a variable.
-pub(super) const KEYS: [&str; 60] = [
+pub(super) const KEYS: [&str; 61] = [
     "id",
     "http",
     "peer",
@@ -20,6 +20,7 @@ pub(super) const KEYS: [&str; 60] = [
     "initial_nodes",
     "join",
     "auto_join",
+    "expected_nodes",
     "partitions",
     "replication_factor",
     "cluster.secret",

@@ -131,6 +131,7 @@ fn read(mut root: Section<'_>) -> Settings {
         initial_nodes: initial_nodes(&mut root),
         join: list(&mut root, "join", "must be a list such as [\"node-1:7071\"]"),
         auto_join: root.take_or("auto_join", false),
+        expected_nodes: root.take("expected_nodes").map(|Count(count)| count),
         partitions: root.take("partitions").unwrap_or_default(),
         replication_factor: root.take("replication_factor").unwrap_or_default(),
         cluster_secrets: cluster_secrets(root.take_section("cluster")),

@@ -45,6 +45,9 @@ pub struct Settings {
     pub join: Vec<PeerAddress>,
     /// `auto_join`: whether the node asks to join by itself, without an operator. Default false.
     pub auto_join: bool,
+    /// `expected_nodes`: if no node in `join` belongs to a cluster yet, so many empty nodes form one. Default: none,
+    /// and the node waits for a cluster.
+    pub expected_nodes: Option<usize>,
     /// `partitions`: equal ranges of the ring, a power of two, 64 to 65,536, fixed at formation.
     /// Default 1,024.
     pub partitions: PartitionCount,

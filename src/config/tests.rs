@@ -44,6 +44,12 @@ fn assert_only_error(toml: &str, key: &str, part: &str) {
 }
 
 #[test]
+fn expected_nodes_need_a_place_to_look() {
+    assert_only_error("expected_nodes = 3", "expected_nodes", "needs `join`");
+    assert_eq!(settings("expected_nodes = 3\njoin = [\"db:7071\"]").expected_nodes, Some(3));
+}
+
+#[test]
 fn without_any_source_the_defaults_hold() {
     let none = std::iter::empty::<(OsString, OsString)>();
     let loaded = Settings::load(None, none, Overrides::default()).expect("valid");

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -228,6 +229,9 @@ impl Node {
     pub(super) fn readiness_view(&self) -> Readiness {
         let why = match &*self.runtime.phase.borrow() {
             Phase::Serving if let Some(why) = self.disk.failure() => why,
+            Phase::Serving if self.cluster.first_state.is_merging.load(Ordering::Relaxed) => {
+                "the folders of the new cluster are being merged; `starling cluster status` shows how far".into()
+            }
             Phase::Serving if self.cluster.upgrades.is_setting_up() => {
                 "the cluster has just formed and is being set up; retry in a moment".into()
             }

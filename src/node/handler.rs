@@ -18,7 +18,7 @@ use crate::node::peers::calls::{CallTerms, deadline_of};
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::{Phase, Runtime};
 use crate::peer::messages::{
-    Answer, Aside, Asker, Envelope, Gossip, Packed, Refusal, Reply, Request, decode, decode_with,
+    Answer, Aside, Asker, Envelope, Gossip, Mark, Packed, Refusal, Reply, Request, decode_with,
     encode, encode_with,
 };
 use crate::peer::{Caller, Handler, Lane};
@@ -36,6 +36,7 @@ impl Handler for Node {
             self.runtime.memory.peers.count(written(
                 &self.runtime,
                 &reply,
+                self.peers.starts.own_mark(),
                 request.first().copied(),
             ))
         })
@@ -45,10 +46,13 @@ impl Handler for Node {
         if is_stranger(&self.layout, caller) {
             return tracing::debug!(?caller, "a membership message of a stranger was dropped");
         }
-        match decode::<Gossip>(&message, self.runtime.release.messages) {
-            Ok(gossip) => {
+        match decode_with::<Gossip>(&message, self.runtime.release.messages) {
+            Ok((gossip, aside)) => {
+                self.cluster.first_state.hear_call(&gossip.address);
                 self.cluster.epochs.hear_of(&gossip.stamp, &gossip.address);
-                self.peers.membership.receive(gossip);
+                if aside.sender.is_none_or(|sender| self.peers.starts.admit(sender, aside.mark)) {
+                    self.peers.membership.receive(gossip);
+                }
             }
             Err(error) => tracing::debug!(%error, "a membership message was dropped"),
         }
@@ -86,7 +90,7 @@ impl ThisNode for Node {
 }
 
 /// Writes an answer in the version of its request.
-fn written(runtime: &Runtime, reply: &Reply, version: Option<u8>) -> Bytes {
+fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) -> Bytes {
     let spoken = runtime.release.messages;
     let version = version.filter(|version| spoken.include(*version));
     let version = version.unwrap_or(spoken.newest());
@@ -102,7 +106,8 @@ fn written(runtime: &Runtime, reply: &Reply, version: Option<u8>) -> Bytes {
             | Answer::Turn(_)
             | Answer::Batch(_))
     );
-    encode_with(reply, version, Aside::time(is_read.then(|| runtime.shared_ms())))
+    let time_ms = is_read.then(|| runtime.shared_ms());
+    encode_with(reply, version, Aside { time_ms, mark: Some(mark), ..Aside::default() })
         .or_else(|_| encode(&not_serving, version))
         .expect("every version has refusals")
 }
@@ -129,7 +134,7 @@ impl Node {
         check_caller(&self.layout, caller, &envelope)?;
         let span = begin_span(&self.runtime, &envelope, aside.trace);
         let scope = Scope::new(envelope.request_id.clone(), span.as_ref());
-        let reply = scope.run(self.reply_to(envelope, caller, aside.time_ms)).await;
+        let reply = scope.run(self.reply_to(envelope, caller, aside)).await;
         if let (Some(mut span), Err(refusal)) = (span, &reply) {
             span.fail("refused");
             span.note("starling.refusal", refusal.to_string());
@@ -141,7 +146,7 @@ impl Node {
         self: &Arc<Self>,
         envelope: Envelope,
         caller: &Caller,
-        time_ms: Option<u64>,
+        aside: Aside,
     ) -> Reply {
         let deadline = deadline_of(&envelope);
         // This comes before any refusal. A sender that was refused may have gone on to another
@@ -157,7 +162,10 @@ impl Node {
             return Box::pin(self.reply_in_any_state(envelope, caller)).await;
         }
         let at = self.check_sender(&envelope)?;
-        if let Some(time_ms) = time_ms {
+        if !self.peers.starts.admit(envelope.incarnation, aside.mark) {
+            return Err(Refusal::OtherStart);
+        }
+        if let Some(time_ms) = aside.time_ms {
             self.runtime.hear_time(time_ms, envelope.from.as_str());
         }
         let request_id = envelope.request_id;
@@ -243,6 +251,19 @@ impl Node {
                 self.cluster.greetings.answer_question(&envelope, hello).await
             }
             Request::Hello(hello) => self.cluster.greetings.answer_hello(&envelope, hello).await,
+            Request::Greet(greeting) => {
+                if let Some(address) = &greeting.report.address {
+                    self.cluster.first_state.hear_call(address.as_str());
+                }
+                self.cluster.greetings.answer_greeting(&envelope, greeting).await
+            }
+            Request::PurgeNumbers
+                if envelope.to != Some(self.runtime.opened.identity.incarnation) =>
+            {
+                Err(Refusal::OtherIncarnation)
+            }
+            Request::PurgeNumbers => self.cluster.restoration.answer_purge_numbers(),
+            Request::Survey(caller) => self.cluster.first_state.answer_survey(caller),
             Request::State => self.cluster.first_state.answer_state(),
             Request::Describe => self.cluster.first_state.answer_describe().await,
             Request::Learn(state) if is_stranger(&self.layout, caller) => {

@@ -2,7 +2,7 @@
 
 use crate::config::Settings;
 use crate::protocol::cluster::ClusterState;
-use crate::types::{ReplicationFactor, Weight, Zone};
+use crate::types::{ReplicationFactor, STARTS_SINCE, Weight, Zone};
 
 /// Logs it if the settings name nodes, but none that is in the cluster of the data directory:
 /// if this node was meant to join them, it would wait in vain. This is no error, as those nodes
@@ -10,7 +10,11 @@ use crate::types::{ReplicationFactor, Weight, Zone};
 pub fn another_cluster(settings: &Settings, state: &ClusterState) {
     let named = settings.named_peers();
     let members: Vec<&str> = state.nodes.iter().map(|node| &*node.peer).collect();
-    if !named.is_empty() && !named.iter().any(|peer| members.contains(&peer.as_str())) {
+    // With `expected_nodes`, one name stands for all members.
+    if settings.expected_nodes.is_none()
+        && !named.is_empty()
+        && !named.iter().any(|peer| members.contains(&peer.as_str()))
+    {
         tracing::info!(
             members = members.join(", "),
             "this node goes on in the cluster of its data directory, where `join` and \
@@ -38,12 +42,12 @@ pub fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
         );
     }
     let address = settings.advertise_peer.to_string();
-    if address != node.peer {
+    if address != node.peer && state.features.level() < STARTS_SINCE {
         tracing::warn!(
             setting = address,
             cluster = %node.peer,
             "the other nodes go on reaching this one at the address that the cluster has for it. If that leads elsewhere \
-             now, give this node its address back, or have the name lead here"
+             now, give this node its address back, or have the name lead here. Nodes can move once the upgrade is finished"
         );
     }
     let (given, present) = (settings.replication_factor, state.replication_factor);

@@ -14,19 +14,21 @@
 //!   ▼
 //! trees     build the hash trees from the digests on disk; check by them what was in damaged files
 //!   ▼
-//! greet     tell peers the boot number; hear which one they knew: rolled back? truly clean?
+//! greet     register this start with the peers; hear what they knew: an older copy? truly clean?
 //!   ▼
 //! retire    unless the last stop was provably clean: a new era of actors
 //!   ▼
 //! catch up  adopt the cluster state that was decided meanwhile
 //!   ▼
-//! rise    a new cluster raises its feature level to what its nodes support
+//! sort      an older copy drops what was purged since, and marks its vnodes as incomplete
+//!   ▼
+//! rise      a new cluster raises its feature level to what its nodes support
 //!   ▼
 //! serve ──▶ stop: refuse new work, wait for the old, fsync, leave the marker, close
 //! ```
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -57,6 +59,7 @@ use crate::node::replica::HintStore;
 use crate::peer::Transport;
 use crate::protocol::cluster::ClusterState;
 use crate::protocol::cluster::formation::FormationError;
+use crate::protocol::cluster::renewal::NewCluster;
 use crate::storage::{Doubtful, Store};
 use crate::telemetry::{Metrics, Tracer};
 use crate::types::{NodeId, Release};
@@ -117,6 +120,26 @@ impl Node {
         Directory::new(store).owner().await
     }
 
+    /// Cuts a data directory off from its cluster, so that the next start begins a new one with it. Does nothing more
+    /// if that was done for this name before.
+    ///
+    /// # Errors
+    /// [`DirectoryError`].
+    pub async fn renew(
+        store: &dyn Store,
+        node: &NodeId,
+        asked: &NewCluster,
+        random: &Randomness,
+    ) -> Result<(), DirectoryError> {
+        Directory::new(store).renew(node, asked, random).await
+    }
+
+    /// Resolves when the node has to be stopped because of what a peer knows of its data directory. After
+    /// [`StartError::Behind`] it is to be opened and started again.
+    pub async fn must_end(&self) -> StartError {
+        self.cluster.greetings.past.must_end().await
+    }
+
     /// Opens the data directory for this node.
     ///
     /// # Errors
@@ -127,11 +150,15 @@ impl Node {
         } = seams;
         let (has_lost_data, rebuilds, doubts) = (seams.has_lost_data, seams.rebuild, seams.doubts);
         let directory = Directory::new(&*store);
-        let opened = directory
+        let mut opened = directory
             .open(&settings.id, settings.durability, &random, (release, clock.wall_ms()))
             .await?;
         if has_lost_data && opened.previous.is_none() {
             return Err(StartError::LostIdentity);
+        }
+        if let Some(end) = opened.lineage.ends.first_mut().filter(|_| has_lost_data) {
+            // The node knows of this loss, and marks its vnodes itself.
+            end.position = u64::MAX;
         }
         let of_process = (release, process, instruments);
         let outside = (clock, random, seams.admin);
@@ -139,9 +166,9 @@ impl Node {
         let runtime = Runtime::new(settings, opened, outside, seen, of_process);
         let runtime = Arc::new(runtime);
         let layout = Arc::new(CurrentLayout::new(&runtime));
-        let disk = Arc::new(Disk::new(&runtime, store));
+        let disk = Arc::new(Disk::new(&runtime, Arc::clone(&store)));
         let replica = Arc::new(Replica::open(&runtime, &layout, &disk).await?);
-        let peers = Arc::new(Peers::new(&runtime, &layout, transport));
+        let peers = Arc::new(Peers::new(&runtime, &layout, transport, store));
         let below = Below { runtime, layout, disk, replica, peers };
         let transfer = Arc::new(Transfer::load(&below).await?);
         let repair = Arc::new(Repair::new(&below));
@@ -197,8 +224,26 @@ impl Node {
             }
         }
         let greeted = self.cluster.greetings.greet_all().await?;
-        self.retire_unless_clean(&greeted).await?;
+        let is_clean = self.retire_unless_clean(&greeted).await?;
+        self.mark_what_may_lack_writes().await?;
+        self.cluster.greetings.start();
         catch_up(&self.cluster.epochs, &greeted).await;
+        self.cluster.restoration.prepare().await?;
+        if self.runtime.phase.borrow().is_over() {
+            return self.cluster.greetings.past.check();
+        }
+        if !is_clean || self.runtime.opened.lineage.is_uncompared {
+            self.distrust_until_compared();
+        }
+        self.serve(is_new).await;
+        match self.runtime.opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
+            Some(renewal) => self.cluster.first_state.wait_until_merged(renewal).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Begins to serve, and starts all background work.
+    async fn serve(self: &Arc<Self>, is_new: bool) {
         self.disk.look();
         self.peers.begin_membership();
         self.disk.watch();
@@ -223,7 +268,15 @@ impl Node {
             let epoch = self.layout.get().map_or(0, |layout| layout.state.epoch.get());
             tracing::info!(epoch, "serving");
         }
-        Ok(())
+    }
+
+    /// The directory may be a snapshot of the last second before a crash (correctness, section 11, rule 5).
+    fn distrust_until_compared(&self) {
+        if self.peers.starts.is_enforced() {
+            let layout = self.layout.get().expect("a node greets in a layout");
+            let fetcher: Weak<Repair> = Arc::downgrade(&self.repair);
+            self.replica.uncompared.begin(&layout, fetcher);
+        }
     }
 
     /// The first state of an empty directory: formed with others, or that of a cluster which takes
@@ -235,12 +288,28 @@ impl Node {
                 true => Err(StartError::NobodyToRebuildFrom),
             };
         }
-        if !self.runtime.settings.join.is_empty() {
-            return self
-                .cluster
-                .first_state
-                .wait_to_be_applied(self.runtime.settings.auto_join)
-                .await;
+        let (settings, opened) = (&self.runtime.settings, &self.runtime.opened);
+        let first = &self.cluster.first_state;
+        if let Some(renewal) = opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
+            return match first.form_of_folders(renewal).await? {
+                Some(state) => Ok(state),
+                None => first.wait_to_be_applied(false).await,
+            };
+        }
+        let is_alone = match settings.expected_nodes {
+            Some(expected) => expected == 1,
+            None => settings.named_peers().is_empty() && settings.join.is_empty(),
+        };
+        if is_alone && first.is_called_by_a_cluster().await {
+            return first.wait_to_be_applied(settings.auto_join).await;
+        }
+        if let Some(expected) = settings.expected_nodes
+            && let Some(state) = first.form_of_expected(expected).await?
+        {
+            return Ok(state);
+        }
+        if !settings.join.is_empty() {
+            return first.wait_to_be_applied(settings.auto_join).await;
         }
         match self.cluster.first_state.form().await {
             // The node's disk was lost: it asks to replace itself.
@@ -267,6 +336,7 @@ impl Node {
                 let found = self.transfer.find_unkept(&layout).await?;
                 self.transfer.work_out_roles(&layout, found, None).await?;
                 self.peers.refuse_revoked(&layout.state);
+                self.peers.starts.follow(&layout);
                 self.layout.set(layout);
                 Ok(true)
             }
@@ -277,22 +347,22 @@ impl Node {
         }
     }
 
-    /// Retires all actors unless the last stop was provably clean, and marks what may be missing
-    /// (correctness, section 2, retirement 3; section 3, incomplete vnodes).
-    async fn retire_unless_clean(&self, greeted: &Greeted) -> Result<(), StartError> {
+    /// Retires all actors unless the last stop was provably clean (correctness, section 2, retirement 3). Returns
+    /// whether it was, or this is the first start.
+    async fn retire_unless_clean(&self, greeted: &Greeted) -> Result<bool, StartError> {
         let Opened { previous, is_clean, boot, .. } = &self.runtime.opened;
         let directory = Directory::new(&*self.disk.store);
         if previous.is_none() {
-            return Ok(());
+            return Ok(true);
         }
         let others = self.layout.get().expect("a node greets in a layout").others().count();
         let is_whole = !self.has_lost_data && self.doubts.are_none();
         if *is_clean && greeted.is_confirmed(others) && is_whole {
             tracing::info!(boot = %boot.this.number, "the last stop was clean: actors go on");
-            return self.mark_what_may_lack_writes(directory).await;
+            return Ok(true);
         }
         if self.runtime.instruments.has(PlantedBug::ActorKeptAfterUncleanStop) {
-            return self.mark_what_may_lack_writes(directory).await;
+            return Ok(false);
         }
         directory.retire_actors_before(boot.this.number).await?;
         let retired = self.replica.vnodes.retire_all();
@@ -303,21 +373,23 @@ impl Node {
             marked_clean = is_clean,
             "the last stop was not provably clean: actors were retired"
         );
-        self.mark_what_may_lack_writes(directory).await
+        Ok(false)
     }
 
     /// Acknowledged writes may be lost, because they were not synced or were cut off. Marks as
     /// incomplete every vnode with other replicas to receive them from.
-    async fn mark_what_may_lack_writes(&self, directory: Directory<'_>) -> Result<(), StartError> {
+    async fn mark_what_may_lack_writes(&self) -> Result<(), StartError> {
         if !self.runtime.opened.boot.may_lack_writes && !self.has_lost_data {
             return Ok(());
         }
         let layout = self.layout.get().expect("a node greets in a layout");
         let own = layout.own_vnodes().into_iter();
         let own = own.chain(layout.next_vnodes());
-        let shared = own.filter(|vnode| layout.replicas_of(*vnode).places() > 1);
+        // In a new cluster, even a sole replica waits for what other folders push.
+        let is_merging = self.runtime.opened.copied_folder().is_some();
+        let shared = own.filter(|vnode| is_merging || layout.replicas_of(*vnode).places() > 1);
         self.replica.vnodes.mark_incomplete(shared).await?;
-        directory.note_marked(&self.runtime.opened.boot).await?;
+        self.disk.directory().note_marked(&self.runtime.opened.boot).await?;
         self.runtime.due.mend();
         Ok(())
     }
@@ -331,8 +403,15 @@ impl Node {
         let is_drained = tokio::time::timeout(DRAIN, self.runtime.tasks.wait()).await.is_ok();
         let is_clean = was_serving && is_drained && !self.replica.is_tainted.load(Ordering::SeqCst);
         if is_clean {
-            let marked = Directory::new(&*self.disk.store)
-                .mark_clean_stop(self.runtime.opened.boot.this.number);
+            let marked = async {
+                let is_uncompared = self.replica.uncompared.is_any();
+                self.cluster
+                    .greetings
+                    .past
+                    .change(|lineage| lineage.is_uncompared = is_uncompared)
+                    .await?;
+                self.disk.directory().mark_clean_stop(self.runtime.opened.boot.this.number).await
+            };
             match tokio::time::timeout(CLOSE, marked).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::error!(%error, "the stop could not be marked as clean"),

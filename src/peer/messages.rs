@@ -16,6 +16,7 @@ mod list;
 mod mint;
 mod packed;
 mod refusal;
+mod starts;
 mod status;
 mod upgrade;
 mod wording;
@@ -23,6 +24,7 @@ mod wording;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::peer::PeerAddress;
 use crate::protocol::cluster::formation::Offer;
 use crate::protocol::cluster::register::Ask;
 use crate::protocol::cluster::{Change, ClusterState, Joiner, StateStamp};
@@ -42,6 +44,7 @@ pub use list::ListAsk;
 pub use mint::{Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
+pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport};
 pub use status::{Comparison, KeptHints, Requests, Status, Task, VnodeSet};
 pub use upgrade::{Abilities, UpgradeAsk};
 pub use wording::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
@@ -273,6 +276,12 @@ pub enum Request {
     },
     /// How are you? For people. Since version 12.
     Status,
+    /// Takes the place of [`Request::Hello`]. Since version 13.
+    Greet(Box<Greeting>),
+    /// What are the purge numbers of your vnodes? Since version 13.
+    PurgeNumbers,
+    /// The sender, at this address, looks for nodes to form a cluster with. Since version 13.
+    Survey(PeerAddress),
 }
 
 impl Request {
@@ -406,8 +415,15 @@ pub struct Hello {
     pub software: String,
 }
 
-/// One start of a data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+impl Hello {
+    /// The start that it announces.
+    pub const fn start(&self) -> PastBoot {
+        PastBoot { number: self.boot, nonce: self.nonce }
+    }
+}
+
+/// One start of a data directory. Starts are ordered by number, then by nonce.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PastBoot {
     /// Its number.
     pub number: BootNumber,

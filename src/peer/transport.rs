@@ -89,6 +89,11 @@ pub trait Transport: Send + Sync + 'static {
     /// greets, not when the pause is over.
     fn heard_from(&self, _peer: &PeerAddress) {}
 
+    /// All places that a name leads to, if it leads to several. Otherwise the address itself.
+    fn places_of(&self, address: &PeerAddress) -> BoxFuture<'static, Vec<PeerAddress>> {
+        Box::pin(std::future::ready(vec![address.clone()]))
+    }
+
     /// Refuses these certificates, and no others, from now on: also on connections that are open. A transport
     /// without certificates has nothing to do.
     fn refuse(&self, _revoked: BTreeSet<Serial>) {}

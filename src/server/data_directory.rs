@@ -1,6 +1,7 @@
 //! Opening the store of a node, and emptying it where it is to be rebuilt.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +12,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::Settings;
 use crate::http;
-use crate::node::{Node, StartError};
+use crate::node::{Node, Randomness, StartError};
 use crate::peer::PeerAddress;
 use crate::peer::http::takes_connections;
-use crate::storage::{Broken, OpenError, Recovery, RocksOptions, RocksStore, Store};
+use crate::protocol::cluster::renewal::NewCluster;
+use crate::storage::{OpenError, Recovery, RocksOptions, RocksStore, Store};
 use crate::types::NodeId;
 
 /// How long a node may take to accept a connection.
@@ -28,7 +30,7 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
     if peers.is_empty() {
         return Err(anyhow::Error::from(StartError::NobodyToRebuildFrom).context(NOTHING_DELETED));
     }
-    if !is_any_there(&peers).await {
+    if !is_any_there(&peers, settings.peer).await {
         let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
         anyhow::bail!(
             "none of {} answers, so nothing can be taken in from them; {NOTHING_DELETED}. If other \
@@ -57,6 +59,15 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Prepares the data directory for a new cluster. No socket may be open yet: the old cluster must not hear from it.
+pub(super) async fn renew(settings: &Settings, asked: &NewCluster) -> anyhow::Result<()> {
+    let random = Randomness::from_system().context("the system gives no randomness")?;
+    let store = open_store(settings, None).await?;
+    let renewed = Node::renew(&*store, &settings.id, asked, &random).await;
+    store.close().await?;
+    Ok(renewed?)
+}
+
 /// The node that the data directory belongs to; `None` for a new one, and where damage hides it.
 pub(super) async fn owner(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
     let store = match open_store(settings, None).await {
@@ -81,8 +92,8 @@ pub(super) async fn owner(settings: &Settings) -> anyhow::Result<Option<NodeId>>
 }
 
 /// Whether one of these nodes takes connections.
-async fn is_any_there(peers: &BTreeSet<PeerAddress>) -> bool {
-    let connected = peers.iter().map(|peer| takes_connections(peer, CONNECT));
+async fn is_any_there(peers: &BTreeSet<PeerAddress>, own: SocketAddr) -> bool {
+    let connected = peers.iter().map(|peer| takes_connections(peer, own, CONNECT));
     let connected: FuturesUnordered<_> = connected.collect();
     connected.any(|is_there| async move { is_there }).await
 }
@@ -108,18 +119,18 @@ pub(super) async fn open_store(
     Ok(store)
 }
 
-/// Reopens a store that was closed because it refused writes. Tries again while the disk refuses that, or
+/// Reopens a store that was closed for a restart of its node. Tries again while the disk refuses that, or
 /// while a read of the closed store still keeps the directory locked.
 pub(super) async fn open_again(
     settings: &Settings,
-    broken: &Broken,
+    damaged: Option<u64>,
     clients: &http::Opening,
 ) -> anyhow::Result<Arc<RocksStore>> {
     const TRY_EVERY: Duration = Duration::from_secs(1);
     const SAY_EVERY: Duration = Duration::from_secs(30);
     let mut say_at = Instant::now() + TRY_EVERY;
     loop {
-        let error = match open_store(settings, broken.damaged).await {
+        let error = match open_store(settings, damaged).await {
             Ok(store) => return Ok(store),
             Err(error) => error,
         };

@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admin_token::AdminTokenFile;
-use self::data_directory::{empty, open_again, open_store};
+use self::data_directory::{empty, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
 use self::pid_file::PidFile;
 use self::samples::{
@@ -30,9 +30,12 @@ use self::security::{open_credentials, peer_options, warn_of_open_ports};
 use crate::config::Settings;
 use crate::http::{self, HttpLimits, Observer, Origins, Port};
 use crate::node::operation::Service;
-use crate::node::{AdminFile, Instruments, Node, Phase, Process, Randomness, Seams, SystemClock};
+use crate::node::{
+    AdminFile, Instruments, Node, Phase, Process, Randomness, Seams, StartError, SystemClock,
+};
 use crate::peer::Transport;
 use crate::peer::http::{HttpTransport, PeerListener, PeerServer};
+pub use crate::protocol::cluster::renewal::NewCluster;
 use crate::storage::{Broken, OpenError, Recovery, RocksStore, Store, priority};
 use crate::telemetry::{Metrics, Outbox, Tracer};
 use crate::tls::Credentials;
@@ -46,12 +49,14 @@ const REQUESTS_DRAIN: Duration = Duration::from_secs(3);
 const PEERS_DRAIN: Duration = Duration::from_millis(500);
 
 /// What to do with what is in the data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
     /// Go on from it.
     GoOn,
     /// Empty it, and take everything in from the peers.
     Rebuild,
+    /// Begin a new cluster with it, unless that was done under this name.
+    NewCluster(NewCluster),
 }
 
 /// Runs a node until `stop` is done, then stops it cleanly. If its store has to be reopened to take writes
@@ -66,6 +71,9 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
     warn_of_open_ports(&settings);
+    if let Start::NewCluster(asked) = &start {
+        renew(&settings, asked).await?;
+    }
     let credentials = open_credentials(&settings).await?;
     let listeners = Listeners::open(&settings, credentials.as_ref())?;
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
@@ -113,18 +121,25 @@ async fn run_listening(
         };
         let broken = match (ended, store.is_damaged()) {
             (Ok(Ended::Stopped), _) => return Ok(()),
-            (Ok(Ended::StoreBroken(broken)), _) => broken,
+            (Ok(Ended::StoreBroken(broken)), _) => Some(broken),
             // A start reads all indexes, and RocksDB may meet a damaged file as soon as it is open.
-            (Err(_), Some(broken)) => broken,
+            (Err(_), Some(broken)) => Some(broken),
+            (Err(error), None)
+                if matches!(error.downcast_ref(), Some(StartError::Behind { .. })) =>
+            {
+                None
+            }
             (Err(error), None) => return Err(error),
         };
-        tracing::warn!(cause = %broken.cause, "the store can't go on as it is; it is opened anew");
+        if let Some(broken) = &broken {
+            tracing::warn!(cause = %broken.cause, "the store can't go on as it is; it is opened anew");
+        }
         let answers = answers_of(settings)?;
         let opening = async {
             if let Err(error) = store.close().await {
                 tracing::warn!(%error, "closing the store failed");
             }
-            open_again(settings, &broken, &answers).await
+            open_again(settings, broken.and_then(|broken| broken.damaged), &answers).await
         };
         let clients = Listeners::for_clients(settings, credentials)?;
         let opened = answering(&answers, &clients, opening, stop.as_mut()).await?;
@@ -350,7 +365,7 @@ impl Running {
             if let Err(error) = self.forget_losses().await {
                 tracing::error!(%error, "the note on damaged files stays: the next start mends again");
             }
-            std::future::pending().await
+            Err(self.node.must_end().await.into())
         };
         let ended = tokio::select! {
             failed = living => failed,

@@ -79,6 +79,12 @@ pub enum MetaKey {
     Upgraded,
     /// Holds no value: written to test whether the store takes writes.
     Probe,
+    /// Where the earlier starts of the directory ended, and whether it is an older copy.
+    Lineage,
+    /// The starts, positions and addresses of all peers. Takes the place of [`MetaKey::PeerBoot`] at feature level 2.
+    PeerNotes,
+    /// The name of the new cluster that the directory was opened for, and what it brings into that cluster.
+    Renewal,
 }
 
 impl MetaKey {
@@ -103,6 +109,9 @@ impl MetaKey {
             Self::TakeIn(vnode) => [TAKE_IN_PREFIX, &vnode_key(*vnode)].concat().into(),
             Self::Upgraded => Bytes::from_static(b"upgraded"),
             Self::Probe => Bytes::from_static(b"probe"),
+            Self::Lineage => Bytes::from_static(b"lineage"),
+            Self::PeerNotes => Bytes::from_static(b"peer-notes"),
+            Self::Renewal => Bytes::from_static(b"renewal"),
         }
     }
 
@@ -122,6 +131,9 @@ impl MetaKey {
             b"recovered" => Some(Self::Recovered),
             b"upgraded" => Some(Self::Upgraded),
             b"probe" => Some(Self::Probe),
+            b"lineage" => Some(Self::Lineage),
+            b"peer-notes" => Some(Self::PeerNotes),
+            b"renewal" => Some(Self::Renewal),
             _ if bytes.starts_with(TAKE_IN_PREFIX) => {
                 parse_vnode_key(&bytes[TAKE_IN_PREFIX.len()..]).map(Self::TakeIn)
             }
@@ -437,6 +449,9 @@ mod tests {
             MetaKey::Trees,
             MetaKey::Upgraded,
             MetaKey::Probe,
+            MetaKey::Lineage,
+            MetaKey::PeerNotes,
+            MetaKey::Renewal,
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

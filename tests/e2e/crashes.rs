@@ -28,20 +28,24 @@ async fn a_crash_of_all_nodes_loses_nothing_and_retires_actors() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_of_all_nodes_retires_no_actor() {
+async fn a_stop_of_all_nodes_retires_the_actors_and_a_rolling_restart_does_not() {
     let mut cluster = Cluster::start(3).await;
     let load = Load::start(&cluster, 4);
     load.progress(200).await;
     let written = load.stop().await;
-    for round in 0..2 {
-        cluster.sigterm_all().await;
-        (0..3).for_each(|i| cluster.launch(i));
+    for i in 0..3 {
+        assert!(cluster.sigterm(i).await.success());
+        cluster.launch(i);
         cluster.wait_ready().await;
-        for i in 0..3 {
-            assert_eq!(cluster.metric(i, RETIRED).await, 0.0, "node {i}, round {round}");
-        }
-        assert_nothing_lost(&cluster, &written, "all").await;
+        assert_eq!(cluster.metric(i, RETIRED).await, 0.0, "node {i}");
     }
+    cluster.sigterm_all().await;
+    (0..3).for_each(|i| cluster.launch(i));
+    cluster.wait_ready().await;
+    for i in 0..3 {
+        assert!(cluster.metric(i, RETIRED).await > 0.0, "node {i}");
+    }
+    assert_nothing_lost(&cluster, &written, "all").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

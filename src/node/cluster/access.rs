@@ -101,7 +101,7 @@ impl Access {
             let now = Instant::now();
             let learn = Request::Learn(Box::new(state.clone()));
             let outgoing = Outgoing::control(learn, deadline.min(now + TELL_TIMEOUT));
-            match self.peers.call_address(&peer.address, outgoing).await {
+            match self.peers.call_address(&peer.address(), outgoing).await {
                 Ok(Answer::Learnt) => return true,
                 _ if !peer.is_up() => return true,
                 _ if now + TELL_AGAIN >= deadline => return false,

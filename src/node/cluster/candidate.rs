@@ -17,8 +17,12 @@ use crate::node::disk::directory::Directory;
 use crate::node::peers::calls::Outgoing;
 use crate::peer::PeerAddress;
 use crate::peer::messages::{Answer, Candidate, Refusal, Reply, Request};
+use crate::protocol::cluster::renewal::RenewalError;
 use crate::protocol::cluster::{Change, ClusterState, Joiner, Standing};
 use crate::storage::{KeyRange, ScanLimit, Space};
+
+/// Why a candidate does not serve.
+const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";
 
 /// How often a candidate shows itself.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
@@ -35,14 +39,17 @@ impl FirstState {
         self: &Arc<Self>,
         applies: bool,
     ) -> Result<ClusterState, StartError> {
-        let mut addresses: BTreeSet<PeerAddress> = self.runtime.settings.named_peers();
-        let mut why = "waiting to be applied: see `starling cluster plan` and `apply`".to_string();
+        let mut listed: BTreeSet<PeerAddress> = BTreeSet::new();
+        let mut why = TO_BE_APPLIED.to_string();
         loop {
             if self.runtime.phase.borrow().is_over() {
                 // The process is ending. Returning would look as if the node had been applied.
                 std::future::pending::<()>().await;
             }
             self.runtime.say(&why);
+            let mut addresses = self.peers.named_places().await;
+            addresses.extend(self.callers().iter().chain(&listed).cloned());
+            addresses.remove(&self.runtime.settings.advertise_peer);
             let known = self.show_to(&addresses).await;
             let told = self.epochs.take_offered();
             let newest = known.into_iter().chain(told).max_by_key(|s| (s.recovery, s.epoch));
@@ -53,9 +60,17 @@ impl FirstState {
                     tracing::info!(epoch = %state.epoch, "applied: this node is in the cluster");
                     return Ok(state);
                 }
-                let nodes = state.all_nodes().filter_map(|node| PeerAddress::new(&node.peer).ok());
-                addresses
-                    .extend(nodes.filter(|peer| *peer != self.runtime.settings.advertise_peer));
+                if self.runtime.opened.copied_folder().is_some() {
+                    return Err(RenewalError::LeftOut.into());
+                }
+                listed
+                    .extend(state.all_nodes().filter_map(|node| PeerAddress::new(&node.peer).ok()));
+                addresses.extend(
+                    listed
+                        .iter()
+                        .filter(|peer| **peer != self.runtime.settings.advertise_peer)
+                        .cloned(),
+                );
                 if applies && state.transition.is_none() {
                     why = match self.apply_for_itself(&state, &addresses).await {
                         Ok(()) => "applied; waiting for the cluster state".into(),
@@ -63,6 +78,8 @@ impl FirstState {
                     };
                 } else if applies {
                     why = "waiting for the running transition to end".into();
+                } else {
+                    why = self.why_not_applied(&state, &addresses);
                 }
             } else {
                 let names: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -71,6 +88,25 @@ impl FirstState {
             // A state that arrives is used at once: writes wait for this node.
             drop(tokio::time::timeout(SHOW_EVERY, self.epochs.is_offered.notified()).await);
         }
+    }
+
+    /// What an operator has to do for a node that does not apply for itself.
+    fn why_not_applied(&self, state: &ClusterState, addresses: &BTreeSet<PeerAddress>) -> String {
+        let settings = &self.runtime.settings;
+        if state.node(&settings.id).is_none() {
+            return TO_BE_APPLIED.into();
+        }
+        let others: Vec<&str> = addresses.iter().map(PeerAddress::as_str).collect();
+        let join = match settings.named_peers().is_empty() {
+            true => format!(" --join {}", others.join(",")),
+            false => String::new(),
+        };
+        format!(
+            "waiting to be applied: a running cluster has a node {}, and {} holds none of its data. If the disk is not \
+             mounted, mount it and start again. If it is lost, start once with `--rebuild{join}`",
+            settings.id,
+            settings.data_dir.display()
+        )
     }
 
     /// Shows this node to others. Returns the states that they answer with.
@@ -131,7 +167,7 @@ impl FirstState {
                 to: Some(node.incarnation),
                 ..Outgoing::control(Request::State, deadline)
             };
-            let address = PeerAddress::new(&node.peer).ok()?;
+            let address = self.peers.starts.address_of(node)?;
             match self.peers.call_address(&address, outgoing).await {
                 Ok(Answer::State(state)) => Some(*state),
                 _ => None,

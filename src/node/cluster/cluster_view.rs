@@ -166,6 +166,10 @@ impl Topology {
         let hello = is_me.then(|| self.peers.hello());
         let tells = told.map(|told| (told.http, told.software));
         let (http, software) = hello.map(|hello| (hello.http, hello.software)).or(tells).unzip();
+        let address = match is_me && self.peers.starts.is_enforced() {
+            true => Some(self.runtime.settings.advertise_peer.clone()),
+            false => self.peers.starts.address_of(node),
+        };
         let state = &layout.state;
         let held = |table: &Table| table.vnodes_of(&node.id).count();
         let next = state.transition.iter().flat_map(|transition| &transition.tables);
@@ -173,7 +177,7 @@ impl Topology {
             id: node.id.clone(),
             zone: node.zone.to_string(),
             http,
-            peer: node.peer.clone(),
+            peer: address.map_or_else(|| node.peer.clone(), String::from),
             weight: node.weight.as_f64(),
             state: match peer {
                 Some(_) if is_me => NodeState::Up,

@@ -31,13 +31,11 @@ use crate::node::cluster::Greetings;
 use crate::node::cluster::StartError;
 use crate::node::disk::directory::Directory;
 use crate::node::peers::calls::{Outgoing, deadline_of};
-use crate::node::runtime::Phase;
 use crate::node::runtime::instruments::PlantedBug;
+use crate::node::runtime::opened::Behind;
 use crate::node::runtime::watched::Watched;
 use crate::peer::PeerAddress;
-use crate::peer::messages::{
-    Answer, Envelope, Hello, HelloAnswer, PastBoot, Refusal, Reply, Request,
-};
+use crate::peer::messages::{Answer, Envelope, Hello, HelloAnswer, Refusal, Reply, Request};
 use crate::types::{DataIncarnation, NodeId};
 
 /// How long a node has to answer.
@@ -156,7 +154,7 @@ impl Greetings {
     /// from this node's own address: some networks never bring one.
     async fn find_duplicate(&self) -> Option<Duplicate> {
         let own = &self.runtime.settings.advertise_peer;
-        let places = self.places_to_ask();
+        let places = self.places_to_ask().await;
         let mut waits_for = places.iter().filter(|place| *place != own).count();
         let asked =
             places.iter().map(|place| async move { (place, self.ask_for_duplicate(place).await) });
@@ -178,11 +176,12 @@ impl Greetings {
 
     /// All addresses that this node knows: its own, where another process may answer, and its
     /// peers'.
-    fn places_to_ask(&self) -> BTreeSet<PeerAddress> {
+    async fn places_to_ask(&self) -> BTreeSet<PeerAddress> {
+        let named = self.peers.named_places().await;
         let stored = self.runtime.opened.state.iter().flat_map(|state| state.all_nodes());
-        let stored = stored.filter_map(|node| PeerAddress::new(&node.peer).ok());
+        let stored = stored.filter_map(|node| self.peers.starts.address_of(node));
         let settings = &self.runtime.settings;
-        let named = settings.named_peers().into_iter().chain([settings.advertise_peer.clone()]);
+        let named = named.into_iter().chain([settings.advertise_peer.clone()]);
         let is_here = |place: &PeerAddress| place.as_str() == settings.peer.to_string();
         stored.chain(named).filter(|place| !is_here(place)).collect()
     }
@@ -215,16 +214,24 @@ impl Greetings {
         if (&answer.node, answer.incarnation) != (&identity.node, identity.incarnation) {
             return Found::Nobody;
         }
-        let (this, other) = (self.runtime.opened.boot.this, start_of(&answer.hello));
+        let (this, other) = (self.runtime.opened.boot.this, answer.hello.start());
         if other == this {
             return Found::This;
         }
+        // This directory has replaced that process, and only starts again because it is behind.
+        let is_starting_again = matches!(self.past.behind(), Some(Behind::Found(_)));
+        if is_starting_again
+            && self.runtime.opened.previous.as_ref().is_some_and(|previous| other < previous.this)
+        {
+            return Found::Nobody;
+        }
         let asks = answer.known.is_some();
-        if asks && (this.number, this.nonce) < (other.number, other.nonce) {
+        if asks && this < other {
             return Found::Later;
         }
         let nodes = || self.runtime.opened.state.iter().flat_map(|state| state.all_nodes());
-        let is_of_peer = nodes().any(|node| node.id != answer.node && node.peer == asked.as_str());
+        let is_there = |node| self.peers.starts.address_of(node).as_ref() == Some(asked);
+        let is_of_peer = nodes().any(|node| node.id != answer.node && is_there(node));
         // The peer passed the answer on, from where it reaches this node.
         let listed = || nodes().find(|node| node.id == answer.node)?.peer.parse().ok();
         let peer = if is_of_peer { listed() } else { Some(asked.clone()) };
@@ -239,9 +246,7 @@ impl Greetings {
     /// Answers for itself, or passes on the answer from where this node reaches the directory in
     /// question. Changes nothing.
     pub async fn answer_question(&self, envelope: &Envelope, hello: &Hello) -> Reply {
-        if *self.runtime.phase.borrow() == Phase::Stopping {
-            return Err(Refusal::NotServing);
-        }
+        self.refuse_if_ended()?;
         let mut own = self.hello_answer(&envelope.from);
         match envelope.to {
             Some(meant) if meant == self.runtime.opened.identity.incarnation => {
@@ -279,10 +284,10 @@ impl Greetings {
             Ok(Answer::Hello(answer)) if answer.incarnation == directory => Some(answer),
             _ => None,
         });
-        answers.max_by_key(|answer| start_of(&answer.hello) != start_of(hello))
+        answers.max_by_key(|answer| answer.hello.start() != hello.start())
     }
 
-    /// The addresses of a node with this directory: the listed one and the announced one.
+    /// The addresses of a node with this directory: the one in use and the announced one.
     fn places_of(&self, node: &NodeId, directory: DataIncarnation) -> BTreeSet<PeerAddress> {
         let layout = self.layout.get();
         let state =
@@ -290,12 +295,8 @@ impl Greetings {
         let listed = state.into_iter().flat_map(|state| state.all_nodes());
         let listed = listed.filter(|listed| listed.id == *node && listed.incarnation == directory);
         let listed: Vec<PeerAddress> =
-            listed.filter_map(|listed| PeerAddress::new(&listed.peer).ok()).collect();
+            listed.filter_map(|listed| self.peers.starts.address_of(listed)).collect();
         let told = self.peers.membership.told(node).filter(|_| !listed.is_empty());
         listed.into_iter().chain(told.map(|told| told.address)).collect()
     }
-}
-
-fn start_of(hello: &Hello) -> PastBoot {
-    PastBoot { number: hello.boot, nonce: hello.nonce }
 }

@@ -178,6 +178,7 @@ impl Epochs {
         self.transfer.work_out_roles(&layout, found, Some(&present)).await?;
         let replica = &self.replica;
         replica.past_roots.keep(&layout, &replica.vnodes, &replica.trees);
+        self.peers.starts.follow(&layout);
         self.layout.set(Arc::clone(&layout));
         self.peers.refuse_revoked(&layout.state);
         drop(gate);
@@ -249,7 +250,7 @@ impl Epochs {
     pub async fn ask_members(self: &Arc<Self>, told: &StateStamp, deadline: Instant) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         for peer in layout.others().filter(|peer| peer.is_up()) {
-            Arc::clone(self).learn_from(peer.address.clone(), deadline).await;
+            Arc::clone(self).learn_from(peer.address(), deadline).await;
             if self.layout.is_past(&layout.stamp) {
                 break;
             }

@@ -18,6 +18,7 @@ use crate::protocol::cluster::ClusterState;
 use crate::protocol::cluster::formation::{
     Formation, FormationError, Founder, FoundingTerms, Next, Offer,
 };
+use crate::protocol::cluster::renewal::Folders;
 use crate::types::NodeId;
 
 /// How often the other founding nodes are asked.
@@ -30,20 +31,42 @@ impl FirstState {
     /// Agrees on epoch 1 with the other founding nodes, and persists it. Waits for ever for those
     /// that do not answer: nobody serves before all have confirmed.
     pub async fn form(self: &Arc<Self>) -> Result<ClusterState, StartError> {
-        let founders = self.founders();
-        let terms = FoundingTerms::new(
-            founders,
-            self.runtime.settings.partitions,
-            self.runtime.settings.replication_factor,
-        );
-        let identity = &self.runtime.opened.identity;
+        let settings = &self.runtime.settings;
+        let terms =
+            FoundingTerms::new(self.founders(), settings.partitions, settings.replication_factor);
+        self.begin_formation(terms, Folders::new());
+        loop {
+            if let Some(state) = self.go_on_forming().await? {
+                return Ok(state);
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// Offers these terms from now on. A promise stays.
+    pub(super) fn begin_formation(&self, terms: FoundingTerms, folders: Folders) {
+        let opened = &self.runtime.opened;
+        let promised = self.offer().and_then(|offer| offer.promised).or(opened.promised);
         let formation = Formation::new(
-            identity.node.clone(),
-            identity.incarnation,
+            opened.identity.node.clone(),
+            opened.identity.incarnation,
             terms,
-            self.runtime.opened.promised,
+            promised,
         );
-        *self.formation.lock().unwrap_or_else(PoisonError::into_inner) = Some(formation);
+        *self.formation.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(formation.with_folders(folders));
+    }
+
+    /// What this node offers, once it has begun a formation.
+    pub(super) fn offer(&self) -> Option<Offer> {
+        self.formation.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Formation::offer)
+    }
+
+    /// Asks the other founders for as long as that brings progress. `None`: some have not confirmed yet.
+    pub(super) async fn go_on_forming(
+        self: &Arc<Self>,
+    ) -> Result<Option<ClusterState>, StartError> {
+        let identity = &self.runtime.opened.identity;
         let directory = Directory::new(&*self.disk.store);
         let mut asked = Vec::new();
         loop {
@@ -56,7 +79,7 @@ impl FirstState {
             {
                 directory.adopt(&state).await?;
                 tracing::info!(cluster = %state.cluster, epoch = %state.epoch, "told the cluster state");
-                return Ok(state);
+                return Ok(Some(state));
             }
             match self.with_formation(|formation| formation.next()) {
                 Next::Promise(cluster) => {
@@ -66,7 +89,7 @@ impl FirstState {
                 Next::Formed(state) => {
                     directory.adopt(&state).await?;
                     tracing::info!(cluster = %state.cluster, nodes = state.nodes.len(), "formed");
-                    return Ok(*state);
+                    return Ok(Some(*state));
                 }
                 Next::Ask(nodes) => {
                     if nodes == asked {
@@ -75,9 +98,9 @@ impl FirstState {
                         if let Some(node) = self.with_formation(|formed| formed.formed().cloned()) {
                             return Err(FormationError::FormedSince(node).into());
                         }
-                        tokio::time::sleep(ASK_EVERY).await;
+                        self.wait_for(&nodes);
+                        return Ok(None);
                     }
-                    self.wait_for(&nodes);
                     self.ask_founders(&nodes).await?;
                     asked = nodes;
                 }
@@ -92,7 +115,10 @@ impl FirstState {
             let mut formation = self.formation.lock().unwrap_or_else(PoisonError::into_inner);
             let formation = formation.as_mut().ok_or(Refusal::NotServing)?;
             if let Err(error) = formation.take(offer) {
-                tracing::error!(from = %offer.from, %error, "a founding node does not fit");
+                // Without a list, nodes agree on their founders only after a while.
+                if !self.runtime.settings.initial_nodes.is_empty() {
+                    tracing::error!(from = %offer.from, %error, "a founding node does not fit");
+                }
             }
             return Ok(Answer::Offer(Box::new(formation.offer())));
         };
@@ -137,14 +163,13 @@ impl FirstState {
     /// Asks nodes for their offers.
     async fn ask_founders(self: &Arc<Self>, nodes: &[NodeId]) -> Result<(), FormationError> {
         let deadline = Instant::now() + ASK_TIMEOUT;
-        let asks: Vec<_> = self
-            .runtime
-            .settings
-            .initial_nodes
+        let terms = self.with_formation(|formation| formation.offer().terms);
+        let asks: Vec<_> = terms
+            .founders()
             .iter()
             .filter(|node| nodes.contains(&node.id))
             .map(|node| async {
-                let offer = self.ask_founder(node.peer.clone(), deadline).await;
+                let offer = self.ask_founder(PeerAddress::new(&node.peer).ok()?, deadline).await;
                 offer.map(|offer| (node.id.clone(), offer))
             })
             .collect();

@@ -1,69 +1,66 @@
-//! Greetings: peers keep a node's boot numbers, so that a data directory that was rolled back or
-//! copied does not pass as the original (correctness, section 2, retirement 3; section 7, rule 8).
+//! One greeting: two nodes register each other's start (correctness, section 11).
 //!
-//! A start tells its own number and nonce and those of the starts before it. If a peer has seen a
-//! start that is not among them, the directory is not the one that the peer knew, however often it
-//! was started since.
+//! A start reports its number and nonce, those of the starts before it, and where these ended. The peer compares that
+//! with what it has seen, stores the start, and answers with its opinion and its own report. A greeting that was sent
+//! to a new address, and answered with the right proof, moves the peer there.
 //!
-//! A clean stop counts only if a majority of the other nodes knows exactly that start as the last
-//! one. Any later start with the same actors was told to one of them. So one peer that was away
-//! meanwhile can't vouch for a copy made before.
+//! A clean stop counts only if a majority of the other nodes confirms exactly that start as the last one. Any later
+//! start with the same actors was told to one of them. So one peer that was away can't vouch for an earlier copy.
+//!
+//! Releases up to 0.2.0 send the starts alone ([`Request::Hello`]).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::cluster::Greetings;
+use crate::node::below::Below;
 use crate::node::cluster::StartError;
-use crate::node::disk::directory::{Directory, PeerBoot};
-use crate::node::layout::Layout;
+use crate::node::cluster::duplicate::Claim;
+use crate::node::cluster::own_past::{OwnPast, address_proof};
+use crate::node::disk::Disk;
+use crate::node::layout::{CurrentLayout, Layout, Peer};
+use crate::node::peers::Peers;
 use crate::node::peers::calls::Outgoing;
-use crate::node::runtime::Phase;
+use crate::node::peers::starts::Registration;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::node::runtime::opened::PeerNote;
+use crate::node::runtime::{Phase, Runtime};
 use crate::peer::PeerAddress;
 use crate::peer::messages::{
-    Answer, Envelope, Hello, HelloAnswer, PastBoot, Refusal, Reply, Request,
+    Answer, Envelope, Greeting, GreetingAnswer, Hello, HelloAnswer, Opinion, PastBoot, Refusal,
+    Reply, Request, StartReport,
 };
 use crate::protocol::cluster::Standing;
-use crate::types::{ClusterId, DataIncarnation, NodeId};
+use crate::storage::CommitError;
+use crate::types::{ClusterId, DataIncarnation, NodeId, STARTS_SINCE};
 
 /// How long a peer has to answer a greeting.
 pub const GREET_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a start waits for a peer to confirm that the last stop was clean.
-const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
-
-/// How often a start repeats its greeting to nodes that did not answer.
-const GREET_EVERY: Duration = Duration::from_millis(200);
-
-/// The result of the greetings at a start.
-#[derive(Clone, Debug, Default)]
-pub struct Greeted {
-    /// Peers with a later cluster state.
-    ahead: Vec<PeerAddress>,
-    /// Peers that knew exactly the previous start as the last one.
-    confirmations: usize,
-    /// Peers of this cluster that answered.
-    answers: usize,
-}
-
-impl Greeted {
-    /// Whether enough peers know the previous start as the last one.
-    pub fn is_confirmed(&self, others: usize) -> bool {
-        others > 0 && self.confirmations > others / 2
-    }
-
-    /// The addresses of peers with a later cluster state.
-    pub fn ahead(&self) -> &[PeerAddress] {
-        &self.ahead
-    }
+/// Tells peers of this start, and hears what they know of earlier ones.
+pub struct Greetings {
+    pub(super) runtime: Arc<Runtime>,
+    pub(super) layout: Arc<CurrentLayout>,
+    pub(super) disk: Arc<Disk>,
+    pub(super) peers: Arc<Peers>,
+    /// Whether this start of the directory is the only one.
+    pub claim: Claim,
+    pub past: OwnPast,
+    /// The first round of greetings is over.
+    pub(super) has_begun: AtomicBool,
+    /// The nodes that have stored this start, each with its own start that was given the key.
+    greeted: Mutex<BTreeMap<NodeId, Option<PastBoot>>>,
+    /// The notes on peers that are on disk. Locked while others are stored, so that they arrive in order.
+    kept: tokio::sync::Mutex<Vec<PeerNote>>,
 }
 
 /// The result of one greeting.
-enum Response {
-    /// A node of this cluster answered.
-    Answered { confirmed: bool, is_ahead: bool },
+pub(super) enum GreetingEnd {
+    /// A node of this cluster has stored this start.
+    Answered { node: NodeId, confirms: bool, is_ahead: bool },
     /// A node of another cluster answered.
     Foreign { node: NodeId, cluster: ClusterId },
     /// No node answered, or one that can't tell.
@@ -71,80 +68,67 @@ enum Response {
 }
 
 impl Greetings {
-    /// Greets all other nodes. Waits, for 5 s at most, while a clean stop could still be confirmed.
-    pub async fn greet_all(self: &Arc<Self>) -> Result<Greeted, StartError> {
-        let layout = self.layout.get().expect("a node greets in a layout");
-        let others = layout.others().count();
-        let deadline = Instant::now() + CONFIRM_WITHIN;
-        let mut open = self.greeting_targets();
-        let mut greeted = Greeted::default();
-        let mut foreign = None;
-        loop {
-            let greetings = open.iter().map(|(address, node)| self.greet(address, node.as_ref()));
-            let responses = futures_util::future::join_all(greetings).await;
-            let mut silent = BTreeMap::new();
-            for ((address, node), response) in std::mem::take(&mut open).into_iter().zip(responses)
-            {
-                match response? {
-                    Response::Answered { confirmed, is_ahead } => {
-                        greeted.ahead.extend(is_ahead.then_some(address));
-                        greeted.answers += 1;
-                        greeted.confirmations += usize::from(confirmed);
-                    }
-                    Response::Foreign { node, cluster } => foreign = Some((node, cluster)),
-                    Response::Silent => drop(silent.insert(address, node)),
-                }
-            }
-            let could_confirm =
-                self.runtime.opened.is_clean && !greeted.is_confirmed(others) && !silent.is_empty();
-            if !could_confirm || Instant::now() >= deadline {
-                self.refuse_foreign(foreign, &greeted)?;
-                return Ok(greeted);
-            }
-            open = silent;
-            tokio::time::sleep(GREET_EVERY).await;
+    pub(super) fn new(below: &Below) -> Self {
+        let Below { runtime, layout, disk, peers, .. } = below.clone();
+        Self {
+            claim: Claim::new(),
+            past: OwnPast::new(&runtime, &disk),
+            has_begun: AtomicBool::new(false),
+            greeted: Mutex::default(),
+            kept: tokio::sync::Mutex::new(runtime.opened.peers.clone()),
+            runtime,
+            layout,
+            disk,
+            peers,
         }
     }
 
-    /// A node of another cluster answered. If no node of this cluster did, this directory is in the
-    /// wrong place. Otherwise a foreign node stands at a peer's address.
-    fn refuse_foreign(
-        &self,
-        foreign: Option<(NodeId, ClusterId)>,
-        greeted: &Greeted,
-    ) -> Result<(), StartError> {
-        let Some((node, theirs)) = foreign else { return Ok(()) };
-        if greeted.answers > 0 {
-            tracing::error!(%node, cluster = %theirs, "a node of another cluster answers at a peer's address");
-            self.runtime.metrics.alarm("foreign-node");
-            return Ok(());
-        }
-        let mine = self.layout.get().expect("a node greets in a layout").state.cluster;
-        Err(StartError::OtherCluster { mine, node, theirs })
-    }
-
-    /// Handles another node's greeting: stores its boot number, fsynced, and answers with the one
-    /// known before.
+    /// Handles the greeting of a release up to 0.2.0. At feature level 2 it only asks who is there.
     pub async fn answer_hello(&self, envelope: &Envelope, hello: &Hello) -> Reply {
-        if *self.runtime.phase.borrow() == Phase::Stopping {
-            return Err(Refusal::NotServing);
+        self.refuse_if_ended()?;
+        let mut answer = self.hello_answer(&envelope.from);
+        let peer = self.listed(&envelope.from, envelope.incarnation);
+        if let Some(peer) = peer.filter(|_| !self.peers.starts.is_enforced()) {
+            answer.is_rolled_back = self.register(&peer, hello, &StartReport::default());
+            answer.known = self.peers.starts.confirmed_start(&peer);
+            self.keep_notes().await.map_err(|_| Refusal::StoreFailed)?;
         }
-        let _one_at_a_time = self.greeting.lock().await;
-        let answer = self.hello_answer(&envelope.from);
-        let (known, is_rolled_back) = match answer.listed {
-            Some(incarnation) if incarnation == envelope.incarnation => {
-                self.peers.heard_from(&envelope.from);
-                // The node was away: send it what it missed now.
-                self.runtime.due.hand_off();
-                self.runtime.due.compare(Some(&envelope.from));
-                self.note_boot(&envelope.from, incarnation, hello).await?
-            }
-            _ => (None, false),
-        };
-        Ok(Answer::Hello(Box::new(HelloAnswer { known, is_rolled_back, ..answer })))
+        Ok(Answer::Hello(Box::new(answer)))
     }
 
-    /// This node's answer to a greeting, before the sender's boot number is looked up.
+    /// Handles a greeting: registers the start, fsynced, and answers with what this node knows of the directory.
+    pub async fn answer_greeting(&self, envelope: &Envelope, greeting: &Greeting) -> Reply {
+        self.refuse_if_ended()?;
+        let key = self.past.key_for(envelope.incarnation);
+        let mut answer = GreetingAnswer {
+            answer: self.hello_answer(&envelope.from),
+            report: self.past.report(),
+            opinion: None,
+            is_kept: false,
+            proof: address_proof(key, greeting.challenge, &self.runtime.settings.advertise_peer),
+        };
+        if let Some(peer) = self.listed(&envelope.from, envelope.incarnation) {
+            let starts = &self.peers.starts;
+            answer.answer.is_rolled_back = self.register(&peer, &greeting.hello, &greeting.report);
+            answer.answer.known = starts.confirmed_start(&peer);
+            answer.opinion = starts.opinion_of(&peer);
+            let is_for_this = envelope.to == Some(self.runtime.opened.identity.incarnation);
+            if is_for_this {
+                // Whoever could replace the key would need no proof.
+                starts.change_note(&peer, |note| note.key = note.key.or(greeting.key));
+            }
+            answer.is_kept = self.keep_notes().await.is_ok();
+            self.hear(&peer, greeting.opinion.filter(|_| is_for_this)).await;
+        }
+        Ok(Answer::Greeted(Box::new(answer)))
+    }
+
+    pub(super) fn refuse_if_ended(&self) -> Result<(), Refusal> {
+        let has_ended = *self.runtime.phase.borrow() == Phase::Stopping || self.past.has_ended();
+        if has_ended { Err(Refusal::NotServing) } else { Ok(()) }
+    }
+
+    /// This node's answer to a greeting, before the sender's start is looked up.
     pub(super) fn hello_answer(&self, sender: &NodeId) -> HelloAnswer {
         let layout = self.layout.get();
         let listed = layout.as_ref().and_then(|layout| layout.peer(sender));
@@ -159,116 +143,197 @@ impl Greetings {
         }
     }
 
-    /// Stores the start of a listed node. Returns the start known before, and whether the sender's
-    /// directory does not know of that one.
-    async fn note_boot(
-        &self,
-        node: &NodeId,
-        disk: DataIncarnation,
-        hello: &Hello,
-    ) -> Result<(Option<PastBoot>, bool), Refusal> {
-        let directory = Directory::new(&*self.disk.store);
-        let known = directory.peer_boot(node, disk).await.map_err(|error| {
-            tracing::error!(%node, %error, "a peer's boot number can't be read");
-            Refusal::StoreFailed
-        })?;
-        let shown = PastBoot { number: hello.boot, nonce: hello.nonce };
-        match known {
-            Some(known) if known.last == shown => return Ok((known.before, false)),
-            Some(known) if !remembers(hello, known.last) => {
-                tracing::error!(%node, known = %known.last.number, shown = %hello.boot, "a peer's data directory was rolled back or copied");
-                self.runtime.metrics.alarm("rolled-back-peer");
-                return Ok((Some(known.last), true));
+    /// The other node of the layout that has this name and this data directory.
+    fn listed(&self, node: &NodeId, incarnation: DataIncarnation) -> Option<Arc<Peer>> {
+        let layout = self.layout.get()?;
+        layout.others().find(|peer| peer.id == *node && peer.incarnation == incarnation).cloned()
+    }
+
+    /// Registers a peer's start in memory. Returns whether it is refused as rolled back, as below feature level 2.
+    fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> bool {
+        let (node, starts) = (&peer.id, &self.peers.starts);
+        let claimed = starts.claimed_address(peer);
+        match starts.register(peer, hello, report) {
+            Registration::Known => {}
+            Registration::New => {
+                self.peers.heard_from(node);
+                // The node was away: send it what it missed now.
+                self.runtime.due.hand_off();
+                self.runtime.due.compare(Some(node));
             }
-            _ => {}
+            Registration::Lacking => {
+                tracing::warn!(%node, "a peer has started from an older copy of its data directory");
+                starts.doubt(peer.incarnation);
+            }
+            Registration::Replaced => {
+                tracing::debug!(%node, start = %hello.boot, "a replaced process of a peer has greeted");
+            }
+            Registration::RolledBack => {
+                tracing::error!(%node, shown = %hello.boot, "a peer's data directory was rolled back or copied");
+                self.runtime.metrics.alarm("rolled-back-peer");
+                return true;
+            }
         }
-        let before = known.map(|known| known.last);
-        let boot = PeerBoot { last: shown, before };
-        directory.keep_peer_boot(node, disk, &boot).await.map_err(|_| Refusal::StoreFailed)?;
-        Ok((before, false))
-    }
-
-    /// The other nodes of the state, and those that the settings name. If a named address answers
-    /// for another cluster, this directory is the wrong one.
-    fn greeting_targets(&self) -> BTreeMap<PeerAddress, Option<NodeId>> {
-        let layout = self.layout.get().expect("a node greets in a layout");
-        let mine = &self.runtime.opened.identity.node;
-        let named = self.runtime.settings.initial_nodes.iter().filter(|node| node.id != *mine);
-        let named = named.map(|node| (node.peer.clone(), None));
-        let listed = layout.others().map(|peer| (peer.address.clone(), Some(peer.id.clone())));
-        named.chain(listed).collect()
-    }
-
-    async fn greet(
-        self: &Arc<Self>,
-        address: &PeerAddress,
-        node: Option<&NodeId>,
-    ) -> Result<Response, StartError> {
-        let deadline = Instant::now() + GREET_TIMEOUT;
-        let request = Request::Hello(self.peers.hello());
-        match self.peers.call_address(address, Outgoing::control(request, deadline)).await {
-            Ok(Answer::Hello(answer)) => self.take_hello(node, *answer).await,
-            _ => Ok(Response::Silent),
+        if let Some(address) =
+            starts.claimed_address(peer).filter(|now| Some(now) != claimed.as_ref())
+        {
+            self.peers.transport.heard_from(&address);
+            starts.greeting_due.notify_one();
         }
+        false
     }
 
-    async fn take_hello(
-        self: &Arc<Self>,
-        expected: Option<&NodeId>,
-        answer: HelloAnswer,
-    ) -> Result<Response, StartError> {
-        let layout = self.layout.get().expect("a node greets in a layout");
-        let Some(theirs) = answer.stamp else {
-            return Ok(Response::Silent);
+    async fn hear(&self, from: &Peer, opinion: Option<Opinion>) {
+        let Some(opinion) = opinion else { return };
+        let is_established = self.has_begun.load(Ordering::Relaxed) && !self.greeted().is_empty();
+        self.past.hear(&from.id, opinion, is_established).await;
+    }
+
+    /// Stores what is known of the peers, fsynced, unless that is on disk already.
+    pub(super) async fn keep_notes(&self) -> Result<(), CommitError> {
+        let mut kept = self.kept.lock().await;
+        let layout = self.layout.get().expect("peers are those of a layout");
+        let notes = self.peers.starts.notes(&layout);
+        if notes == *kept {
+            return Ok(());
+        }
+        // The marker of a clean stop must stay the last write.
+        if self.refuse_if_ended().is_err() {
+            return Err(CommitError::CLOSED);
+        }
+        let directory = self.disk.directory();
+        if self.peers.starts.is_enforced() {
+            self.peers.starts.hide_next_change();
+            directory.keep_peer_notes(&notes, self.runtime.clock.wall_ms()).await?;
+        } else {
+            directory.keep_peer_boots(&notes).await?;
+        }
+        *kept = notes;
+        Ok(())
+    }
+
+    /// Greets whichever node is at a place. `expected` is the peer to which requests for that place are sent.
+    pub(super) async fn greet(
+        &self,
+        place: &PeerAddress,
+        expected: Option<&Peer>,
+    ) -> Result<GreetingEnd, StartError> {
+        let challenge = self.runtime.random.u128();
+        let Some(greeted) = self.exchange(place, expected, challenge).await else {
+            return Ok(GreetingEnd::Silent);
         };
+        let layout = self.layout.get().expect("a node greets in a layout");
+        let answer = &greeted.answer;
+        let Some(theirs) = answer.stamp else { return Ok(GreetingEnd::Silent) };
         if theirs.cluster != layout.state.cluster {
-            return Ok(Response::Foreign { node: answer.node, cluster: theirs.cluster });
+            return Ok(GreetingEnd::Foreign { node: answer.node.clone(), cluster: theirs.cluster });
         }
         if answer.is_rolled_back {
-            return Err(StartError::RolledBack { node: answer.node });
-        }
-        if expected != Some(&answer.node) {
-            return Ok(Response::Silent);
-        }
-        let previous = self.runtime.opened.previous.as_ref().map(|boot| boot.this);
-        let confirmed = answer.known.is_some() && answer.known == previous;
-        let listed = layout.peer(&answer.node).map(|peer| peer.incarnation);
-        // The marker of a clean stop must stay the last write.
-        let is_stopping = *self.runtime.phase.borrow() == Phase::Stopping;
-        if listed == Some(answer.incarnation) && !is_stopping {
-            let _one_at_a_time = self.greeting.lock().await;
-            let (_, is_rolled_back) = self
-                .note_boot(&answer.node, answer.incarnation, &answer.hello)
-                .await
-                .unwrap_or_default();
-            if is_rolled_back {
-                // The peer learns this when it greets. Until then, its data is not to be trusted.
-                tracing::error!(node = %answer.node, "this peer should not be serving");
-            }
-        }
-        if listed == Some(answer.incarnation) {
-            let mut greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
-            greeted.insert(answer.node);
+            return Err(StartError::RolledBack { node: answer.node.clone() });
         }
         let is_ahead = layout.stamp.standing_of(&theirs) == Standing::Ahead;
-        Ok(Response::Answered { confirmed, is_ahead })
+        let node = answer.node.clone();
+        let Some(peer) = self.listed(&answer.node, answer.incarnation) else {
+            // It may have joined since this node's state, or have got a new disk.
+            return Ok(if is_ahead {
+                GreetingEnd::Answered { node, confirms: false, is_ahead }
+            } else {
+                GreetingEnd::Silent
+            });
+        };
+        self.register(&peer, &answer.hello, &greeted.report);
+        self.follow_address(&peer, place, &greeted, challenge);
+        // A failed write is made up for by the next round of positions.
+        drop(self.keep_notes().await);
+        self.hear(&peer, greeted.opinion).await;
+        self.past.check()?;
+        let this = self.runtime.opened.boot.this;
+        let is_accepted = greeted.opinion.is_none_or(|it| it.mark.start == this && !it.is_lacking);
+        if greeted.is_kept && is_accepted {
+            let has_key = expected.is_some_and(|expected| expected.incarnation == peer.incarnation);
+            let mut all = self.greeted();
+            let keyed = all.entry(node.clone()).or_default();
+            *keyed = has_key.then(|| answer.hello.start()).or(*keyed);
+        }
+        let previous = self.runtime.opened.previous.as_ref().map(|boot| boot.this);
+        let confirms =
+            greeted.is_kept && is_accepted && answer.known.is_some() && answer.known == previous;
+        Ok(GreetingEnd::Answered { node, confirms, is_ahead })
     }
 
-    /// Greets the nodes that have not answered yet, so that they know this start too.
-    pub(super) async fn greet_the_silent(self: &Arc<Self>) {
-        let layout = self.layout.get().expect("a node greets in a layout");
-        let silent = layout.others().filter(|peer| peer.is_up() && !self.has_greeted(&peer.id));
-        let greetings = silent.map(|peer| self.greet(&peer.address, Some(&peer.id)));
-        for response in futures_util::future::join_all(greetings).await {
-            if let Err(error) = response {
-                return self.runtime.refuse(&error.to_string());
-            }
+    /// Sends a greeting in the form that the place understands.
+    async fn exchange(
+        &self,
+        place: &PeerAddress,
+        expected: Option<&Peer>,
+        challenge: u128,
+    ) -> Option<GreetingAnswer> {
+        let deadline = Instant::now() + GREET_TIMEOUT;
+        let greeting = Greeting {
+            hello: self.peers.hello(),
+            report: self.past.report(),
+            opinion: expected.and_then(|peer| self.peers.starts.opinion_of(peer)),
+            key: expected.map(|peer| self.past.key_for(peer.incarnation)),
+            challenge,
+        };
+        let (to, greet) =
+            (expected.map(|peer| peer.incarnation), Request::Greet(Box::new(greeting)));
+        let outgoing = Outgoing { to, ..Outgoing::control(greet, deadline) };
+        if let Ok(Answer::Greeted(greeted)) = self.peers.call_address(place, outgoing).await {
+            return Some(*greeted);
+        }
+        if self.peers.transport.version(place) >= STARTS_SINCE.message_version() {
+            return None;
+        }
+        let hello = Outgoing::control(Request::Hello(self.peers.hello()), deadline);
+        let Ok(Answer::Hello(answer)) = self.peers.call_address(place, hello).await else {
+            return None;
+        };
+        let report = StartReport::default();
+        Some(GreetingAnswer { answer: *answer, report, opinion: None, is_kept: true, proof: 0 })
+    }
+
+    /// Moves a peer to the place where its greatest start has just answered, if it reports that place and proves it.
+    fn follow_address(
+        &self,
+        peer: &Peer,
+        place: &PeerAddress,
+        greeted: &GreetingAnswer,
+        challenge: u128,
+    ) {
+        let starts = &self.peers.starts;
+        let Some(note) = starts.note_of(peer) else { return };
+        let is_its_place = greeted.report.address.as_ref() == Some(place);
+        if !starts.is_enforced() || !is_its_place || note.mark.start != greeted.answer.hello.start()
+        {
+            return;
+        }
+        let is_proven =
+            note.key.is_none_or(|key| greeted.proof == address_proof(key, challenge, place));
+        let (node, from) = (&peer.id, peer.address());
+        if *place == from {
+            // A copy from before the directory had its secret has drawn another one, and sends a new key.
+            starts.change_note(peer, |note| note.key = note.key.filter(|_| is_proven));
+        } else if !is_proven {
+            tracing::debug!(%node, %place, "a process could not prove that it has the data directory of a peer");
+        } else if !self.runtime.instruments.has(PlantedBug::AddressNotFollowed) {
+            tracing::info!(%node, %from, to = %place, "a peer has moved");
+            starts.change_note(peer, |note| note.address = Some(place.clone()));
+            peer.move_to(place.clone());
+            self.runtime.due.hand_off();
+            self.runtime.due.compare(Some(node));
         }
     }
 
-    /// Whether a node has answered this start's greeting.
-    fn has_greeted(&self, node: &NodeId) -> bool {
-        self.greeted.lock().unwrap_or_else(PoisonError::into_inner).contains(node)
+    /// Whether the registered start of a peer has stored this start, and has the key.
+    pub(super) fn is_acquainted(&self, peer: &Peer) -> bool {
+        let start = self.peers.starts.note_of(peer).map(|note| note.mark.start);
+        start.is_some() && self.greeted().get(&peer.id) == Some(&start)
+    }
+
+    /// Whether a node has stored this start.
+    pub(super) fn has_greeted(&self, node: &NodeId) -> bool {
+        self.greeted().contains_key(node)
     }
 
     /// Whether a majority of the voters, this node among them, knows this start. Without that, this
@@ -277,20 +342,12 @@ impl Greetings {
     /// ask for: with one node of three down, a restarted node could not vote for replacing it.
     pub(super) fn is_known_to_a_majority(&self, layout: &Layout) -> bool {
         let mine = &self.runtime.opened.identity.node;
-        let voters = layout.state.voters();
-        let knows = |id: &NodeId| id == mine || self.has_greeted(id);
-        let (mut all, mut knowing) = (0, 0);
-        for voter in voters {
-            all += 1;
-            knowing += usize::from(knows(&voter.id));
-        }
-        knowing > all / 2
+        let knowing =
+            layout.state.voters().filter(|voter| voter.id == *mine || self.has_greeted(&voter.id));
+        knowing.count() > layout.state.voters().count() / 2
     }
-}
 
-/// Whether a directory knows of a start that this node has seen of it. Starts older than its whole
-/// history can't be checked, and pass.
-fn remembers(hello: &Hello, seen: PastBoot) -> bool {
-    let is_older_than_all = hello.history.last().is_some_and(|oldest| seen.number < oldest.number);
-    hello.history.contains(&seen) || is_older_than_all
+    fn greeted(&self) -> MutexGuard<'_, BTreeMap<NodeId, Option<PastBoot>>> {
+        self.greeted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

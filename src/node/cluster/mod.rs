@@ -1,11 +1,13 @@
 //! Which cluster this node is in, and how its state changes.
 //!
-//! `formation` and `candidate` bring a node to its first state. `greeting` and `duplicate` make
-//! sure that its data directory is the right one. `register` decides the next state, `epochs`
+//! `founders`, `formation` and `candidate` bring a node to its first state. `duplicate`, `greeting` and `own_past`
+//! find out whether its data directory is the right one, and `behind` brings an older copy back.
+//! `register` decides the next state, `epochs`
 //! adopts it, `transitions` brings changes to their end, `upgrades` raises the feature level, `groups` changes the groups of
 //! keys, and `access` changes who may do what. `recovery` does without a lost majority. `topology` serves operators.
 
 mod access;
+mod behind;
 mod callers;
 mod candidate;
 mod certificates;
@@ -13,8 +15,11 @@ mod cluster_view;
 mod duplicate;
 mod epochs;
 mod formation;
+mod founders;
 mod greeting;
+mod greeting_rounds;
 mod groups;
+mod own_past;
 mod recovery;
 mod register;
 mod start_error;
@@ -23,42 +28,31 @@ mod transitions;
 pub mod upgrades;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
 use crate::node::below::Below;
 use crate::node::disk::Disk;
 use crate::node::layout::CurrentLayout;
 use crate::node::peers::{Learn, Peers};
+use crate::node::replica::Replica;
 use crate::node::runtime::Runtime;
 use crate::node::transfer::Transfer;
+use crate::peer::PeerAddress;
 use crate::protocol::cluster::formation::Formation;
 use crate::protocol::cluster::register::Acceptor;
-use crate::types::NodeId;
 
 pub use self::access::Access;
-use self::duplicate::Claim;
+pub use self::behind::Restoration;
 pub use self::duplicate::Duplicate;
 pub use self::epochs::Epochs;
-pub use self::greeting::Greeted;
+pub use self::greeting::Greetings;
+pub use self::greeting_rounds::Greeted;
 pub use self::groups::Groups;
 pub use self::recovery::RECOVERING;
 pub use self::start_error::StartError;
 pub use self::transitions::Transitions;
 pub use self::upgrades::Upgrades;
-
-/// Tells peers of this start, and hears what they know of earlier ones.
-pub struct Greetings {
-    runtime: Arc<Runtime>,
-    layout: Arc<CurrentLayout>,
-    disk: Arc<Disk>,
-    peers: Arc<Peers>,
-    /// Whether this start of the directory is the only one.
-    pub claim: Claim,
-    /// The nodes that answered this start's greeting.
-    greeted: Mutex<BTreeSet<NodeId>>,
-    /// Greetings are handled one at a time, so that boot numbers are stored in order.
-    greeting: tokio::sync::Mutex<()>,
-}
 
 /// Brings a node that has no cluster state to its first one.
 pub struct FirstState {
@@ -67,7 +61,12 @@ pub struct FirstState {
     disk: Arc<Disk>,
     peers: Arc<Peers>,
     epochs: Arc<Epochs>,
+    replica: Arc<Replica>,
     formation: Mutex<Option<Formation>>,
+    /// The nodes that have called while this one had no state.
+    callers: Mutex<BTreeSet<PeerAddress>>,
+    /// The copied folders of a new cluster are not merged yet.
+    pub is_merging: AtomicBool,
 }
 
 /// Decides the next state with the other voters.
@@ -107,6 +106,7 @@ pub struct Topology {
 /// See the module's head.
 pub struct Cluster {
     pub greetings: Arc<Greetings>,
+    pub restoration: Arc<Restoration>,
     pub first_state: Arc<FirstState>,
     pub epochs: Arc<Epochs>,
     pub register: Arc<Register>,
@@ -121,15 +121,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(below: &Below, transfer: &Arc<Transfer>) -> Self {
         let Below { runtime, layout, disk, peers, .. } = below;
-        let greetings = Arc::new(Greetings {
-            runtime: Arc::clone(runtime),
-            layout: Arc::clone(layout),
-            disk: Arc::clone(disk),
-            peers: Arc::clone(peers),
-            claim: Claim::new(),
-            greeted: Mutex::default(),
-            greeting: tokio::sync::Mutex::default(),
-        });
+        let greetings = Arc::new(Greetings::new(below));
         let epochs = Arc::new(Epochs::new(below, transfer));
         let learner: Weak<Epochs> = Arc::downgrade(&epochs);
         peers.set_learner(learner as Weak<dyn Learn>);
@@ -139,7 +131,10 @@ impl Cluster {
             disk: Arc::clone(disk),
             peers: Arc::clone(peers),
             epochs: Arc::clone(&epochs),
+            replica: Arc::clone(&below.replica),
             formation: Mutex::default(),
+            callers: Mutex::default(),
+            is_merging: AtomicBool::new(runtime.opened.copied_folder().is_some()),
         });
         let register = Arc::new(Register {
             runtime: Arc::clone(runtime),
@@ -157,7 +152,7 @@ impl Cluster {
             peers: Arc::clone(peers),
             epochs: Arc::clone(&epochs),
         });
-        let transitions = Arc::new(Transitions::new(below, transfer, &greetings, &register));
+        let transitions = Arc::new(Transitions::new(below, transfer, &register));
         let upgrades = Arc::new(Upgrades::new(below, &register));
         let groups = Arc::new(Groups::new(below, &register));
         let access = Arc::new(Access::new(below, &register));
@@ -173,6 +168,7 @@ impl Cluster {
             groups: Arc::clone(&groups),
         });
         Self {
+            restoration: Arc::new(Restoration::new(below, &greetings, &epochs, &register)),
             greetings,
             first_state,
             epochs,

@@ -29,7 +29,6 @@ use crate::node::disk::directory::Directory;
 use crate::node::peers::calls::{Outgoing, PeerFailure};
 use crate::node::runtime::Phase;
 use crate::node::runtime::opened::Opened;
-use crate::peer::PeerAddress;
 use crate::peer::messages::{Answer, Recovery, Refusal, Reply, Request};
 use crate::protocol::cluster::{ClusterNode, ClusterState, Role, Standing, StateStamp};
 use crate::types::NodeId;
@@ -236,7 +235,7 @@ impl ForcedRecovery {
     }
 
     async fn look_at(&self, node: &ClusterNode) -> Seen {
-        let Ok(address) = PeerAddress::new(&node.peer) else { return Seen::Nothing };
+        let Some(address) = self.peers.starts.address_of(node) else { return Seen::Nothing };
         let outgoing = Outgoing {
             to: Some(node.incarnation),
             ..Outgoing::control(Request::State, Instant::now() + ASK_TIMEOUT)
@@ -269,7 +268,7 @@ impl ForcedRecovery {
         request: Request,
     ) -> Result<Answer, String> {
         let node = state.node(survivor).ok_or("it is not in the cluster")?;
-        let address = PeerAddress::new(&node.peer).map_err(|error| error.to_string())?;
+        let address = self.peers.starts.address_of(node).ok_or("it has no usable address")?;
         let outgoing = Outgoing {
             to: Some(node.incarnation),
             ..Outgoing::control(request, Instant::now() + ASK_TIMEOUT)

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use crate::node::cluster::Register;
+use crate::node::cluster::behind::abstains;
 use crate::node::disk::directory::Directory;
 use crate::node::layout::{Layout, Peer};
 use crate::node::peers::calls::{Outgoing, PeerFailure};
@@ -58,7 +59,9 @@ impl Register {
         if !is_voter {
             return Err(Refusal::NoReplica);
         }
-        if !self.greetings.is_known_to_a_majority(&layout) {
+        if !self.greetings.is_known_to_a_majority(&layout)
+            || abstains(self.greetings.past.behind(), &layout.stamp)
+        {
             return Err(Refusal::NotServing);
         }
         let mut slot = self.acceptor.lock().await;
@@ -246,6 +249,6 @@ impl Register {
     pub fn others(&self, before: &Layout, decided: &ClusterState) -> BTreeSet<PeerAddress> {
         let all = before.state.all_nodes().chain(decided.all_nodes());
         let others = all.filter(|node| node.id != self.runtime.opened.identity.node);
-        others.filter_map(|node| PeerAddress::new(&node.peer).ok()).collect()
+        others.filter_map(|node| self.peers.starts.address_of(node)).collect()
     }
 }

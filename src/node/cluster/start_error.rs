@@ -4,6 +4,7 @@ use crate::node::cluster::duplicate::Duplicate;
 use crate::node::disk::directory::DirectoryError;
 use crate::node::transfer::roles::RolesError;
 use crate::protocol::cluster::formation::FormationError;
+use crate::protocol::cluster::renewal::RenewalError;
 use crate::storage::CommitError;
 use crate::types::{ClusterId, NodeId};
 
@@ -39,6 +40,18 @@ pub enum StartError {
         /// The peer that knows of a later start.
         node: NodeId,
     },
+    /// The data directory is older than what peers have seen. It is marked so, and the next start brings it back.
+    #[error(
+        "{node} has seen more of this node than its data directory holds: it is an older copy. The node starts again, \
+         and receives the present data from the others"
+    )]
+    Behind {
+        /// The peer that has seen more.
+        node: NodeId,
+    },
+    /// A copied folder has no part in the new cluster.
+    #[error(transparent)]
+    Renewal(#[from] RenewalError),
     /// Another process runs on a copy of the data directory. Each would lack the writes that the
     /// other takes.
     #[error(

@@ -202,7 +202,7 @@ impl Topology {
         })
     }
 
-    /// A node that replaces itself is looked for at its listed address.
+    /// A node that replaces itself is looked for at its last address.
     async fn come_back(
         self: &Arc<Self>,
         layout: &Layout,
@@ -210,9 +210,9 @@ impl Topology {
         new: &NodeId,
     ) -> Result<Joiner, TopologyError> {
         let listed = layout.state.node(old).filter(|_| old == new);
-        let peer = listed.map(|node| node.peer.clone());
+        let peer = listed.and_then(|node| self.peers.starts.address_of(node));
         let peer = peer.ok_or_else(|| TopologyError::unreached(new))?;
-        let found = self.transitions.describe(&peer, Instant::now() + ASK_TIMEOUT).await;
+        let found = self.transitions.describe(peer.as_str(), Instant::now() + ASK_TIMEOUT).await;
         Ok(found.ok_or_else(|| TopologyError::unreached(new))?.joiner)
     }
 }

@@ -14,8 +14,8 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::node::below::Below;
+use crate::node::cluster::Register;
 use crate::node::cluster::register::ProposeError;
-use crate::node::cluster::{Greetings, Register};
 use crate::node::layout::{CurrentLayout, Layout, Peer};
 use crate::node::peers::Peers;
 use crate::node::peers::calls::Outgoing;
@@ -54,19 +54,13 @@ pub struct Transitions {
     replica: Arc<Replica>,
     peers: Arc<Peers>,
     transfer: Arc<Transfer>,
-    greetings: Arc<Greetings>,
     register: Arc<Register>,
     progress: Mutex<BTreeMap<NodeId, Option<Progress>>>,
     candidates: Mutex<BTreeMap<NodeId, (Candidate, Instant)>>,
 }
 
 impl Transitions {
-    pub fn new(
-        below: &Below,
-        transfer: &Arc<Transfer>,
-        greetings: &Arc<Greetings>,
-        register: &Arc<Register>,
-    ) -> Self {
+    pub fn new(below: &Below, transfer: &Arc<Transfer>, register: &Arc<Register>) -> Self {
         let Below { runtime, layout, replica, peers, .. } = below.clone();
         Self {
             runtime,
@@ -74,7 +68,6 @@ impl Transitions {
             replica,
             peers,
             transfer: Arc::clone(transfer),
-            greetings: Arc::clone(greetings),
             register: Arc::clone(register),
             progress: Mutex::default(),
             candidates: Mutex::default(),
@@ -145,7 +138,6 @@ impl Transitions {
     }
 
     pub(super) async fn go_on(self: &Arc<Self>, undecided: &mut u64) {
-        self.greetings.greet_the_silent().await;
         self.complete_undecided(undecided).await;
         let layout = self.layout.get().expect("only a serving node goes on");
         if !has_to_wait(&layout.state) {
@@ -348,7 +340,7 @@ impl Transitions {
             let deadline = Instant::now() + ASK_TIMEOUT;
             let outgoing =
                 Outgoing { to: Some(peer.incarnation), ..Outgoing::control(hello, deadline) };
-            let is_alive = match self.peers.call_address(&peer.address, outgoing).await {
+            let is_alive = match self.peers.call_address(&peer.address(), outgoing).await {
                 Ok(Answer::Hello(answer)) => answer.incarnation == peer.incarnation,
                 Ok(_) => false,
                 Err(failure) => failure.is_for_version(),

@@ -342,7 +342,7 @@ impl Upgrades {
     /// Whether a peer runs a release that can't be asked.
     fn is_old(&self, peer: &Peer) -> bool {
         let needed = FeatureLevel::new(1).message_version();
-        self.peers.transport.version(&peer.address) < needed
+        self.peers.transport.version(&peer.address()) < needed
     }
 
     /// Has all nodes promise a level, then the voters decide it.

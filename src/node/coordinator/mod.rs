@@ -153,7 +153,7 @@ impl Coordinator {
 
     /// Whether a replica is up, reached, and answering.
     fn is_live(&self, set: &ReplicaSet, replica: ReplicaIndex) -> bool {
-        let address = &set.peer(replica).address;
+        let address = &set.peer(replica).address();
         set.is_up(replica) && self.peers.transport.condition(address) == Condition::Good
     }
 }

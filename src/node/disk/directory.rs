@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::runtime::opened::{Boot, Identity, Opened};
+use crate::node::runtime::opened::{Behind, Boot, Identity, Opened};
 use crate::node::runtime::seams::Randomness;
 use crate::peer::messages::{PastBoot, Recovery};
 use crate::protocol::cluster::register::{Acceptor, Ballot};
@@ -96,7 +96,7 @@ impl From<FormedState> for ClusterState {
 }
 
 /// How many starts a directory remembers. By these, peers tell whether it is the one they knew.
-const HISTORY: usize = 64;
+pub(super) const HISTORY: usize = 64;
 
 /// The last thing a clean run writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,15 +105,6 @@ struct CleanStop {
     sequence: u64,
     /// Which start stopped.
     boot: BootNumber,
-}
-
-/// What a node knows of a peer's starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerBoot {
-    /// The last start that it has shown.
-    pub last: PastBoot,
-    /// The start that was known before that one.
-    pub before: Option<PastBoot>,
 }
 
 /// Why a directory can't be used. The text says what to do.
@@ -153,6 +144,12 @@ pub enum DirectoryError {
          empties it and takes everything in from the peers"
     )]
     Damaged(#[source] frame::FrameError),
+    /// A running process of it went back in time.
+    #[error(
+        "this node's machine was restored together with its memory, so the data directory may hold versions that \
+         clash with those of other nodes. Start the node once with --rebuild"
+    )]
+    Forgotten,
     /// It can't be read.
     #[error("the data directory can't be read: {0}")]
     Read(#[from] ReadError),
@@ -208,7 +205,12 @@ impl<'a> Directory<'a> {
         let is_clean = marker.zip(previous.as_ref()).is_some_and(|(marker, boot)| {
             marker.boot == boot.this.number && marker.sequence + 1 == sequence
         });
-        let boot = next_boot(previous.as_ref(), is_clean, durability, random.u64());
+        let mut boot = next_boot(previous.as_ref(), is_clean, durability, random.u64());
+        let mut lineage = self.lineage(previous.as_ref(), sequence, random).await?;
+        if let Some(Behind::Found(known)) = lineage.behind {
+            boot.this.number = boot.this.number.max(known.next());
+            lineage.restored = boot.this.number;
+        }
         let upgraded =
             self.upgraded(previous.as_ref(), boot.this.number, (release.level, now_ms)).await?;
         let is_new = identity.is_none();
@@ -228,6 +230,9 @@ impl<'a> Directory<'a> {
             recovered: self.read(&MetaKey::Recovered).await?,
             actor_era: self.read(&MetaKey::ActorEra).await?.unwrap_or_default(),
             upgraded: (release.level > FeatureLevel::default()).then_some(upgraded),
+            lineage,
+            peers: self.peer_notes().await?,
+            renewal: self.read(&MetaKey::Renewal).await?,
         })
     }
 
@@ -238,6 +243,7 @@ impl<'a> Directory<'a> {
         put(&mut batch, MetaKey::Boot, &opened.boot);
         if let Some(upgraded) = &opened.upgraded {
             put(&mut batch, MetaKey::Upgraded, upgraded);
+            put(&mut batch, MetaKey::Lineage, &opened.lineage);
         }
         if opened.is_new {
             put(&mut batch, MetaKey::Format, &FORMAT);
@@ -246,7 +252,10 @@ impl<'a> Directory<'a> {
         self.store.commit(batch, Syncing::Always).await
     }
 
-    async fn check_owner(self, node: &NodeId) -> Result<Option<Identity>, DirectoryError> {
+    pub(super) async fn check_owner(
+        self,
+        node: &NodeId,
+    ) -> Result<Option<Identity>, DirectoryError> {
         let identity: Option<Identity> = self.read(&MetaKey::Identity).await?;
         match identity {
             Some(identity) if identity.node != *node => {
@@ -297,7 +306,7 @@ impl<'a> Directory<'a> {
         self.store.commit(batch, Syncing::Always).await
     }
 
-    async fn state(self) -> Result<Option<ClusterState>, DirectoryError> {
+    pub(super) async fn state(self) -> Result<Option<ClusterState>, DirectoryError> {
         let Some(stored) = self.store.get(Space::Meta, MetaKey::ClusterState.to_bytes()).await?
         else {
             return Ok(None);
@@ -354,25 +363,6 @@ impl<'a> Directory<'a> {
         batch.delete(Space::Meta, MetaKey::Recovery);
         put(&mut batch, MetaKey::Recovered, stamp);
         self.store.commit(batch, Syncing::Always).await
-    }
-
-    /// What is known of a peer's starts.
-    pub(in crate::node) async fn peer_boot(
-        self,
-        node: &NodeId,
-        disk: DataIncarnation,
-    ) -> Result<Option<PeerBoot>, DirectoryError> {
-        self.read(&MetaKey::PeerBoot(node.clone(), disk)).await
-    }
-
-    /// Stores what is known of a peer's starts; fsynced.
-    pub(in crate::node) async fn keep_peer_boot(
-        self,
-        node: &NodeId,
-        disk: DataIncarnation,
-        boot: &PeerBoot,
-    ) -> Result<(), CommitError> {
-        self.write(MetaKey::PeerBoot(node.clone(), disk), boot).await
     }
 
     /// Marks the stop as clean. Nothing may be written after this.
@@ -438,7 +428,7 @@ fn next_boot(previous: Option<&Boot>, is_clean: bool, durability: Durability, no
     }
 }
 
-fn put<T: Serialize>(batch: &mut Batch, key: MetaKey, value: &T) {
+pub(super) fn put<T: Serialize>(batch: &mut Batch, key: MetaKey, value: &T) {
     batch.put(Space::Meta, key, frame::encode(META_FORMAT, value));
 }
 

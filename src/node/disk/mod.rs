@@ -6,7 +6,9 @@
 mod deleted_runs;
 pub mod directory;
 pub mod releases;
+mod renewal;
 pub mod skipping;
+mod starts;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -16,6 +16,7 @@ pub use place::Place;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use arc_swap::ArcSwap;
 use smallvec::{SmallVec, smallvec};
 
 use crate::node::layout::latency::Latency;
@@ -30,7 +31,9 @@ use crate::types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId,
 #[derive(Debug)]
 pub struct Peer {
     pub id: NodeId,
-    pub address: PeerAddress,
+    /// The address in the cluster state.
+    pub listed: PeerAddress,
+    address: ArcSwap<PeerAddress>,
     pub incarnation: DataIncarnation,
     /// How fast it answers.
     pub latency: Latency,
@@ -114,6 +117,16 @@ pub enum LayoutError {
 }
 
 impl Peer {
+    /// Where the peer is reached now.
+    pub fn address(&self) -> PeerAddress {
+        PeerAddress::clone(&self.address.load())
+    }
+
+    /// Sends all further requests to another address.
+    pub fn move_to(&self, address: PeerAddress) {
+        self.address.store(Arc::new(address));
+    }
+
     /// The peer's state according to the failure detector.
     pub fn state(&self) -> NodeState {
         if self.is_gone {
@@ -165,7 +178,7 @@ impl Layout {
         }
         let known = |node: &ClusterNode| {
             let known = before.and_then(|layout| layout.peer(&node.id)).filter(|peer| {
-                peer.incarnation == node.incarnation && peer.address.to_string() == node.peer
+                peer.incarnation == node.incarnation && peer.listed.as_str() == node.peer
             });
             match known {
                 Some(peer) => Ok(Arc::clone(peer)),
@@ -409,10 +422,12 @@ fn vnodes_in(tables: &[Table], node: &NodeId) -> Vec<VnodeId> {
 
 impl Peer {
     fn new(node: &ClusterNode, is_gone: bool) -> Result<Arc<Self>, LayoutError> {
-        let address = PeerAddress::new(&node.peer);
+        let listed =
+            PeerAddress::new(&node.peer).map_err(|_| LayoutError::BadAddress(node.id.clone()))?;
         Ok(Arc::new(Self {
             id: node.id.clone(),
-            address: address.map_err(|_| LayoutError::BadAddress(node.id.clone()))?,
+            address: ArcSwap::from_pointee(listed.clone()),
+            listed,
             incarnation: node.incarnation,
             latency: Latency::default(),
             told: tokio::sync::Mutex::default(),

@@ -186,6 +186,11 @@ impl Overview {
         let is_full = |status: &Status| status.refuses_writes == Some(Refusal::DiskFull);
         let peers = look.layout.others();
         let suspects = peers.filter(|peer| peer.state() == NodeState::Suspect);
+        let starts = &self.peers.starts;
+        let away = || look.layout.others().filter(|peer| !peer.is_up());
+        let restored = away().filter(|peer| starts.is_behind(peer)).map(|peer| peer.id.clone());
+        let moved =
+            away().filter_map(|peer| Some((peer.id.clone(), starts.claimed_address(peer)?.into())));
         let down = self.down(look, &emptied);
         let mut copies = look.copies.left.clone();
         // One that has lost its disk brings nothing back.
@@ -196,6 +201,8 @@ impl Overview {
             elsewhere: look.elsewhere(),
             down,
             emptied,
+            restored: restored.collect(),
+            moved: moved.collect(),
             namesakes,
             given_up: lost.map(|node| node.id.clone()).collect(),
             copies,

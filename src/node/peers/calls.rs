@@ -185,6 +185,9 @@ impl Request {
             Self::Holdings { .. } => ("holdings", Lane::Data),
             Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),
+            Self::Greet(_) => ("hello", Lane::Control),
+            Self::PurgeNumbers => ("purge-numbers", Lane::Control),
+            Self::Survey(_) => ("survey", Lane::Control),
         }
     }
 }
@@ -236,13 +239,13 @@ impl Peers {
         let span = Scope::begin_span(|branch| branch.call(name, &peer.id));
         let (speaks_for, trace) = (None, span.as_ref().and_then(Span::parent));
         let outgoing = Outgoing { to, speaks_for, lane, request, deadline, request_id, trace };
-        let mut reply = self.send(&peer.address, Some(*at), &outgoing).await;
+        let mut reply = self.send(&peer.address(), Some(*at), &outgoing).await;
         match reply {
             // Boxed, since few calls need it: it would make the futures of all operations larger.
             Err(PeerFailure::Refused(Refusal::Unlearnt)) => {
                 let is_told = Box::pin(self.teach(peer, deadline)).await;
                 if is_told && may_repeat {
-                    reply = self.send(&peer.address, Some(*at), &outgoing).await;
+                    reply = self.send(&peer.address(), Some(*at), &outgoing).await;
                 }
             }
             Err(PeerFailure::Refused(Refusal::StaleEpoch)) => {
@@ -280,7 +283,7 @@ impl Peers {
         }
         let deadline = deadline.min(Instant::now() + STATE_TIMEOUT);
         let learn = Request::Learn(Box::new(layout.state.clone()));
-        let answer = self.call_address(&peer.address, Outgoing::control(learn, deadline)).await;
+        let answer = self.call_address(&peer.address(), Outgoing::control(learn, deadline)).await;
         let is_told = matches!(answer, Ok(Answer::Learnt));
         if is_told {
             *told = Some(layout.stamp);
@@ -300,7 +303,7 @@ impl Peers {
         if !self.layout.is_past(at) {
             let deadline = deadline.min(Instant::now() + STATE_TIMEOUT);
             if let Some(learner) = self.learner() {
-                learner.learn_from(peer.address.clone(), deadline).await;
+                learner.learn_from(peer.address(), deadline).await;
             }
         }
     }
@@ -380,7 +383,8 @@ impl Peers {
         let tells_time =
             matches!(request, Request::Read { .. } | Request::List(_) | Request::Batch(_));
         let time_ms = tells_time.then(|| self.runtime.shared_ms());
-        encode_with(&envelope, version, Aside { time_ms, trace: *trace })
+        let mark = Some(self.starts.own_mark());
+        encode_with(&envelope, version, Aside { time_ms, trace: *trace, mark, sender: None })
     }
 
     async fn send_in(
@@ -401,6 +405,9 @@ impl Peers {
             }
         })?;
         match decode_with::<Reply>(&bytes, self.runtime.release.messages) {
+            Ok((reply, aside)) if !self.admit_reply(outgoing, &reply, aside.mark) => {
+                Err(PeerFailure::WrongAnswer)
+            }
             Ok((Ok(answer), aside)) => {
                 if let Some(time_ms) = aside.time_ms {
                     self.runtime.hear_time(time_ms, address.as_str());

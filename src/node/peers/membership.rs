@@ -24,7 +24,7 @@ use crate::node::layout::{Layout, Peer};
 use crate::node::peers::Peers;
 use crate::node::runtime::runner::{Recurring, Report, Stand};
 use crate::node::view::NodeState;
-use crate::peer::messages::{Gossip, encode};
+use crate::peer::messages::{Aside, Gossip, encode_with};
 use crate::peer::{Condition, Lane, PeerAddress, Transport, Written};
 use crate::telemetry::Metrics;
 use crate::types::{BootNumber, DataIncarnation, NodeId};
@@ -310,7 +310,7 @@ impl Swim {
             let stranger = Swimmer {
                 node: peer.id.clone(),
                 disk: peer.incarnation,
-                address: peer.address.clone(),
+                address: peer.address(),
                 http: String::new(),
                 software: String::new(),
                 boot: BootNumber::default(),
@@ -333,10 +333,12 @@ impl Swim {
         }
         let stamp = self.current().stamp;
         let mine = self.peers.runtime.settings.advertise_peer.to_string();
+        let sender = Some(self.peers.runtime.opened.identity.incarnation);
+        let aside = Aside { mark: Some(self.peers.starts.own_mark()), sender, ..Aside::default() };
         for (address, data) in asked.sends {
             let gossip = Gossip { stamp, address: mine.clone(), data };
             let version = self.transport.version(&address);
-            let bytes = encode(&gossip, version).expect("every version has gossip");
+            let bytes = encode_with(&gossip, version, aside).expect("every version has gossip");
             self.transport.send(&address, Lane::Control, Written { version, bytes });
         }
         let now = Instant::now();
@@ -351,9 +353,9 @@ impl Swim {
     /// peer's own connection. It counts as up once requests can be sent to it.
     fn is_out_of_reach(&self, peer: &Peer) -> bool {
         let was_down = peer.state() == NodeState::Down;
-        let is_paused = was_down && self.transport.condition(&peer.address) == Condition::Failing;
+        let is_paused = was_down && self.transport.condition(&peer.address()) == Condition::Failing;
         if is_paused {
-            self.transport.heard_from(&peer.address);
+            self.transport.heard_from(&peer.address());
         }
         is_paused
     }

@@ -2,18 +2,22 @@
 
 pub mod calls;
 pub mod membership;
+pub mod starts;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use self::calls::CallTerms;
+use self::calls::{CallTerms, Outgoing};
 use self::membership::Membership;
+use self::starts::Starts;
 use crate::node::layout::{CurrentLayout, Layout, Peer};
 use crate::node::runtime::Runtime;
-use crate::peer::messages::{Hello, Reply, Request};
+use crate::peer::messages::{Asker, Hello, Mark, Refusal, Reply, Request};
 use crate::peer::{Condition, PeerAddress, Transport};
-use crate::storage::BoxFuture;
+use crate::storage::{BoxFuture, Store};
 use crate::types::NodeId;
 
 /// Adopts later cluster states that calls learn of.
@@ -44,6 +48,7 @@ pub struct Peers {
     layout: Arc<CurrentLayout>,
     pub transport: Arc<dyn Transport>,
     pub membership: Membership,
+    pub starts: Starts,
     /// Weak, because it calls peers itself.
     learner: OnceLock<Weak<dyn Learn>>,
     this: OnceLock<Weak<dyn ThisNode>>,
@@ -54,10 +59,12 @@ impl Peers {
         runtime: &Arc<Runtime>,
         layout: &Arc<CurrentLayout>,
         transport: Arc<dyn Transport>,
+        store: Arc<dyn Store>,
     ) -> Self {
+        let starts = Starts::new(runtime, store);
         let (runtime, layout) = (Arc::clone(runtime), Arc::clone(layout));
         let (membership, learner) = (Membership::new(), OnceLock::new());
-        Self { runtime, layout, transport, membership, learner, this: OnceLock::new() }
+        Self { runtime, layout, transport, membership, starts, learner, this: OnceLock::new() }
     }
 
     /// Sets what adopts later cluster states. To be called once.
@@ -96,15 +103,59 @@ impl Peers {
     /// Whether this node can't talk to most of the others because of their releases.
     pub fn is_alone_for_its_release(&self, layout: &Layout) -> bool {
         let is_foreign =
-            |peer: &&Arc<Peer>| self.transport.condition(&peer.address) == Condition::Foreign;
+            |peer: &&Arc<Peer>| self.transport.condition(&peer.address()) == Condition::Foreign;
         layout.others().filter(is_foreign).count() > layout.peers.len() / 2
+    }
+
+    /// Whether a reply counts. That of a replaced process does not: the start that has taken its place lacks the write.
+    fn admit_reply(&self, outgoing: &Outgoing, reply: &Reply, mark: Option<Mark>) -> bool {
+        let Some(to) = outgoing.to.filter(|_| outgoing.request.asker() == Asker::Member) else {
+            return true;
+        };
+        match reply {
+            Ok(_) => return self.starts.admit(to, mark),
+            Err(Refusal::OtherStart) => self.starts.doubt(to),
+            Err(_) => {}
+        }
+        true
+    }
+
+    /// The places that the settings name. A name in `join` stands for all of its addresses.
+    ///
+    /// A copied folder may come with the settings of its old cluster, which must not hear from it. So it leaves out
+    /// the nodes that are not in its new cluster, and calls nobody if it is alone there.
+    pub async fn named_places(&self) -> BTreeSet<PeerAddress> {
+        let settings = &self.runtime.settings;
+        let wanted = self.nodes_of_copy();
+        if wanted.as_ref().is_some_and(|wanted| wanted.iter().all(|id| *id == settings.id)) {
+            return BTreeSet::new();
+        }
+        let initial = settings.initial_nodes.iter();
+        let initial =
+            initial.filter(|node| wanted.as_ref().is_none_or(|ids| ids.contains(&node.id)));
+        let joined =
+            join_all(settings.join.iter().map(|name| self.transport.places_of(name))).await;
+        let places = initial.map(|node| node.peer.clone()).chain(joined.into_iter().flatten());
+        places.filter(|place| *place != settings.advertise_peer).collect()
+    }
+
+    /// The nodes of the cluster that this directory has begun, or is to begin, as a copied folder.
+    fn nodes_of_copy(&self) -> Option<BTreeSet<NodeId>> {
+        let opened = &self.runtime.opened;
+        let renewal = opened.renewal.as_ref().filter(|renewal| renewal.is_copy)?;
+        let layout = self.layout.get();
+        if let Some(state) = layout.as_ref().map(|layout| &layout.state).or(opened.state.as_ref()) {
+            return Some(state.all_nodes().map(|node| node.id.clone()).collect());
+        }
+        let old = renewal.folder.as_ref()?.state.all_nodes().map(|node| node.id.clone());
+        Some(old.filter(|id| !renewal.asked.missing.contains(id)).collect())
     }
 
     /// A listed node has just started, so connecting to it works again.
     pub fn heard_from(&self, node: &NodeId) {
         let layout = self.layout.get();
         if let Some(peer) = layout.as_ref().and_then(|layout| layout.peer(node)) {
-            self.transport.heard_from(&peer.address);
+            self.transport.heard_from(&peer.address());
         }
     }
 }

@@ -254,7 +254,7 @@ async fn call_batch(
         Ok(_) => PeerFailure::WrongAnswer,
         Err(failure) => failure,
     };
-    let takes_no_batches = failure.is_unbegun() && peers.transport.version(&peer.address) < since;
+    let takes_no_batches = failure.is_unbegun() && peers.transport.version(&peer.address()) < since;
     let was_behind = failure == PeerFailure::Refused(Refusal::Unlearnt);
     let alone = requests.into_iter().map(async |request| {
         // The receiver has noted the operation id of a forwarded write, and would refuse it a second time.

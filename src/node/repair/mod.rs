@@ -10,6 +10,7 @@ mod proofs;
 mod purge;
 mod purge_steps;
 mod scrub;
+mod single_keys;
 
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ impl Repair {
     pub fn new(below: &Below) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         Self {
-            proofs: Proofs::new(&runtime, &layout),
+            proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
             disposal: Disposal::new(&replica),
             runtime,
             layout,

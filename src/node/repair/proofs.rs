@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::node::layout::{CurrentLayout, Layout, Peer};
+use crate::node::replica::uncompared::Uncompared;
 use crate::node::runtime::Runtime;
 use crate::node::view::PairView;
 use crate::types::{NodeId, VnodeId};
@@ -16,6 +17,7 @@ use crate::types::{NodeId, VnodeId};
 pub struct Proofs {
     runtime: Arc<Runtime>,
     current: Arc<CurrentLayout>,
+    uncompared: Arc<Uncompared>,
     /// The layout that the proofs belong to.
     seen: Mutex<Option<Arc<Layout>>>,
     pairs: Mutex<BTreeMap<NodeId, Pair>>,
@@ -37,10 +39,15 @@ struct Pair {
 }
 
 impl Proofs {
-    pub fn new(runtime: &Arc<Runtime>, current: &Arc<CurrentLayout>) -> Self {
+    pub fn new(
+        runtime: &Arc<Runtime>,
+        current: &Arc<CurrentLayout>,
+        uncompared: &Arc<Uncompared>,
+    ) -> Self {
         Self {
             runtime: Arc::clone(runtime),
             current: Arc::clone(current),
+            uncompared: Arc::clone(uncompared),
             seen: Mutex::default(),
             pairs: Mutex::default(),
             comparing: Mutex::default(),
@@ -85,6 +92,7 @@ impl Proofs {
     /// Records that both nodes held the same of these vnodes at that moment, or have exchanged all
     /// that differed then.
     pub fn proven(&self, node: &NodeId, vnodes: &[VnodeId], at: Instant) {
+        self.uncompared.compared(node, vnodes);
         let mut pairs = self.lock();
         let proofs = &mut pairs.entry(node.clone()).or_default().proofs;
         for vnode in vnodes {

@@ -48,6 +48,7 @@ impl Replica {
     ) -> Result<Vec<Result<ListedPage, Refusal>>, Refusal> {
         self.layout.refuse_stale(at)?;
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
+        self.wait_if_uncompared(&layout, ask).await;
         let findings = self.vnodes.findings();
         if let [(vnode, Part::Heads)] = ask.vnodes[..] {
             let page = checkpoints(self, ask, vnode).await;

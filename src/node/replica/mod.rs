@@ -19,6 +19,7 @@ pub mod sending;
 mod staged;
 pub mod trees;
 pub mod turns;
+pub mod uncompared;
 pub mod vnodes;
 
 pub use disposal::{Disposal, former_of_this};
@@ -39,6 +40,7 @@ use crate::node::replica::quarantine::Quarantine;
 use crate::node::replica::sending::Sending;
 use crate::node::replica::trees::Trees;
 use crate::node::replica::turns::Turns;
+use crate::node::replica::uncompared::Uncompared;
 use crate::node::replica::vnodes::{Retirement, Vnodes};
 use crate::node::runtime::Runtime;
 use crate::node::runtime::due::MendingDue;
@@ -65,6 +67,7 @@ pub struct Replica {
     pub turns: Turns,
     pub locks: KeyLocks,
     pub past_roots: PastRoots,
+    pub uncompared: Arc<Uncompared>,
     /// An actor was retired in memory only: this run must not end as a clean one.
     pub is_tainted: AtomicBool,
 }
@@ -86,6 +89,7 @@ impl Replica {
             turns: Turns::default(),
             locks: KeyLocks::new(),
             past_roots: PastRoots::default(),
+            uncompared: Arc::default(),
             is_tainted: AtomicBool::new(false),
             runtime: Arc::clone(runtime),
             layout: Arc::clone(layout),

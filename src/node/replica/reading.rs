@@ -66,6 +66,7 @@ impl Replica {
     ) -> Result<(T, PurgeNumber), Refusal> {
         self.layout.refuse_stale(at)?;
         let findings = self.refuse_incomplete(place)?;
+        self.fetch_if_uncompared(place).await;
         let purge = self.vnodes.purge_number(place.vnode);
         let loaded = self.load(place, decode).await;
         self.refuse_if_found_since(findings)?;
@@ -87,7 +88,9 @@ impl Replica {
         let mut read: Vec<Option<T>> = Vec::with_capacity(places.len());
         let findings = self.vnodes.findings();
         let is_stale = self.layout.refuse_stale(at).is_err();
-        let whole = places.iter().map(|place| !is_stale && self.refuse_incomplete(place).is_ok());
+        let counts =
+            |place: &Place| self.refuse_incomplete(place).is_ok() && self.is_whole(place.vnode);
+        let whole = places.iter().map(|place| !is_stale && counts(place));
         let whole: Vec<bool> = whole.collect();
         let mut bytes = 0;
         while read.len() < places.len() && bytes <= most_bytes {
@@ -141,10 +144,11 @@ impl Replica {
         loaded.ok().map(Option::unwrap_or_default)
     }
 
-    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then its records count in reads.
+    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then its records count as they are.
     pub fn is_whole(&self, vnode: VnodeId) -> bool {
-        !self.vnodes.is_incomplete(vnode)
-            || self.runtime.instruments.has(PlantedBug::IncompleteCounts)
+        let is_complete = !self.vnodes.is_incomplete(vnode)
+            || self.runtime.instruments.has(PlantedBug::IncompleteCounts);
+        is_complete && !self.is_uncompared(vnode)
     }
 
     /// Refuses a read of a key whose acknowledged data may be missing here. The result is for

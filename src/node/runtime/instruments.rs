@@ -72,11 +72,21 @@ pub enum PlantedBug {
     AgreementAssumed,
     /// Lists skip a run of deleted keys though one of them was written since.
     DeletedRunKept,
+    /// A process goes on serving after it has heard of a greater start of its node.
+    ReplacedStartServes,
+    /// A snapshot passes as the original if it knows all starts.
+    PositionIgnored,
+    /// A directory that is behind merges all its vnodes, whatever was purged since.
+    BehindOnlyMerged,
+    /// Requests still go to the old address of a node that has moved.
+    AddressNotFollowed,
+    /// A peer confirms a clean stop by what it has read from its disk.
+    StopConfirmedFromDisk,
 }
 
 impl PlantedBug {
     /// All of them.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 34] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -106,6 +116,11 @@ impl PlantedBug {
         Self::DifferingKeyReadOnce,
         Self::AgreementAssumed,
         Self::DeletedRunKept,
+        Self::ReplacedStartServes,
+        Self::PositionIgnored,
+        Self::BehindOnlyMerged,
+        Self::AddressNotFollowed,
+        Self::StopConfirmedFromDisk,
     ];
 }
 

@@ -1,6 +1,8 @@
 //! What a data directory contained when it was opened.
 
-use crate::peer::messages::{PastBoot, Recovery};
+use crate::peer::PeerAddress;
+use crate::peer::messages::{Mark, PastBoot, Recovery};
+use crate::protocol::cluster::renewal::{CopiedFolder, Renewal};
 use crate::protocol::cluster::{ClusterState, StateStamp};
 use crate::storage::Durability;
 use crate::types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId};
@@ -26,6 +28,56 @@ pub struct Boot {
     pub durability: Durability,
     /// An earlier stop may have lost acknowledged data, and the vnodes are not yet marked.
     pub may_lack_writes: bool,
+}
+
+/// What a directory knows of its own past beyond its starts (correctness, section 11).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The keys that prove the directory's address to its peers are derived from this.
+    pub secret: u128,
+    /// Where the earlier starts ended, the latest first.
+    pub ends: Vec<Mark>,
+    /// See [`StartReport::restored`](crate::peer::messages::StartReport::restored).
+    pub restored: BootNumber,
+    pub behind: Option<Behind>,
+    /// The last start stopped before it had compared all vnodes.
+    pub is_uncompared: bool,
+    /// A running process of this directory went back in time.
+    pub has_forgotten: bool,
+}
+
+/// How far a directory has recovered that turned out to be an older copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Behind {
+    /// Its data can't be used yet. The next start has to be greater than this one, which a peer knows.
+    Found(BootNumber),
+    /// Its vnodes are emptied or marked as incomplete. The node votes again in a state after this one.
+    Sorted(StateStamp),
+}
+
+/// What a node keeps of a peer's data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerNote {
+    pub node: NodeId,
+    pub incarnation: DataIncarnation,
+    /// The greatest start, at its greatest position.
+    pub mark: Mark,
+    /// The start that was known before that one.
+    pub before: Option<PastBoot>,
+    /// The greatest start lacks something that an earlier one had.
+    pub is_lacking: bool,
+    /// The last address that has answered for the directory, if that is not the listed one.
+    pub address: Option<PeerAddress>,
+    /// Checks the directory's proofs.
+    pub key: Option<u128>,
+}
+
+impl PeerNote {
+    /// The note of a directory of which only a start is known.
+    pub fn new(node: NodeId, incarnation: DataIncarnation, start: PastBoot) -> Self {
+        let mark = Mark { start, position: 0 };
+        Self { node, incarnation, mark, before: None, is_lacking: false, address: None, key: None }
+    }
 }
 
 /// Since when only releases that support a feature level have opened a directory.
@@ -84,4 +136,17 @@ pub struct Opened {
     pub actor_era: BootNumber,
     /// Since when no older release has opened it; `None` for release 0.1.0.
     pub upgraded: Option<Upgraded>,
+    /// Its past, up to this start.
+    pub lineage: Lineage,
+    /// What it knew of its peers.
+    pub peers: Vec<PeerNote>,
+    /// Set if it was ever started with `--new-cluster`.
+    pub renewal: Option<Renewal>,
+}
+
+impl Opened {
+    /// What the directory brings into a new cluster, if that was not merged before this start.
+    pub fn copied_folder(&self) -> Option<&CopiedFolder> {
+        self.renewal.as_ref()?.folder.as_ref()
+    }
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::world::{World, path, values_of};
+use super::world::{World, address, path, values_of};
 use crate::node::disk::directory::DirectoryError;
 use crate::node::view::TaskState;
 use crate::node::{Phase, StartError};
 use crate::protocol::causality::MAX_NEW_TOKEN_CHARS;
 use crate::protocol::operation::OperationError;
 use crate::storage::{CommitFault, Durability, MemoryStore};
-use crate::types::{Level, PartitionCount};
+use crate::types::{Level, PartitionCount, Release};
 
 const ALL: [usize; 3] = [1, 2, 3];
 
@@ -31,7 +31,7 @@ async fn a_power_cut_of_all_nodes_loses_nothing_and_retires_the_actors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_stop_keeps_the_actors() {
+async fn a_rolling_restart_keeps_the_actors_and_a_stop_of_all_nodes_does_not() {
     let mut world = World::new(3).started().await;
     let key = path("b", "k");
     for i in ALL {
@@ -47,7 +47,7 @@ async fn a_clean_stop_keeps_the_actors() {
     }
     world.start(&ALL).await;
     for i in ALL {
-        assert_eq!(world.retired(i), 0.0, "restarted together");
+        assert!(world.retired(i) > 0.0, "restarted together, as restored copies would be");
     }
     assert_eq!(world.values(1, &key).await, ["v3"]);
 }
@@ -67,8 +67,8 @@ async fn a_clean_stop_that_no_peer_confirms_retires_the_actors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_of_a_cleanly_stopped_disk_does_not_pass_as_the_disk() {
-    let mut world = World::new(3).started().await;
+async fn below_feature_level_2_a_copy_of_a_cleanly_stopped_disk_is_refused() {
+    let mut world = World::new(3).running(Release::SECOND).started().await.running(Release::THIS);
     let key = path("b", "k");
     world.put(1, &key, "v").ok().await;
     world.stop(1).await;
@@ -118,7 +118,9 @@ async fn a_stranger_at_a_peers_address_stops_nobody_else() {
     let alone = |s: &mut crate::config::Settings| s.initial_nodes.clear();
     world.put_disk(3, MemoryStore::new(Durability::Sync));
     world = world.configure(alone);
+    world.network.isolate(&address(3));
     world.start(&[3]).await;
+    world.network.rejoin(&address(3));
     world.settle().await;
     world.put(1, &key, "v").ok().await;
     assert_eq!(world.values(2, &key).await, ["v"]);

@@ -38,6 +38,8 @@ async fn is_quiet(world: &World) {
     world.settle().await;
     let has_hints = |world: &World| (1..=3).any(|i| world.count(i, Space::Hints) > 0);
     world.within(10, "the hints are gone", |world| !has_hints(world)).await;
+    // Peers store the positions of the last writes.
+    world.settle().await;
     let before =
         (repaired(world), (1..=3).map(|i| world.member(i).store.last_sequence()).sum::<u64>());
     tokio::time::sleep(Duration::from_secs(300)).await;

@@ -68,6 +68,7 @@ pub(super) fn assert_converged(world: &World, keys: &[KeyPath], n: usize) {
 #[tokio::test(start_paused = true)]
 async fn what_was_taken_in_is_fsynced_before_a_merge_that_it_left_nothing_to_do_for_is_acknowledged()
  {
+    let record = written(&keys(1)[0]).await;
     let world = three_and_a_candidate(&[]).await;
     world.change(1, join(4)).await.expect("it fits");
     // After that it has nothing of its own to fsync until the next phase.
@@ -83,7 +84,7 @@ async fn what_was_taken_in_is_fsynced_before_a_merge_that_it_left_nothing_to_do_
     let comes = |key: &KeyPath| layout.is_incoming(layout.state.next_vnode_of(key));
     let key = keys(100).into_iter().find(comes).expect("three quarters of all do");
     let place = Place::new(layout.state.next_vnode_of(&key), key.clone());
-    let carried = Carried { record: written(&key).await, purge: PurgeNumber::default() };
+    let carried = Carried { record, purge: PurgeNumber::default() };
     // Merges the record as a page of a stream does.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
     let from = (&id(1), Syncing::Later);

@@ -54,6 +54,8 @@ pub(super) struct World {
     pub(super) doubts: BTreeMap<usize, Vec<crate::storage::Doubtful>>,
     /// Nodes that are no founders, and whether they apply for themselves.
     joiners: BTreeMap<usize, bool>,
+    /// Nodes that start at the address of another number.
+    pub(super) places: BTreeMap<usize, usize>,
 }
 
 pub(super) fn id(i: usize) -> NodeId {
@@ -101,6 +103,7 @@ impl World {
             release: Release::THIS,
             doubts: BTreeMap::new(),
             joiners: BTreeMap::new(),
+            places: BTreeMap::new(),
         }
     }
 
@@ -129,9 +132,37 @@ impl World {
 
     /// Starts nodes at once; they must come to serve.
     pub(super) async fn start(&mut self, which: &[usize]) {
-        for outcome in self.try_start(which).await {
-            outcome.expect("it starts");
+        let mut behind = Vec::new();
+        for (i, outcome) in which.iter().zip(self.try_start(which).await) {
+            match outcome {
+                Err(StartError::Behind { .. }) => behind.push(*i),
+                outcome => outcome.expect("it starts"),
+            }
         }
+        // As the server does.
+        behind.iter().for_each(|i| self.crash(*i));
+        for outcome in self.try_start(&behind).await {
+            outcome.expect("it starts again");
+        }
+    }
+
+    /// Starts a node that need not come to serve.
+    pub(super) async fn launch(&mut self, i: usize) {
+        let member = self.open(i).await.expect("it opens");
+        let node = Arc::clone(&member.node);
+        self.members.insert(i, member);
+        tokio::spawn(async move { node.start().await });
+    }
+
+    /// Why a node does not serve; empty if it does.
+    pub(super) fn why_not(&self, i: usize) -> String {
+        self.members[&i]
+            .node
+            .layout
+            .serving()
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
     }
 
     /// Starts a node that joins later, or that waits to be applied for another reason. It need not
@@ -140,10 +171,7 @@ impl World {
         if i > self.size {
             self.joiners.insert(i, applies);
         }
-        let member = self.open(i).await.expect("it opens");
-        let node = Arc::clone(&member.node);
-        self.members.insert(i, member);
-        tokio::spawn(async move { node.start().await });
+        self.launch(i).await;
     }
 
     /// Whether a node serves.
@@ -202,7 +230,11 @@ impl World {
 
     async fn open(&mut self, i: usize) -> Result<Member, StartError> {
         let disk = self.disks.remove(&i).unwrap_or_else(|| MemoryStore::new(self.durability()));
-        self.open_at(i, i, disk).await
+        self.open_at(i, self.place(i), disk).await
+    }
+
+    fn place(&self, i: usize) -> usize {
+        self.places.get(&i).copied().unwrap_or(i)
     }
 
     /// Starts a node from a copy of its disk, at another node's address.
@@ -275,7 +307,7 @@ impl World {
     pub(super) fn crash(&mut self, i: usize) {
         let member = self.members.remove(&i).expect("it runs");
         member.process.kill();
-        self.network.detach(&address(i));
+        self.network.detach(&address(self.place(i)));
         self.disks.insert(i, member.store.crash());
     }
 
@@ -283,7 +315,7 @@ impl World {
     pub(super) async fn stop(&mut self, i: usize) {
         let member = self.members.remove(&i).expect("it runs");
         member.node.stop().await;
-        self.network.detach(&address(i));
+        self.network.detach(&address(self.place(i)));
         self.disks.insert(i, member.store.crash());
     }
 

@@ -118,6 +118,12 @@ impl Mending {
     ) -> (usize, Option<String>) {
         let incomplete = self.replica.vnodes.incomplete();
         self.runtime.metrics.incomplete_vnodes(incomplete.len());
+        if self.waits_for_folders() {
+            return (
+                incomplete.len(),
+                Some("copied folders are still pushing their records".into()),
+            );
+        }
         let mut left = None;
         for vnode in incomplete {
             if *self.runtime.phase.borrow() != Phase::Serving {
@@ -135,6 +141,13 @@ impl Mending {
         let open = self.replica.vnodes.incomplete().len();
         self.runtime.metrics.incomplete_vnodes(open);
         (open, left)
+    }
+
+    /// Whether the folders of a new cluster still hold records that no replica has (correctness, section 11, rule 7).
+    fn waits_for_folders(&self) -> bool {
+        let layout = self.layout.get().expect("only a serving node mends");
+        let is_first = layout.state.layout_version.get() == 1;
+        self.runtime.opened.copied_folder().is_some() && is_first && !layout.state.former.is_empty()
     }
 
     async fn mend_vnode(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt as _};
@@ -16,13 +17,16 @@ use tokio::time::Instant;
 
 use crate::peer::address::PeerAddress;
 use crate::peer::http::listener::PeerListener;
-use crate::peer::http::names::Names;
+use crate::peer::http::names::{Found, Names};
 use crate::peer::http::options::HttpOptions;
 use crate::peer::http::peer::Peer;
 use crate::peer::transport::{
     CallError, Condition, Lane, NotSentReason, PeerStatistics, Transport, Written,
 };
 use crate::types::Serial;
+
+/// How long [`Transport::places_of`] waits for a name. A slower look-up goes on, and a later call uses its result.
+const LOOK_UP_WITHIN: Duration = Duration::from_secs(1);
 
 /// The real transport: see [`crate::peer::http`]. Dropping it closes its connections.
 #[derive(Debug)]
@@ -120,6 +124,18 @@ impl Transport for HttpTransport {
         if let Some(peer) = self.peer(to) {
             peer.send(lane, message);
         }
+    }
+
+    fn places_of(&self, address: &PeerAddress) -> BoxFuture<'static, Vec<PeerAddress>> {
+        let (place, address) = (self.names.place(address), address.clone());
+        Box::pin(async move {
+            match tokio::time::timeout(LOOK_UP_WITHIN, place.find()).await {
+                Ok(Ok(Found::Now(sockets) | Found::Before(sockets, _))) if sockets.len() > 1 => {
+                    sockets.into_iter().filter_map(|socket| socket.try_into().ok()).collect()
+                }
+                _ => vec![address],
+            }
+        })
     }
 
     fn refuse(&self, revoked: BTreeSet<Serial>) {

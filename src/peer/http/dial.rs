@@ -200,13 +200,22 @@ async fn secure(
     }
 }
 
-/// Whether an address accepts connections, within a time that begins once its name is found.
-pub async fn takes_connections(to: &PeerAddress, within: Duration) -> bool {
+/// Whether another process accepts connections at an address, within a time that begins once its name is found. A name
+/// for all nodes also leads to `own`, where this process listens.
+pub async fn takes_connections(to: &PeerAddress, own: SocketAddr, within: Duration) -> bool {
     let place = Names::of_system().place(to);
     let Ok(Ok(Found::Now(sockets) | Found::Before(sockets, _))) =
         timeout(LONGEST_LOOK_UP, place.find()).await
     else {
         return false;
     };
-    timeout(within, connect_to_any(&sockets)).await.is_ok_and(|stream| stream.is_ok())
+    let is_other = |socket: SocketAddr| async move {
+        let Ok(Ok(stream)) = timeout(within, TcpStream::connect(socket)).await else {
+            return false;
+        };
+        let is_here = stream.local_addr().is_ok_and(|local| local.ip() == socket.ip());
+        let is_own_host = if own.ip().is_unspecified() { is_here } else { own.ip() == socket.ip() };
+        !is_own_host || socket.port() != own.port()
+    };
+    sockets.into_iter().map(is_other).collect::<FuturesUnordered<_>>().any(std::future::ready).await
 }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Abilities, Candidate, Carried, HelloAnswer, Holdings, Minted, Packed, Page, Progress, Refusal,
-    Reply, Status,
+    Abilities, Candidate, Carried, GreetingAnswer, HelloAnswer, Holdings, Minted, Newcomer, Packed,
+    Page, Progress, PurgeNumbers, Refusal, Reply, Status,
 };
 
 /// What a node answers.
@@ -104,6 +104,12 @@ pub enum Answer {
     Turn(Option<Result<Option<Bytes>, Refusal>>),
     /// To [`Request::Status`](super::Request::Status). Since version 12.
     Status(Box<Status>),
+    /// To [`Request::Greet`](super::Request::Greet). Since version 13.
+    Greeted(Box<GreetingAnswer>),
+    /// To [`Request::PurgeNumbers`](super::Request::PurgeNumbers). Since version 13.
+    PurgeNumbers(Box<PurgeNumbers>),
+    /// To [`Request::Survey`](super::Request::Survey). Since version 13.
+    Newcomer(Box<Newcomer>),
 }
 
 /// A node's keys in some leaves of a vnode.

@@ -27,10 +27,13 @@ impl Request {
             | Self::Describe
             | Self::Apply(_)
             | Self::Found(_)
-            | Self::Hello(_) => Asker::AnyNode,
+            | Self::Hello(_)
+            | Self::Greet(_)
+            | Self::Survey(_) => Asker::AnyNode,
             Self::Learn(_)
             | Self::Keep(_)
             | Self::Recover(_)
+            | Self::PurgeNumbers
             | Self::Upgrade(UpgradeAsk::Introduce) => Asker::MemberInAnyState,
             Self::Read { .. }
             | Self::Merge { .. }

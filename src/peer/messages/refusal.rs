@@ -70,4 +70,7 @@ pub enum Refusal {
     /// version 12.
     #[error("the certificate of this node does not allow that")]
     Stranger,
+    /// The receiver knows another start of the sender, or a greater position. A greeting tells which. Since version 13.
+    #[error("it knows another start of this node")]
+    OtherStart,
 }

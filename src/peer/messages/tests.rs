@@ -4,11 +4,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{
-    Aside, Envelope, Gossip, Refusal, Reply, Request, Unsayable, UpgradeAsk, Versioned, decode,
-    decode_with, encode, encode_with,
+    Aside, Envelope, Gossip, Mark, PastBoot, Refusal, Reply, Request, Unsayable, UpgradeAsk,
+    Versioned, decode, decode_with, encode, encode_with,
 };
 use crate::protocol::tagged::Tagged;
-use crate::types::{DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
+use crate::types::{BootNumber, DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
 
 /// Messages that nodes of release 0.1.0 sent one another. On each line the kind of a message, and its
 /// bytes in hexadecimal digits.
@@ -70,7 +70,8 @@ fn fields_that_nobody_here_knows_are_skipped_from_version_12_on() {
 #[test]
 fn the_span_of_a_call_goes_along_from_version_12_on_and_takes_nothing_where_there_is_none() {
     let (trace, span) = (NonZeroU128::MAX, NonZeroU64::MIN);
-    let traced = Aside { time_ms: Some(5), trace: Some(TraceParent { trace, span }) };
+    let traced =
+        Aside { time_ms: Some(5), trace: Some(TraceParent { trace, span }), ..Aside::default() };
     let message = envelope(Request::State);
     for (version, heard) in [(11, Aside::default()), (12, traced)] {
         let bytes = encode_with(&message, version, traced).expect("sayable");
@@ -79,6 +80,20 @@ fn the_span_of_a_call_goes_along_from_version_12_on_and_takes_nothing_where_ther
     }
     let untraced = encode_with(&message, 12, Aside::default()).expect("sayable");
     assert_eq!(untraced.len(), encode(&message, 11).expect("sayable").len() + 1);
+}
+
+#[test]
+fn marks_go_along_from_version_13_on_and_are_tagged_fields() {
+    let start = PastBoot { number: BootNumber::new(3), nonce: u64::MAX };
+    let (mark, sender) = (Some(Mark { start, position: 9 }), Some(DataIncarnation::new(u128::MAX)));
+    let timed = Aside { time_ms: Some(u64::MAX), ..Aside::default() };
+    let (marked, message) = (Aside { mark, sender, ..timed }, envelope(Request::State));
+    for (version, heard) in [(12, timed), (13, marked)] {
+        let bytes = encode_with(&message, version, marked).expect("sayable");
+        assert_eq!(decode_with::<Envelope>(&bytes, SPOKEN).expect("its own words").1, heard);
+        let (_, fields): (Envelope, Tagged) = postcard::from_bytes(&bytes[1..]).expect("tagged");
+        assert_eq!(fields.get(1), timed.time_ms);
+    }
 }
 
 #[test]

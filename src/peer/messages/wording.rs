@@ -4,17 +4,25 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Answer, Envelope, EnvelopeRef, Gossip, Packed, Refusal, Reply, Request};
+use super::{Answer, Envelope, EnvelopeRef, Gossip, Mark, Packed, Refusal, Reply, Request};
 use crate::protocol::cluster::ClusterState;
 use crate::protocol::cluster::register::{Ask, Vote};
-use crate::protocol::tagged::Tagged;
-use crate::types::{FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
+use crate::types::{DataIncarnation, FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
 
 /// The number of the field with the sender's time.
 const TIME: u32 = 1;
 
 /// The number of the field with the span that a request belongs to.
 const TRACE: u32 = 2;
+
+/// The number of the field with the sender's start and position.
+const MARK: u32 = 3;
+
+/// The number of the field with the sender's data directory.
+const SENDER: u32 = 4;
+
+/// The first version that has marks.
+const MARKS_SINCE: u8 = 13;
 
 /// What may be said beside a message. The first version can't say any of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,23 +31,55 @@ pub struct Aside {
     pub time_ms: Option<u64>,
     /// The span of the call, if it is traced.
     pub trace: Option<TraceParent>,
+    /// The sender's start and position.
+    pub mark: Option<Mark>,
+    /// The sender's data directory, where the message does not name it.
+    pub sender: Option<DataIncarnation>,
 }
 
 impl Aside {
-    /// The sender's time alone.
-    pub const fn time(time_ms: Option<u64>) -> Self {
-        Self { time_ms, trace: None }
-    }
-
-    fn fields(self) -> Tagged {
-        let mut fields = Tagged::default();
+    /// Appends the fields as [`Tagged`](crate::protocol::tagged::Tagged) would write them. Every message has some, so
+    /// this allocates nothing.
+    fn write(self, version: u8, bytes: &mut Vec<u8>) {
+        let count = bytes.len();
+        bytes.push(0);
+        // Numbers and lengths are below 128, so each takes one byte.
+        let mut add = |number: u32, value: &[u8]| {
+            bytes[count] += 1;
+            bytes.extend_from_slice(&[number as u8, value.len() as u8]);
+            bytes.extend_from_slice(value);
+        };
+        let buffer = &mut [0; 64];
         if let Some(time_ms) = self.time_ms {
-            fields.set(TIME, &time_ms);
+            add(TIME, postcard::to_slice(&time_ms, buffer).expect("a number fits"));
         }
         if let Some(trace) = self.trace {
-            fields.set(TRACE, &trace);
+            add(TRACE, postcard::to_slice(&trace, buffer).expect("two numbers fit"));
         }
-        fields
+        if let Some(mark) = self.mark.filter(|_| version >= MARKS_SINCE) {
+            add(MARK, &mark.to_bytes());
+        }
+        if let Some(sender) = self.sender.filter(|_| version >= MARKS_SINCE) {
+            add(SENDER, postcard::to_slice(&sender, buffer).expect("a number fits"));
+        }
+    }
+
+    /// Reads tagged fields, and skips unknown ones. `None` if the bytes are anything else.
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let (count, mut rest) = postcard::take_from_bytes::<usize>(bytes).ok()?;
+        let mut aside = Self::default();
+        for _ in 0..count {
+            let ((number, value), behind) = postcard::take_from_bytes::<(u32, &[u8])>(rest).ok()?;
+            rest = behind;
+            match number {
+                TIME => aside.time_ms = postcard::from_bytes(value).ok(),
+                TRACE => aside.trace = postcard::from_bytes(value).ok(),
+                MARK => aside.mark = Mark::from_bytes(value),
+                SENDER => aside.sender = postcard::from_bytes(value).ok(),
+                _ => {}
+            }
+        }
+        rest.is_empty().then_some(aside)
     }
 }
 
@@ -78,6 +118,7 @@ impl Versioned for Request {
             | Self::Holdings { .. }
             | Self::Turn { .. }
             | Self::Status => 12,
+            Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Recover(recovery) => recovery.state.since(),
             Self::Vote(ask) => match &**ask {
@@ -130,6 +171,8 @@ impl Versioned for Reply {
                 | Answer::Status(_),
             )
             | Err(Refusal::LateByClock(_) | Refusal::Closed | Refusal::Stranger) => 12,
+            Ok(Answer::Greeted(_) | Answer::PurgeNumbers(_) | Answer::Newcomer(_))
+            | Err(Refusal::OtherStart) => 13,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Vote(vote)) => match &**vote {
                 Vote::Promised(Some((_, state))) => state.since(),
@@ -179,7 +222,7 @@ pub fn encode_with<T: Serialize + Versioned>(
     buffer.push(version);
     let mut bytes = postcard::to_extend(message, buffer).expect("plain data always encodes");
     if version > FIRST_MESSAGE_VERSION {
-        bytes = postcard::to_extend(&aside.fields(), bytes).expect("plain data always encodes");
+        aside.write(version, &mut bytes);
     }
     Ok(Bytes::from(bytes))
 }
@@ -208,13 +251,10 @@ pub fn decode_with<T: DeserializeOwned + Versioned>(
         return Err(Refusal::Version(spoken.newest()));
     }
     let (message, rest) = postcard::take_from_bytes::<T>(body).map_err(|_| Refusal::Malformed)?;
-    let fields = match version {
-        FIRST_MESSAGE_VERSION => rest.is_empty().then(Tagged::default),
-        _ => match postcard::take_from_bytes::<Tagged>(rest) {
-            Ok((fields, [])) => Some(fields),
-            _ => None,
-        },
+    let aside = match version {
+        FIRST_MESSAGE_VERSION => rest.is_empty().then(Aside::default),
+        _ => Aside::read(rest),
     };
-    let fields = fields.filter(|_| message.since() <= version).ok_or(Refusal::Malformed)?;
-    Ok((message, Aside { time_ms: fields.get(TIME), trace: fields.get(TRACE) }))
+    let aside = aside.filter(|_| message.since() <= version).ok_or(Refusal::Malformed)?;
+    Ok((message, aside))
 }

@@ -143,7 +143,7 @@ pub enum ChangeError {
 
 impl ClusterState {
     /// The next epoch, with nothing changed yet.
-    pub(super) fn next(&self) -> Self {
+    pub fn next(&self) -> Self {
         Self { epoch: self.epoch.next(), ..self.clone() }
     }
 
@@ -325,7 +325,7 @@ impl ClusterState {
         Ok(nodes)
     }
 
-    fn tables_after(
+    pub(super) fn tables_after(
         &self,
         nodes: &[ClusterNode],
         buckets: &BTreeMap<Bucket, BucketProperties>,

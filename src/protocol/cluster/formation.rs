@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::renewal::{Folders, inherit};
 use super::{ClusterNode, ClusterState, Features, Role};
 use crate::protocol::ring::{Member, Table};
 use crate::types::{
@@ -108,7 +109,11 @@ impl FoundingTerms {
     /// Epoch 1, once every incarnation is known. All nodes derive the same one. The cluster id is
     /// the hash of all of it, tables included, so nodes whose software places replicas differently
     /// can't form a cluster.
-    fn derive(&self, incarnations: &BTreeMap<NodeId, DataIncarnation>) -> Option<ClusterState> {
+    fn derive(
+        &self,
+        incarnations: &BTreeMap<NodeId, DataIncarnation>,
+        folders: &Folders,
+    ) -> Option<ClusterState> {
         let listed = |founder: &Founder| {
             Some(ClusterNode {
                 id: founder.id.clone(),
@@ -139,6 +144,7 @@ impl FoundingTerms {
             former: Vec::new(),
             features: Features::default(),
         };
+        inherit(&mut state, folders);
         let bytes = postcard::to_stdvec(&state).expect("plain data always encodes");
         let hash = blake3::hash(&bytes);
         let half = hash.as_bytes()[..16].try_into().expect("a hash has 32 bytes");
@@ -163,6 +169,8 @@ pub enum Next {
 pub struct Formation {
     me: NodeId,
     terms: FoundingTerms,
+    /// The copied folders that the cluster begins with; usually none.
+    folders: Folders,
     incarnations: BTreeMap<NodeId, DataIncarnation>,
     /// The state that these incarnations make, once all are known.
     derived: Option<Box<ClusterState>>,
@@ -181,8 +189,15 @@ impl Formation {
     ) -> Self {
         let incarnations = [(me.clone(), incarnation)].into();
         let promises = promised.map(|promise| (me.clone(), promise)).into_iter().collect();
-        let derived = terms.derive(&incarnations).map(Box::new);
-        Self { me, terms, incarnations, derived, promises, formed: None }
+        let folders = Folders::new();
+        let derived = terms.derive(&incarnations, &folders).map(Box::new);
+        Self { me, terms, folders, incarnations, derived, promises, formed: None }
+    }
+
+    /// Has the cluster begin with copied folders.
+    pub fn with_folders(self, folders: Folders) -> Self {
+        let derived = self.terms.derive(&self.incarnations, &folders).map(Box::new);
+        Self { folders, derived, ..self }
     }
 
     /// What to tell the others.
@@ -219,7 +234,7 @@ impl Formation {
         }
         let known = self.incarnations.insert(offer.from.clone(), offer.incarnation);
         if known != Some(offer.incarnation) {
-            self.derived = self.terms.derive(&self.incarnations).map(Box::new);
+            self.derived = self.terms.derive(&self.incarnations, &self.folders).map(Box::new);
         }
         match offer.promised {
             Some(promise) => self.promises.insert(offer.from.clone(), promise),

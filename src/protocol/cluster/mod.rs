@@ -16,6 +16,7 @@ mod leftovers;
 mod losses;
 mod moves;
 pub mod register;
+pub mod renewal;
 mod revoked;
 mod state;
 mod tokens;

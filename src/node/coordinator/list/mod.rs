@@ -194,9 +194,9 @@ impl Coordinator {
     fn has_old_nodes(&self) -> bool {
         let Some(layout) = self.layout.get() else { return false };
         let needed = FeatureLevel::new(1).message_version();
-        let is_old = |address| self.peers.transport.version(address) < needed;
+        let is_old = |address| self.peers.transport.version(&address) < needed;
         layout.state.features.level() == FeatureLevel::default()
-            && layout.others().any(|peer| is_old(&peer.address))
+            && layout.others().any(|peer| is_old(peer.address()))
     }
 
     /// The record of a key: what the replicas agree on, or what a GET reads. `begun_ms` is when they were asked, by the

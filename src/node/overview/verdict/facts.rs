@@ -15,6 +15,10 @@ pub struct Facts {
     pub down: Vec<Away>,
     /// Nodes that run with an empty disk, and wait for the place that they had.
     pub emptied: Vec<NodeId>,
+    /// Nodes that run on an older copy of their data directory, and don't serve yet.
+    pub restored: Vec<NodeId>,
+    /// Nodes that call from a new address, at which they don't answer.
+    pub moved: Vec<(NodeId, String)>,
     /// Nodes whose names another process has, too, which waits to be taken in.
     pub namesakes: Vec<NodeId>,
     /// Nodes that were given up in a forced recovery, and still have their places.

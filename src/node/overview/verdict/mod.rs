@@ -39,7 +39,7 @@ struct Finding {
 }
 
 /// All situations but that of a healthy cluster, the worst first.
-const SITUATIONS: [fn(&Facts) -> Option<Finding>; 22] = [
+const SITUATIONS: [fn(&Facts) -> Option<Finding>; 24] = [
     losses::not_ready,
     certificates::expired,
     losses::cut_off,
@@ -50,6 +50,8 @@ const SITUATIONS: [fn(&Facts) -> Option<Finding>; 22] = [
     losses::alarm,
     troubles::writes_refused,
     troubles::node_down,
+    troubles::node_moved,
+    troubles::node_restored,
     troubles::same_name,
     troubles::node_lost,
     changes::stuck,

@@ -200,6 +200,18 @@ fn a_second_node_of_the_same_name_is_no_reason_to_replace_the_first() {
 }
 
 #[test]
+fn a_node_that_runs_is_not_to_be_started() {
+    let down = || Facts { down: vec![Away { node: ids([3]).remove(0), seconds: None }], ..well(3) };
+    let moved = Facts { moved: vec![(ids([3]).remove(0), "10.0.0.9:7071".into())], ..down() };
+    let sentence = "All data is safe. node-3 runs at 10.0.0.9:7071, and is not reached there: check the network.";
+    assert!(check(&moved, Severity::Warn, "node-moved", sentence).also.is_empty());
+    let sentence =
+        "All data is safe. node-3 runs on an older copy of its data: keep all other nodes running.";
+    let restored = Facts { restored: ids([3]), ..down() };
+    assert!(check(&restored, Severity::Warn, "node-restored", sentence).also.is_empty());
+}
+
+#[test]
 fn a_lost_node_is_to_be_replaced() {
     let sentence = "All data is safe. Give node-4 back its place: its disk was lost.";
     let said =

@@ -29,7 +29,10 @@ pub fn writes_refused(facts: &Facts) -> Option<Finding> {
 }
 
 pub fn node_down(facts: &Facts) -> Option<Finding> {
-    let down = facts.stopped();
+    let mut down = facts.stopped();
+    down.retain(|id| {
+        !facts.restored.contains(id) && facts.moved.iter().all(|(moved, _)| moved != id)
+    });
     let id = down.first().filter(|_| facts.copies.without_quorum == 0)?;
     let act = format!("Start {} again.", list(&down, "and"));
     let (fewest, wanted) = facts.copies.fewest;
@@ -52,6 +55,39 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     );
     let new = "Start a new node with `--join`, and give it the place.";
     Some(finding.advise("It is gone for good", new, Some(replace)))
+}
+
+/// A node that runs elsewhere, and can't be called there.
+pub fn node_moved(facts: &Facts) -> Option<Finding> {
+    let (id, address) = facts.moved.first()?;
+    let act = format!("{id} runs at {address}, and is not reached there: check the network.");
+    let why = format!(
+        "{id} calls from a new address. The others use that address once it has answered there."
+    );
+    let look = format!(
+        "The setting advertise_peer of {id}, and the firewalls between {} and {address}.",
+        facts.this()
+    );
+    Some(
+        Finding::new(Severity::Warn, "node-moved", facts.data(), act)
+            .because(why)
+            .advise("Look at", look, None),
+    )
+}
+
+/// A node that was started from a snapshot, and waits for the others.
+pub fn node_restored(facts: &Facts) -> Option<Finding> {
+    let id = facts.restored.first()?;
+    let act = format!("{id} runs on an older copy of its data: keep all other nodes running.");
+    let why = format!(
+        "{id} serves once the other replicas have answered. Then it receives what it lacks."
+    );
+    let look = format!("The log of {id} names the nodes that it waits for.");
+    Some(
+        Finding::new(Severity::Warn, "node-restored", facts.data(), act)
+            .because(why)
+            .advise("Look at", look, None),
+    )
 }
 
 /// A process that was started with the name of a node that runs.
@@ -92,7 +128,10 @@ pub fn node_lost(facts: &Facts) -> Option<Finding> {
                 list(&facts.emptied, "and")
             ),
         };
-        let why = format!("{id} runs with an empty data directory, and serves nothing until then.");
+        let why = format!(
+            "{id} runs with an empty data directory, and serves nothing until then. If its disk is only not mounted, \
+             mount it and start {id} again instead."
+        );
         return Some(of(act).because(why).advise("Do", "The others then fill it again.", command));
     }
     let given_up = &facts.given_up;

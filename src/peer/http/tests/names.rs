@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::{HELD, LONG, Node, call, eventually, spawned};
 use crate::peer::http::names::Names;
-use crate::peer::http::{HttpOptions, HttpTransport};
-use crate::peer::{BreakReason, CallError, NotSentReason, PeerAddress};
+use crate::peer::http::{HttpOptions, HttpTransport, takes_connections};
+use crate::peer::{BreakReason, CallError, NotSentReason, PeerAddress, Transport};
 
 const HOME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
@@ -207,4 +207,24 @@ async fn restarted(node: Node) -> Node {
     })
     .await;
     reborn.expect("it listens")
+}
+
+#[tokio::test]
+async fn a_name_for_several_nodes_stands_for_all_their_addresses() {
+    let several = transport(Names::new(|_| Ok(vec![HOME, ELSEWHERE])));
+    let places = ["127.0.0.1:9", "127.0.0.2:9"].map(|text| PeerAddress::new(text).expect("valid"));
+    assert_eq!(several.places_of(&named(9)).await, places);
+    let one = transport(Names::new(|_| Ok(vec![HOME])));
+    assert_eq!(one.places_of(&named(9)).await, [named(9)]);
+}
+
+#[tokio::test]
+async fn the_own_port_is_no_other_node_that_takes_connections() {
+    let node = Node::with(HttpOptions::default());
+    let everywhere = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), node.socket.port());
+    for (own, is_other) in
+        [(node.socket, false), (everywhere, false), (SocketAddr::new(HOME, 1), true)]
+    {
+        assert_eq!(takes_connections(&node.address, own, LONG).await, is_other, "{own}");
+    }
 }

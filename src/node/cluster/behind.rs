@@ -1,0 +1,306 @@
+//! Brings a data directory back that is *behind*: an older copy of the one that the peers knew (correctness, section
+//! 11, rule 4).
+//!
+//! ```text
+//! found    a peer has seen more; the node starts again, under a greater number and with new actors
+//!   ▼      a majority that is not behind tells the newest state and its purge numbers
+//! sorted   vnodes that missed a purge are emptied, all are incomplete; the node serves, and does not vote
+//!   ▼      the others decide the next epoch
+//! done     the incomplete vnodes are filled as usual
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{Epochs, Greetings, Register, StartError};
+use crate::node::below::Below;
+use crate::node::layout::{Layout, Peer};
+use crate::node::peers::Learn;
+use crate::node::peers::calls::Outgoing;
+use crate::node::replica::{Disposal, former_of_this};
+use crate::node::runtime::instruments::PlantedBug;
+use crate::node::runtime::opened::Behind;
+use crate::node::runtime::runner::{Recurring, Report, Stand};
+use crate::node::transfer::roles::RolesError;
+use crate::peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
+use crate::protocol::cluster::{ChangeError, Standing, StateStamp};
+use crate::storage::schema::{hints_for_vnode, parse_hint_key};
+use crate::storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
+use crate::types::{NodeId, PurgeNumber, VnodeId};
+
+/// Why no node serves.
+pub(super) const TOO_MANY_BEHIND: &str = "half of the nodes or more run on older copies of their data directories, so \
+    no node serves. To merge all folders, start every node with `--new-cluster NAME`. Otherwise stop the copies, and put \
+    the right directories back";
+
+/// How long a peer has to answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How soon the peers are asked again.
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+
+/// Whether the voters that are not known to be behind are no majority.
+pub(super) fn are_too_many_behind(greetings: &Greetings) -> bool {
+    let layout = greetings.layout.get().expect("a node greets in a layout");
+    let is_behind = |peer: &&Arc<Peer>| match Arc::ptr_eq(peer, layout.this()) {
+        true => greetings.past.behind().is_some(),
+        false => greetings.peers.starts.is_behind(peer),
+    };
+    let (voters, behind) =
+        (layout.state.voters().count(), voting_peers(&layout).filter(is_behind).count());
+    behind > 0 && voters - behind <= voters / 2
+}
+
+/// The voters that may live. This node may be one.
+fn voting_peers(layout: &Layout) -> impl Iterator<Item = &Arc<Peer>> {
+    layout.state.voters().filter_map(|voter| {
+        layout.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
+    })
+}
+
+/// Whether a node may have promised or accepted something in this state that its directory no longer knows.
+pub(super) fn abstains(behind: Option<Behind>, state: &StateStamp) -> bool {
+    match behind {
+        None => false,
+        Some(Behind::Found(_)) => true,
+        Some(Behind::Sorted(at)) => at.standing_of(state) != Standing::Ahead,
+    }
+}
+
+/// The purge numbers of the peers that have answered in one state.
+struct ToldPurges<'a> {
+    layout: &'a Layout,
+    by_node: BTreeMap<NodeId, PurgeNumbers>,
+}
+
+impl ToldPurges<'_> {
+    /// The purge number and the promised one of each other replica; `None` for one that has not answered.
+    fn of(&self, vnode: VnodeId) -> Vec<Option<(PurgeNumber, PurgeNumber)>> {
+        let numbers = |peer: &Arc<Peer>| {
+            let vnodes = &self.by_node.get(&peer.id)?.vnodes;
+            let found = vnodes.binary_search_by_key(&vnode, |(vnode, ..)| *vnode);
+            Some(found.map_or_else(|_| <_>::default(), |at| (vnodes[at].1, vnodes[at].2)))
+        };
+        let holders = self.layout.present_holders(vnode);
+        holders.iter().filter(|peer| !Arc::ptr_eq(peer, self.layout.this())).map(numbers).collect()
+    }
+
+    /// Whether all other replicas have greater purge numbers. `None` if that depends on one that has not answered.
+    fn is_overtaken(&self, vnode: VnodeId, own: PurgeNumber) -> Option<bool> {
+        let others = self.of(vnode);
+        if others.is_empty() || others.iter().flatten().any(|(purge, _)| *purge <= own) {
+            return Some(false);
+        }
+        others.iter().all(Option::is_some).then_some(true)
+    }
+}
+
+/// See the module's head.
+pub struct Restoration {
+    below: Below,
+    greetings: Arc<Greetings>,
+    epochs: Arc<Epochs>,
+    register: Arc<Register>,
+}
+
+impl Restoration {
+    pub(super) fn new(
+        below: &Below,
+        greetings: &Arc<Greetings>,
+        epochs: &Arc<Epochs>,
+        register: &Arc<Register>,
+    ) -> Self {
+        let (greetings, epochs) = (Arc::clone(greetings), Arc::clone(epochs));
+        Self { below: below.clone(), greetings, epochs, register: Arc::clone(register) }
+    }
+
+    /// Waits until this node may serve: enough nodes are not behind, and its own data is sorted.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn prepare(self: &Arc<Self>) -> Result<(), StartError> {
+        let (runtime, past) = (&self.below.runtime, &self.greetings.past);
+        while !runtime.phase.borrow().is_over() {
+            if are_too_many_behind(&self.greetings) {
+                runtime.say(TOO_MANY_BEHIND);
+            } else if !matches!(past.behind(), Some(Behind::Found(_))) || self.try_to_sort().await?
+            {
+                break;
+            }
+            sleep(ASK_AGAIN).await;
+        }
+        if past.behind().is_some() {
+            runtime.run(NextEpoch(Arc::clone(self)));
+        }
+        Ok(())
+    }
+
+    /// Tells a peer that is behind the purge numbers of this node.
+    pub fn answer_purge_numbers(&self) -> Reply {
+        self.greetings.refuse_if_ended()?;
+        let stamp = self.below.layout.get().ok_or(Refusal::NotServing)?.stamp;
+        let vnodes = &self.below.replica.vnodes;
+        let numbers = |vnode| (vnode, vnodes.purge_number(vnode), vnodes.promised_purge(vnode));
+        let vnodes = vnodes.known().into_iter().map(numbers).collect();
+        let is_behind = self.greetings.past.behind().is_some();
+        Ok(Answer::PurgeNumbers(Box::new(PurgeNumbers { stamp, is_behind, vnodes })))
+    }
+
+    /// Sorts the data if enough nodes answer. Returns whether that is done.
+    async fn try_to_sort(&self) -> Result<bool, StartError> {
+        let layout = self.below.layout.get().expect("a node greets in a layout");
+        let told = self.ask_all(&layout).await;
+        let is_sound =
+            |peer: &&Arc<Peer>| told.by_node.get(&peer.id).is_some_and(|told| !told.is_behind);
+        let has_majority =
+            voting_peers(&layout).filter(is_sound).count() > layout.state.voters().count() / 2;
+        // No state is adopted meanwhile.
+        let _kept = self.epochs.kept.lock().await;
+        if self.below.layout.is_past(&layout.stamp) || self.below.runtime.phase.borrow().is_over() {
+            return Ok(false);
+        }
+        if has_majority && self.sort(&told).await? {
+            let sorted = Some(Behind::Sorted(layout.stamp));
+            self.greetings.past.change(|lineage| lineage.behind = sorted).await?;
+            return Ok(true);
+        }
+        let silent = layout.others().filter(|peer| !is_sound(peer)).map(|peer| peer.id.as_str());
+        self.below.runtime.say(&format!(
+            "the data directory is an older copy, and has to receive the present data; waiting for {}. If all nodes run \
+             on copies, start each with `--new-cluster NAME`",
+            silent.collect::<Vec<_>>().join(", ")
+        ));
+        Ok(false)
+    }
+
+    /// Asks the peers that have stored this start. Adopts a later state if one of them has it.
+    async fn ask_all<'a>(&self, layout: &'a Layout) -> ToldPurges<'a> {
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let mut asked = Vec::new();
+        for peer in layout.others().filter(|peer| self.greetings.has_greeted(&peer.id)) {
+            let outgoing = Outgoing {
+                to: Some(peer.incarnation),
+                ..Outgoing::control(Request::PurgeNumbers, deadline)
+            };
+            asked.push(async move {
+                (peer, self.below.peers.call_address(&peer.address(), outgoing).await)
+            });
+        }
+        let mut by_node = BTreeMap::new();
+        for (peer, answer) in join_all(asked).await {
+            let Ok(Answer::PurgeNumbers(told)) = answer else { continue };
+            match layout.stamp.standing_of(&told.stamp) {
+                Standing::Same => drop(by_node.insert(peer.id.clone(), *told)),
+                Standing::Ahead => {
+                    Arc::clone(&self.epochs)
+                        .learn_from(peer.address(), Instant::now() + ASK_TIMEOUT)
+                        .await;
+                }
+                Standing::Behind | Standing::Foreign | Standing::Forked => {}
+            }
+        }
+        ToldPurges { layout, by_node }
+    }
+
+    /// Drops what could bring purged keys back, and marks all vnodes as incomplete. False, with nothing changed, if
+    /// that depends on a replica that has not answered.
+    async fn sort(&self, told: &ToldPurges<'_>) -> Result<bool, RolesError> {
+        let Below { runtime, disk, replica, .. } = &self.below;
+        let (layout, vnodes) = (told.layout, &replica.vnodes);
+        let held: BTreeSet<VnodeId> =
+            layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
+        let hints = hinted_vnodes(&*disk.store).await?;
+        let mut overtaken = BTreeSet::new();
+        for vnode in held.iter().chain(hints.iter().map(|(_, vnode)| vnode)) {
+            let Some(is_overtaken) = told.is_overtaken(*vnode, vnodes.purge_number(*vnode)) else {
+                return Ok(false);
+            };
+            if is_overtaken && !runtime.instruments.has(PlantedBug::BehindOnlyMerged) {
+                overtaken.insert(*vnode);
+            }
+        }
+        let mut batch = Batch::default();
+        for (target, vnode) in hints.iter().filter(|(_, vnode)| overtaken.contains(vnode)) {
+            batch.delete_prefix(Space::Hints, hints_for_vnode(target.as_ref(), *vnode).start);
+        }
+        // The new replicas have passed over the present data, so what this node held before is of no use to them.
+        let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
+        let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
+        dropped.extend(overtaken.intersection(&held));
+        let disposal = Disposal::new(replica);
+        dropped.iter().for_each(|vnode| disposal.add_drop(&mut batch, *vnode));
+        disposal.commit_drops(batch, &dropped, Syncing::Always).await?;
+        replica.hints.count_all().await?;
+        vnodes
+            .mark_incomplete(
+                held.iter().copied().filter(|vnode| layout.replicas_of(*vnode).places() > 1),
+            )
+            .await?;
+        for vnode in &held {
+            // The directory has forgotten its promises. A purge number above them would raise an alarm.
+            let promised =
+                told.of(*vnode).into_iter().flatten().map(|(_, promised)| promised).max();
+            vnodes.take_purge(*vnode, PurgeNumber::default(), promised.unwrap_or_default()).await?;
+        }
+        runtime.due.mend();
+        tracing::warn!(
+            emptied = dropped.len(),
+            "the data directory is an older copy: this node receives the present data from the others"
+        );
+        Ok(true)
+    }
+}
+
+/// The targets and vnodes for which hints are kept.
+async fn hinted_vnodes(store: &dyn Store) -> Result<Vec<(Option<NodeId>, VnodeId)>, ReadError> {
+    let (mut found, mut range) = (Vec::new(), KeyRange::all());
+    loop {
+        let page = store.scan(Space::Hints, range.clone(), ScanLimit::ONE).await?;
+        let Some((key, _)) = page.entries.first() else { return Ok(found) };
+        range = match parse_hint_key(key) {
+            Ok((target, vnode, _)) => {
+                let end = hints_for_vnode(target.as_ref(), vnode).end;
+                found.push((target, vnode));
+                range.resume_at(end.expect("a vnode's range has an end"))
+            }
+            Err(_) => range.resume_behind(key),
+        };
+    }
+}
+
+/// Has the others decide the epoch from which on this node votes again.
+struct NextEpoch(Arc<Restoration>);
+
+impl Recurring for NextEpoch {
+    const NAME: &'static str = "restoring";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        match self.0.greetings.past.behind() {
+            Some(_) => sleep(ASK_AGAIN).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    async fn round(&mut self, _report: &Report) -> Stand {
+        let Restoration { below, greetings, register, .. } = &*self.0;
+        let behind = greetings.past.behind();
+        let proposed = register.propose(|state| match abstains(behind, &state.stamp()) {
+            true => Ok(state.next()),
+            false => Err(ChangeError::Nothing),
+        });
+        drop(proposed.await);
+        if abstains(behind, &below.layout.get().expect("a node proposes in a layout").stamp) {
+            return Stand::Waiting("the other nodes to decide the next epoch".into());
+        }
+        // The directory may have been found behind once more meanwhile.
+        let ended = greetings
+            .past
+            .change(|lineage| lineage.behind = lineage.behind.filter(|now| Some(*now) != behind));
+        ended.await.map_or_else(|error| Stand::Failed(error.to_string()), |()| Stand::Done)
+    }
+}

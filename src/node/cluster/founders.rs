@@ -1,0 +1,261 @@
+//! Finds the nodes to form a cluster with, where no list names them: `expected_nodes` empty ones, or the copied
+//! folders of `--new-cluster`. A node that is alone first listens for a cluster that knows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::node::cluster::{FirstState, StartError};
+use crate::node::peers::calls::Outgoing;
+use crate::peer::PeerAddress;
+use crate::peer::messages::{Answer, Newcomer, Reply, Request};
+use crate::protocol::cluster::ClusterState;
+use crate::protocol::cluster::formation::{FormationError, Founder, FoundingTerms};
+use crate::protocol::cluster::renewal::{Folders, Renewal};
+use crate::types::NodeId;
+
+/// How long a node listens before it forms a cluster of one.
+const LISTEN_FOR: Duration = Duration::from_secs(2);
+
+/// How often the other nodes are asked.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+
+/// How long one of them has to answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// So many addresses of callers are remembered.
+const MOST_CALLERS: usize = 256;
+
+/// The nodes that were found, this one among them.
+type Newcomers = BTreeMap<NodeId, Newcomer>;
+
+impl FirstState {
+    /// Notes the address of a node that has called while this one has no cluster state.
+    pub fn hear_call(&self, address: &str) {
+        if self.layout.get().is_none() && self.callers().len() < MOST_CALLERS {
+            self.callers().extend(PeerAddress::new(address));
+        }
+    }
+
+    pub(super) fn callers(&self) -> MutexGuard<'_, BTreeSet<PeerAddress>> {
+        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Listens for a cluster that lists a node of this name. Its nodes call those that are down once a second.
+    pub async fn is_called_by_a_cluster(&self) -> bool {
+        self.runtime
+            .say("the data directory is empty; listening for a cluster that knows this node");
+        sleep(LISTEN_FOR).await;
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let callers = self.callers().clone();
+        let ask =
+            |caller| self.peers.call_address(caller, Outgoing::control(Request::State, deadline));
+        let asked: Vec<_> = callers.iter().map(ask).collect();
+        let id = &self.runtime.settings.id;
+        join_all(asked).await.iter().any(|answer| {
+            matches!(answer, Ok(Answer::State(state)) if state.all_nodes().any(|node| node.id == *id))
+        })
+    }
+
+    /// Tells a node that looks for others what this one is.
+    pub fn answer_survey(&self, caller: &PeerAddress) -> Reply {
+        self.hear_call(caller.as_str());
+        Ok(Answer::Newcomer(Box::new(self.newcomer())))
+    }
+
+    fn newcomer(&self) -> Newcomer {
+        let (settings, opened) = (&self.runtime.settings, &self.runtime.opened);
+        let stored = opened.state.as_ref().map(|state| state.cluster);
+        Newcomer {
+            founder: Founder {
+                id: settings.id.clone(),
+                peer: settings.advertise_peer.to_string(),
+                zone: settings.zone.clone(),
+                weight: settings.weight,
+            },
+            cluster: self.layout.get().map(|layout| layout.state.cluster).or(stored),
+            offer: self.offer(),
+            renewal: opened.renewal.clone(),
+            callers: self.callers().iter().cloned().collect(),
+        }
+    }
+
+    /// Asks the places from the settings, and all nodes that have called this one or those.
+    async fn survey(&self) -> Newcomers {
+        if self.runtime.phase.borrow().is_over() {
+            // The process is ending. Returning would look as if a cluster had formed.
+            std::future::pending::<()>().await;
+        }
+        let own = &self.runtime.settings.advertise_peer;
+        let mut places = self.peers.named_places().await;
+        places.extend(self.callers().iter().filter(|caller| *caller != own).cloned());
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let ask = |place| {
+            self.peers
+                .call_address(place, Outgoing::control(Request::Survey(own.clone()), deadline))
+        };
+        let asked: Vec<_> = places.iter().map(ask).collect();
+        let mut found = Newcomers::new();
+        for answer in join_all(asked).await {
+            let Ok(Answer::Newcomer(newcomer)) = answer else { continue };
+            newcomer.callers.iter().for_each(|caller| self.hear_call(caller.as_str()));
+            found.insert(newcomer.founder.id.clone(), *newcomer);
+        }
+        found.insert(self.runtime.settings.id.clone(), self.newcomer());
+        found
+    }
+
+    /// Forms a cluster of so many empty nodes. `None` if a cluster exists already.
+    ///
+    /// # Errors
+    /// [`StartError`] if the data directory can't be written.
+    pub async fn form_of_expected(
+        self: &Arc<Self>,
+        expected: usize,
+    ) -> Result<Option<ClusterState>, StartError> {
+        let settings = &self.runtime.settings;
+        loop {
+            let found = self.survey().await;
+            let has_data =
+                |node: &Newcomer| node.renewal.as_ref().is_some_and(|renewal| renewal.is_copy);
+            if found.values().any(|node| node.cluster.is_some() || has_data(node)) {
+                return Ok(None);
+            }
+            let founders = self.choose(&found, expected);
+            if founders.len() < expected {
+                let names: Vec<&str> = found.keys().map(NodeId::as_str).collect();
+                let names = names.join(", ");
+                self.runtime.say(&format!(
+                    "the cluster forms of {expected} nodes (expected_nodes); found {names}"
+                ));
+            } else if founders.iter().any(|founder| founder.id == settings.id) {
+                let terms =
+                    FoundingTerms::new(founders, settings.partitions, settings.replication_factor);
+                if let Some(state) = self.try_terms(terms, Folders::new()).await? {
+                    return Ok(Some(state));
+                }
+            } else {
+                self.runtime.say("other nodes form the cluster; this node joins it afterwards");
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// The nodes with the least names. If one of them has promised a formation already, no other one with that node
+    /// can succeed, so its founders are taken instead.
+    fn choose(&self, found: &Newcomers, expected: usize) -> Vec<Founder> {
+        let least = || found.values().take(expected);
+        let offers = [&found[&self.runtime.settings.id]].into_iter().chain(least());
+        match offers.filter_map(|node| node.offer.as_ref()).find(|offer| offer.promised.is_some()) {
+            Some(offer) => offer.terms.founders().to_vec(),
+            None => least().map(|node| node.founder.clone()).collect(),
+        }
+    }
+
+    /// Forms a new cluster with the other copied folders. `None` if they have formed it already.
+    ///
+    /// # Errors
+    /// [`StartError`] if the data directory can't be written.
+    pub async fn form_of_folders(
+        self: &Arc<Self>,
+        own: &Renewal,
+    ) -> Result<Option<ClusterState>, StartError> {
+        let settings = &self.runtime.settings;
+        let old_cluster = own.folder.as_ref().map(|folder| folder.state.cluster);
+        loop {
+            let mut found = BTreeMap::new();
+            for (id, node) in self.survey().await {
+                let Some(renewal) =
+                    node.renewal.filter(|it| it.is_copy && it.asked.name == own.asked.name)
+                else {
+                    continue;
+                };
+                if node.cluster.is_some() {
+                    return Ok(None);
+                }
+                let folder =
+                    renewal.folder.filter(|folder| Some(folder.state.cluster) == old_cluster);
+                found.extend(folder.map(|folder| (id, (node.founder, folder))));
+            }
+            match own.asked.plan(&settings.id, &found, settings.gc_grace) {
+                Ok((terms, folders)) => {
+                    if let Some(state) = self.try_terms(terms, folders).await? {
+                        return Ok(Some(state));
+                    }
+                }
+                // The process stays: the other nodes have to find this folder, and come to the same result.
+                Err(refused) => self.runtime.say(&refused.to_string()),
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// One attempt to form a cluster. Nodes find one another at different times, so other terms are no error yet.
+    async fn try_terms(
+        self: &Arc<Self>,
+        terms: FoundingTerms,
+        folders: Folders,
+    ) -> Result<Option<ClusterState>, StartError> {
+        if self.offer().is_none_or(|offer| offer.terms != terms) {
+            self.begin_formation(terms, folders);
+        }
+        match self.go_on_forming().await {
+            Err(StartError::Formation(FormationError::OtherTerms(node))) => {
+                self.runtime.say(&format!(
+                    "{node} has chosen other founders or has other settings. If that lasts, give all nodes the same \
+                     settings and flags"
+                ));
+                Ok(None)
+            }
+            Err(StartError::Formation(error @ FormationError::OtherPromise(_))) => {
+                self.runtime.say(&error.to_string());
+                Ok(None)
+            }
+            // The next survey finds the cluster, or the node that is at this address now.
+            Err(StartError::Formation(_)) => Ok(None),
+            formed => formed,
+        }
+    }
+
+    /// Waits until no node of a new cluster lacks anything that the copied folders hold.
+    ///
+    /// # Errors
+    /// [`StartError::Write`].
+    pub async fn wait_until_merged(self: &Arc<Self>, renewal: &Renewal) -> Result<(), StartError> {
+        while !self.is_merged().await {
+            if self.runtime.phase.borrow().is_over() {
+                return Ok(());
+            }
+            sleep(ASK_EVERY).await;
+        }
+        self.disk.directory().note_merged(renewal).await?;
+        self.is_merging.store(false, Ordering::Relaxed);
+        tracing::info!(name = renewal.asked.name, "the folders of the new cluster are merged");
+        Ok(())
+    }
+
+    async fn is_merged(&self) -> bool {
+        let layout = self.layout.get().expect("folders are merged in a layout");
+        if !self.replica.vnodes.incomplete().is_empty() {
+            return false;
+        }
+        for peer in layout.others().filter(|peer| peer.is_up()) {
+            let status = self.peers.call(
+                &layout.stamp,
+                peer,
+                Request::Status,
+                Instant::now() + ASK_TIMEOUT,
+                None,
+            );
+            if !matches!(status.await, Ok(Answer::Status(status)) if status.incomplete.count() == 0)
+            {
+                return false;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,246 @@
+//! Whom a node greets, and when: all peers at its start, and later those that are down, have moved, have started
+//! again, or refuse its messages. It also stores its peers' positions once a second.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::behind::{TOO_MANY_BEHIND, are_too_many_behind};
+use super::greeting::GreetingEnd;
+use super::{Greetings, StartError};
+use crate::node::layout::{Layout, Peer};
+use crate::node::runtime::Phase;
+use crate::node::runtime::runner::{Recurring, Report, Stand};
+use crate::peer::PeerAddress;
+use crate::types::{ClusterId, NodeId};
+
+/// How long a start waits for its peers to confirm that the last stop was clean.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+
+/// How often a start repeats its greeting to nodes that did not answer.
+const GREET_AGAIN: Duration = Duration::from_millis(200);
+
+/// How often a serving node greets, and stores positions.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// The shortest pause between two rounds, however many messages are refused.
+const LEAST_PAUSE: Duration = Duration::from_millis(20);
+
+/// Places to greet, each with the peer to which requests for that place are sent.
+type GreetingTargets = BTreeMap<PeerAddress, Option<Arc<Peer>>>;
+
+/// The result of the greetings at a start.
+#[derive(Clone, Debug, Default)]
+pub struct Greeted {
+    /// Peers with a later cluster state.
+    ahead: BTreeSet<PeerAddress>,
+    /// The nodes of this cluster that answered, and whether each confirms the previous start as the last one.
+    answers: BTreeMap<NodeId, bool>,
+}
+
+impl Greeted {
+    /// Whether enough peers confirm the previous start as the last one.
+    pub fn is_confirmed(&self, others: usize) -> bool {
+        self.answers.values().filter(|confirms| **confirms).count() > others / 2
+    }
+
+    fn could_be_confirmed(&self, others: usize) -> bool {
+        let denials = self.answers.values().filter(|confirms| !**confirms).count();
+        others.saturating_sub(denials) > others / 2
+    }
+
+    /// The addresses of peers with a later cluster state.
+    pub fn ahead(&self) -> &BTreeSet<PeerAddress> {
+        &self.ahead
+    }
+}
+
+impl Greetings {
+    /// Greets all other nodes. Waits, for 5 s at most, while a clean stop could still be confirmed.
+    pub async fn greet_all(&self) -> Result<Greeted, StartError> {
+        let layout = self.layout.get().expect("a node greets in a layout");
+        let others = layout.others().count();
+        let deadline = Instant::now() + CONFIRM_WITHIN;
+        let (mut greeted, mut foreign) = (Greeted::default(), None);
+        loop {
+            let mut targets = self.targets(&layout, |peer| !greeted.answers.contains_key(&peer.id));
+            self.add_named(&layout, &mut targets).await;
+            for (place, end) in self.greet_each(&targets).await {
+                match end? {
+                    GreetingEnd::Answered { node, confirms, is_ahead } => {
+                        greeted.ahead.extend(is_ahead.then(|| place.clone()));
+                        greeted.answers.insert(node, confirms);
+                    }
+                    GreetingEnd::Foreign { node, cluster }
+                        if self.is_meant_for_a_peer(place, &targets) =>
+                    {
+                        foreign = Some((node, cluster));
+                    }
+                    GreetingEnd::Foreign { .. } | GreetingEnd::Silent => {}
+                }
+            }
+            self.past.check()?;
+            let is_open = !greeted.is_confirmed(others) && greeted.could_be_confirmed(others);
+            if !(self.runtime.opened.is_clean && is_open) || Instant::now() >= deadline {
+                self.refuse_foreign(foreign, &greeted)?;
+                self.has_begun.store(true, Ordering::Relaxed);
+                return Ok(greeted);
+            }
+            sleep(GREET_AGAIN).await;
+        }
+    }
+
+    /// Greets and stores positions until the node stops.
+    pub fn start(self: &Arc<Self>) {
+        self.runtime.run(GreetingRounds { greetings: Arc::clone(self), has_suspended: false });
+        self.runtime.run(PositionRounds(Arc::clone(self)));
+    }
+
+    /// The addresses of the wanted peers, and all other places where a peer says that it is.
+    fn targets(&self, layout: &Layout, is_wanted: impl Fn(&Peer) -> bool) -> GreetingTargets {
+        let starts = &self.peers.starts;
+        let mut targets = GreetingTargets::new();
+        for peer in layout.others() {
+            let gossiped = self.peers.membership.told(&peer.id).map(|told| told.address);
+            let gossiped =
+                gossiped.filter(|address| starts.is_enforced() && *address != peer.address());
+            for place in gossiped.into_iter().chain(starts.claimed_address(peer)) {
+                targets.entry(place).or_insert(None);
+            }
+            if is_wanted(peer) {
+                targets.insert(peer.address(), Some(Arc::clone(peer)));
+            }
+        }
+        targets
+    }
+
+    /// Adds the places from the settings at which no peer is expected: a peer may have moved there.
+    async fn add_named(&self, layout: &Layout, targets: &mut GreetingTargets) {
+        for place in self.peers.named_places().await {
+            if layout.others().all(|peer| peer.address() != place) {
+                targets.entry(place).or_insert(None);
+            }
+        }
+    }
+
+    async fn greet_each<'a>(
+        &self,
+        targets: &'a GreetingTargets,
+    ) -> Vec<(&'a PeerAddress, Result<GreetingEnd, StartError>)> {
+        let mut greetings = Vec::with_capacity(targets.len());
+        for (place, peer) in targets {
+            greetings.push(async move { (place, self.greet(place, peer.as_deref()).await) });
+        }
+        join_all(greetings).await
+    }
+
+    /// Whether a node of this cluster should be at a place. `join` may well name a cluster that this node never joined.
+    fn is_meant_for_a_peer(&self, place: &PeerAddress, targets: &GreetingTargets) -> bool {
+        let mut initial = self.runtime.settings.initial_nodes.iter();
+        targets[place].is_some() || initial.any(|node| node.peer == *place)
+    }
+
+    /// A node of another cluster answered. If no node of this cluster did, this directory is in the
+    /// wrong place. Otherwise a foreign node stands at a peer's address.
+    fn refuse_foreign(
+        &self,
+        foreign: Option<(NodeId, ClusterId)>,
+        greeted: &Greeted,
+    ) -> Result<(), StartError> {
+        let Some((node, theirs)) = foreign else { return Ok(()) };
+        if !greeted.answers.is_empty() {
+            tracing::error!(%node, cluster = %theirs, "a node of another cluster answers at a peer's address");
+            self.runtime.metrics.alarm("foreign-node");
+            return Ok(());
+        }
+        let mine = self.layout.get().expect("a node greets in a layout").state.cluster;
+        Err(StartError::OtherCluster { mine, node, theirs })
+    }
+
+    /// One round of a node that has started.
+    async fn greet_where_needed(&self) {
+        let layout = self.layout.get().expect("a node greets in a layout");
+        self.peers.starts.follow(&layout);
+        let is_behind = self.past.behind().is_some();
+        let mut targets = self.targets(&layout, |peer| {
+            self.peers.starts.take_doubt(peer)
+                || is_behind
+                || !peer.is_up()
+                || !self.is_acquainted(peer)
+        });
+        for peer in layout.others().filter(|peer| !peer.is_up()) {
+            // A node with an empty directory listens for only two seconds, which is one long pause between connects.
+            self.peers.transport.heard_from(&peer.address());
+        }
+        if layout.others().any(|peer| !peer.is_up() || !self.has_greeted(&peer.id)) {
+            self.add_named(&layout, &mut targets).await;
+        }
+        for (_, end) in self.greet_each(&targets).await {
+            if let Err(error @ StartError::RolledBack { .. }) = end {
+                self.runtime.refuse(&error.to_string());
+            }
+        }
+    }
+}
+
+struct GreetingRounds {
+    greetings: Arc<Greetings>,
+    /// The node does not serve because too many nodes are behind.
+    has_suspended: bool,
+}
+
+impl Recurring for GreetingRounds {
+    const NAME: &'static str = "greetings";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        sleep(LEAST_PAUSE).await;
+        drop(timeout(EVERY, self.greetings.peers.starts.greeting_due.notified()).await);
+    }
+
+    async fn round(&mut self, _report: &Report) -> Stand {
+        let (greetings, runtime) = (&self.greetings, &self.greetings.runtime);
+        let stopping = runtime.phase.wait_for(|phase| *phase == Phase::Stopping);
+        tokio::select! {
+            biased;
+            () = stopping => return Stand::Done,
+            () = greetings.greet_where_needed() => {}
+        }
+        if are_too_many_behind(greetings) {
+            if *runtime.phase.borrow() == Phase::Serving {
+                tracing::error!(why = TOO_MANY_BEHIND, "not serving");
+                runtime.suspend(TOO_MANY_BEHIND);
+                self.has_suspended = true;
+            }
+        } else if std::mem::take(&mut self.has_suspended) {
+            runtime.resume();
+        }
+        Stand::Done
+    }
+}
+
+struct PositionRounds(Arc<Greetings>);
+
+impl Recurring for PositionRounds {
+    const NAME: &'static str = "positions";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        sleep(EVERY).await;
+    }
+
+    async fn round(&mut self, _report: &Report) -> Stand {
+        self.0.peers.starts.age_positions();
+        if self.0.disk.refusal().is_some() {
+            return Stand::Waiting("the disk".into());
+        }
+        self.0
+            .keep_notes()
+            .await
+            .map_or_else(|error| Stand::Failed(error.to_string()), |()| Stand::Done)
+    }
+}

@@ -1,0 +1,155 @@
+//! What this node makes of its peers' opinions of its data directory (correctness, section 11, rules 2, 3 and 9).
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::node::cluster::StartError;
+use crate::node::disk::Disk;
+use crate::node::disk::directory::DirectoryError;
+use crate::node::runtime::Runtime;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::node::runtime::opened::{Behind, Lineage};
+use crate::node::runtime::watched::Watched;
+use crate::peer::PeerAddress;
+use crate::peer::messages::{Opinion, StartReport};
+use crate::storage::CommitError;
+use crate::types::{DataIncarnation, NodeId, STARTS_SINCE};
+
+/// Why this start serves no longer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum StartEnd {
+    /// This peer has seen more of the directory than it holds.
+    Behind(NodeId),
+    /// Another process has taken the node's place.
+    Replaced,
+    /// The process went back in time.
+    Forgotten,
+}
+
+/// See the module's head.
+pub struct OwnPast {
+    runtime: Arc<Runtime>,
+    disk: Arc<Disk>,
+    lineage: Mutex<Lineage>,
+    /// Held while the lineage is stored, so that changes reach the disk in order.
+    storing: tokio::sync::Mutex<()>,
+    end: Watched<Option<StartEnd>>,
+}
+
+impl OwnPast {
+    pub fn new(runtime: &Arc<Runtime>, disk: &Arc<Disk>) -> Self {
+        Self {
+            runtime: Arc::clone(runtime),
+            disk: Arc::clone(disk),
+            lineage: Mutex::new(runtime.opened.lineage.clone()),
+            storing: tokio::sync::Mutex::default(),
+            end: Watched::new(None),
+        }
+    }
+
+    /// How far the directory has recovered, if it is behind.
+    pub fn behind(&self) -> Option<Behind> {
+        self.lineage.lock().unwrap_or_else(PoisonError::into_inner).behind
+    }
+
+    /// What this start tells its peers.
+    pub fn report(&self) -> StartReport {
+        let Lineage { ends, restored, .. } = &self.runtime.opened.lineage;
+        StartReport {
+            ends: ends.clone(),
+            restored: *restored,
+            is_behind: self.behind().is_some(),
+            address: Some(self.runtime.settings.advertise_peer.clone()),
+        }
+    }
+
+    /// The key with which one peer checks this directory's proofs.
+    pub fn key_for(&self, peer: DataIncarnation) -> u128 {
+        let parts = [self.runtime.opened.lineage.secret, peer.get()].map(u128::to_le_bytes);
+        keyed("starling key of a peer", parts.as_flattened())
+    }
+
+    /// Changes the lineage: on disk first, fsynced, then in memory.
+    pub async fn change(&self, change: impl FnOnce(&mut Lineage)) -> Result<(), CommitError> {
+        let _storing = self.storing.lock().await;
+        let before = self.lineage.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut lineage = before.clone();
+        change(&mut lineage);
+        if lineage != before {
+            // A snapshot from before the level rose is still open to older releases.
+            self.disk.directory().promise_level(STARTS_SINCE).await?;
+            self.disk.directory().keep_lineage(&lineage).await?;
+            *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) = lineage;
+        }
+        Ok(())
+    }
+
+    /// Takes what a peer knows of this directory. `is_established`: this start has served as the node.
+    pub async fn hear(&self, from: &NodeId, opinion: Opinion, is_established: bool) {
+        let (mine, known) = (self.runtime.opened.boot.this, opinion.mark);
+        if known.start < mine || self.runtime.phase.borrow().is_over() {
+            return;
+        }
+        if known.start > mine && is_established {
+            if !self.runtime.instruments.has(PlantedBug::ReplacedStartServes) {
+                self.runtime.refuse(&replaced(from, &self.runtime.settings.id));
+                self.end.change(|end| end.replace(StartEnd::Replaced).is_none());
+            }
+        } else if known.start > mine || opinion.is_lacking {
+            let found = Some(Behind::Found(known.start.number));
+            let why = StartError::Behind { node: from.clone() }.to_string();
+            self.runtime.refuse(&why);
+            // If this is not stored, the next start hears the same.
+            drop(self.change(|lineage| lineage.behind = found).await);
+            self.end.change(|end| end.replace(StartEnd::Behind(from.clone())).is_none());
+        } else if known.position > self.disk.store.synced_sequence() {
+            self.runtime.refuse(&DirectoryError::Forgotten.to_string());
+            if let Err(error) = self.change(|lineage| lineage.has_forgotten = true).await {
+                tracing::error!(%error, "could not store that the directory needs --rebuild");
+            }
+            self.end.change(|end| end.replace(StartEnd::Forgotten).is_none());
+        }
+    }
+
+    /// Whether this start no longer speaks for the directory.
+    pub fn has_ended(&self) -> bool {
+        self.end.borrow().is_some()
+    }
+
+    /// Fails if this start has to end. A replaced one stays and says why: a supervisor would start it again, and it
+    /// would take the place back whenever the other process is out of reach.
+    pub fn check(&self) -> Result<(), StartError> {
+        match &*self.end.borrow() {
+            Some(StartEnd::Behind(node)) => Err(StartError::Behind { node: node.clone() }),
+            Some(StartEnd::Forgotten) => Err(DirectoryError::Forgotten.into()),
+            Some(StartEnd::Replaced) | None => Ok(()),
+        }
+    }
+
+    /// Resolves when this start has to end.
+    pub async fn must_end(&self) -> StartError {
+        self.end.wait_for(|end| end.as_ref().is_some_and(|end| *end != StartEnd::Replaced)).await;
+        self.check().expect_err("a start that has to end stays so")
+    }
+}
+
+fn replaced(peer: &NodeId, node: &NodeId) -> String {
+    format!(
+        "{peer} knows a later start of {node}: a copy of this node has taken its place. Stop this process. Writes that \
+         only it has acknowledged stay in its folder, which `starling server --new-cluster NAME` opens. If the copy is \
+         gone, start this node again"
+    )
+}
+
+/// Proves that the holder of a key has answered a challenge, and is reached at an address.
+pub fn address_proof(key: u128, challenge: u128, address: &PeerAddress) -> u128 {
+    let numbers = [key, challenge].map(u128::to_le_bytes);
+    keyed(
+        "starling proof of an address",
+        &[numbers.as_flattened(), address.as_str().as_bytes()].concat(),
+    )
+}
+
+fn keyed(context: &str, material: &[u8]) -> u128 {
+    let hash = blake3::derive_key(context, material);
+    u128::from_le_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))
+}

@@ -1,0 +1,106 @@
+//! Cuts a data directory off from its cluster, for `--new-cluster` (correctness, section 11, rule 7).
+
+use super::directory::{Directory, DirectoryError, put};
+use super::starts::PeerNotes;
+use crate::node::runtime::opened::{Boot, Identity};
+use crate::node::runtime::seams::Randomness;
+use crate::protocol::cluster::ClusterState;
+use crate::protocol::cluster::renewal::{CopiedFolder, NewCluster, Renewal};
+use crate::storage::schema::{MetaKey, parse_record_key, vnode_range};
+use crate::storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing};
+use crate::types::{DataIncarnation, NodeId, Release, STARTS_SINCE, VnodeId};
+
+impl Directory<'_> {
+    /// Prepares the directory for a new cluster, in one fsynced batch. If it was prepared for this name before, only
+    /// the operator's other choices are updated, and only until the folders are merged.
+    pub(in crate::node) async fn renew(
+        self,
+        node: &NodeId,
+        asked: &NewCluster,
+        random: &Randomness,
+    ) -> Result<(), DirectoryError> {
+        self.check_format(Release::claimed()).await?;
+        let identity = self.check_owner(node).await?;
+        let kept: Option<Renewal> = self.read(&MetaKey::Renewal).await?;
+        if let Some(kept) = kept.as_ref().filter(|kept| kept.asked.name == asked.name) {
+            if kept.folder.is_some() && kept.asked != *asked {
+                self.write(MetaKey::Renewal, &Renewal { asked: asked.clone(), ..kept.clone() })
+                    .await?;
+            }
+            return Ok(());
+        }
+        let folder = match self.state().await? {
+            Some(state) => Some(self.copied_folder(state).await?),
+            None => kept.and_then(|kept| kept.folder),
+        };
+        let mut batch = Batch::default();
+        if folder.is_some() {
+            // An older release would form an ordinary cluster, and drop the records.
+            self.promise_level(STARTS_SINCE).await?;
+            self.forget_cluster(&mut batch).await?;
+        }
+        if identity.is_some() && folder.is_some() {
+            let incarnation = DataIncarnation::new(random.u128());
+            put(&mut batch, MetaKey::Identity, &Identity { node: node.clone(), incarnation });
+        }
+        let renewal = Renewal { asked: asked.clone(), is_copy: folder.is_some(), folder };
+        put(&mut batch, MetaKey::Renewal, &renewal);
+        self.store.commit(batch, Syncing::Always).await?;
+        if renewal.is_copy {
+            tracing::warn!(
+                name = asked.name,
+                "the data directory has left its cluster, and begins a new one"
+            );
+        }
+        Ok(())
+    }
+
+    /// Records that the folders of the new cluster are merged; fsynced.
+    pub(in crate::node) async fn note_merged(self, renewal: &Renewal) -> Result<(), CommitError> {
+        self.write(MetaKey::Renewal, &Renewal { folder: None, ..renewal.clone() }).await
+    }
+
+    /// Adds to a batch the removal of all that belongs to the old cluster. Records and hints stay.
+    async fn forget_cluster(self, batch: &mut Batch) -> Result<(), DirectoryError> {
+        for (key, _) in self.all(Space::Meta).await? {
+            let stays = matches!(
+                MetaKey::from_bytes(&key),
+                Some(MetaKey::Format | MetaKey::Trees | MetaKey::Upgraded)
+            );
+            if !stays {
+                batch.delete(Space::Meta, key);
+            }
+        }
+        // Actors and purge numbers.
+        for (key, _) in self.all(Space::Vnodes).await? {
+            batch.delete(Space::Vnodes, key);
+        }
+        if let Some(boot) = self.read::<Boot>(&MetaKey::Boot).await? {
+            put(batch, MetaKey::Boot, &Boot { may_lack_writes: true, ..boot });
+        }
+        Ok(())
+    }
+
+    async fn copied_folder(self, mut state: ClusterState) -> Result<CopiedFolder, DirectoryError> {
+        let next = state.transition.iter_mut().flat_map(|transition| &mut transition.nodes);
+        state.nodes.iter_mut().chain(next).for_each(|node| node.peer.clear());
+        let notes = self.read::<PeerNotes>(&MetaKey::PeerNotes).await?;
+        let written_ms = notes.map(|notes| notes.written_ms);
+        Ok(CopiedFolder { state, held: self.vnodes_with_records().await?, written_ms })
+    }
+
+    async fn vnodes_with_records(self) -> Result<Vec<VnodeId>, ReadError> {
+        let (mut held, mut range) = (Vec::new(), KeyRange::all());
+        loop {
+            let page = self.store.scan(Space::Records, range.clone(), ScanLimit::ONE).await?;
+            let Some((key, _)) = page.entries.first() else { return Ok(held) };
+            range = match parse_record_key(key) {
+                Ok((vnode, _)) => {
+                    held.push(vnode);
+                    range.resume_at(vnode_range(vnode).end.expect("a vnode's range has an end"))
+                }
+                Err(_) => range.resume_behind(key),
+            };
+        }
+    }
+}

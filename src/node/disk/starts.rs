@@ -1,0 +1,106 @@
+//! What a data directory keeps of its own starts and of those of its peers (correctness, section 11).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::directory::{Directory, DirectoryError, HISTORY, put};
+use crate::node::runtime::opened::{Boot, Lineage, PeerNote};
+use crate::node::runtime::seams::Randomness;
+use crate::peer::messages::{Mark, PastBoot};
+use crate::storage::schema::MetaKey;
+use crate::storage::{Batch, CommitError, Space, Syncing};
+use crate::types::BootNumber;
+
+/// What release 0.2.0 keeps of a peer's starts.
+#[derive(Serialize, Deserialize)]
+struct PeerBoot {
+    last: PastBoot,
+    before: Option<PastBoot>,
+}
+
+/// The value of [`MetaKey::PeerNotes`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct PeerNotes {
+    /// In ms since 1970. Notes change whenever a peer writes, so this is the age of a copy.
+    pub(super) written_ms: u64,
+    notes: Vec<PeerNote>,
+}
+
+impl Directory<'_> {
+    /// The lineage for a new start. The previous start ended at `sequence`.
+    pub(super) async fn lineage(
+        self,
+        previous: Option<&Boot>,
+        sequence: u64,
+        random: &Randomness,
+    ) -> Result<Lineage, DirectoryError> {
+        let mut lineage = self.read(&MetaKey::Lineage).await?.unwrap_or_else(|| Lineage {
+            secret: random.u128(),
+            ends: Vec::new(),
+            restored: BootNumber::default(),
+            behind: None,
+            is_uncompared: false,
+            has_forgotten: false,
+        });
+        if lineage.has_forgotten {
+            return Err(DirectoryError::Forgotten);
+        }
+        if let Some(previous) = previous {
+            lineage.ends.insert(0, Mark { start: previous.this, position: sequence });
+            lineage.ends.truncate(HISTORY);
+        }
+        Ok(lineage)
+    }
+
+    /// Stores the lineage; fsynced.
+    pub(in crate::node) async fn keep_lineage(self, lineage: &Lineage) -> Result<(), CommitError> {
+        self.write(MetaKey::Lineage, lineage).await
+    }
+
+    /// What is known of the peers, in the order of their data directories.
+    pub(super) async fn peer_notes(self) -> Result<Vec<PeerNote>, DirectoryError> {
+        let mut notes = Vec::new();
+        match self.read::<PeerNotes>(&MetaKey::PeerNotes).await? {
+            Some(kept) => notes = kept.notes,
+            None => {
+                let boots =
+                    self.store.scan_each(Space::Meta, vec![MetaKey::peer_boots()], 1).await?;
+                for key in boots.iter().flatten().filter_map(|(key, _)| MetaKey::from_bytes(key)) {
+                    let boot = self.read::<PeerBoot>(&key).await?;
+                    if let (MetaKey::PeerBoot(node, disk), Some(PeerBoot { last, before })) =
+                        (key, boot)
+                    {
+                        notes.push(PeerNote { before, ..PeerNote::new(node, disk, last) });
+                    }
+                }
+            }
+        }
+        let sorted: BTreeMap<_, _> =
+            notes.into_iter().map(|note| (note.incarnation, note)).collect();
+        Ok(sorted.into_values().collect())
+    }
+
+    /// Stores what is known of the peers, as one change; fsynced.
+    pub(in crate::node) async fn keep_peer_notes(
+        self,
+        notes: &[PeerNote],
+        now_ms: u64,
+    ) -> Result<(), CommitError> {
+        self.write(MetaKey::PeerNotes, &PeerNotes { written_ms: now_ms, notes: notes.to_vec() })
+            .await
+    }
+
+    /// Stores the starts of the peers as release 0.2.0 reads them; fsynced.
+    pub(in crate::node) async fn keep_peer_boots(
+        self,
+        notes: &[PeerNote],
+    ) -> Result<(), CommitError> {
+        let mut batch = Batch::default();
+        for note in notes {
+            let boot = PeerBoot { last: note.mark.start, before: note.before };
+            put(&mut batch, MetaKey::PeerBoot(note.node.clone(), note.incarnation), &boot);
+        }
+        self.store.commit(batch, Syncing::Always).await
+    }
+}

@@ -1,0 +1,280 @@
+//! The starts, positions and addresses of the peers, and this node's own mark (correctness, section 11).
+//!
+//! Only a greeting registers a start. Every other message is admitted only if its mark names the registered start.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::node::layout::{Layout, Peer};
+use crate::node::runtime::Runtime;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::node::runtime::opened::PeerNote;
+use crate::peer::PeerAddress;
+use crate::peer::messages::{Hello, Mark, Opinion, PastBoot, StartReport};
+use crate::protocol::cluster::ClusterNode;
+use crate::storage::Store;
+use crate::types::{DataIncarnation, STARTS_SINCE};
+
+/// A message is refused if its position is below the one that was known so long ago.
+const OVERTAKEN_FOR: Duration = Duration::from_secs(10);
+
+/// A node in trouble greets once a second. It counts as running for so long after its last greeting.
+const GREETED_LATELY: Duration = Duration::from_secs(4);
+
+/// The outcome of a greeting for the start that it announces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Registration {
+    /// The start was registered before.
+    Known,
+    /// The start is registered now.
+    New,
+    /// The start is registered now, but its directory is behind. Its messages are refused.
+    Lacking,
+    /// A greater start is registered.
+    Replaced,
+    /// Below feature level 2: the directory lacks a start that this node has seen. Nothing was registered.
+    RolledBack,
+}
+
+/// What is known of one peer's data directory.
+#[derive(Debug)]
+struct KnownStart {
+    note: PeerNote,
+    /// This process has heard from the registered start.
+    is_heard: bool,
+    /// This process has heard from the start before that one.
+    is_heard_before: bool,
+    /// Positions with the time at which they were known, the oldest first.
+    lately: VecDeque<(Instant, u64)>,
+    /// The position that was known [`OVERTAKEN_FOR`] ago.
+    settled: u64,
+    /// The last greeting in either direction, and what the peer reported in it.
+    greeted: Option<(Instant, StartReport)>,
+    /// One of the two nodes has refused a message of the other.
+    is_doubted: bool,
+}
+
+impl KnownStart {
+    fn new(note: PeerNote) -> Self {
+        let (settled, lately) = (note.mark.position, VecDeque::new());
+        let (is_heard, is_heard_before, is_doubted) = (false, false, false);
+        Self { note, is_heard, is_heard_before, lately, settled, greeted: None, is_doubted }
+    }
+
+    fn recent_report(&self) -> Option<&StartReport> {
+        let recent = self.greeted.as_ref().filter(|(at, _)| at.elapsed() < GREETED_LATELY);
+        recent.map(|(_, report)| report)
+    }
+}
+
+/// See the module's head.
+pub struct Starts {
+    runtime: Arc<Runtime>,
+    store: Arc<dyn Store>,
+    /// The cluster is at feature level 2 or above.
+    is_enforced: AtomicBool,
+    known: Mutex<BTreeMap<DataIncarnation, KnownStart>>,
+    /// Sequence numbers that only notes on peers have taken. They are all told as the first one. Otherwise two idle
+    /// nodes would store each other's positions for ever.
+    untold: Mutex<RangeInclusive<u64>>,
+    /// Notified when a peer has to be greeted.
+    pub greeting_due: Notify,
+}
+
+impl Starts {
+    pub fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
+        let notes = runtime.opened.peers.iter().cloned();
+        Self {
+            runtime: Arc::clone(runtime),
+            store,
+            is_enforced: AtomicBool::new(false),
+            known: Mutex::new(
+                notes.map(|note| (note.incarnation, KnownStart::new(note))).collect(),
+            ),
+            untold: Mutex::new(0..=0),
+            greeting_due: Notify::new(),
+        }
+    }
+
+    /// Whether the cluster's feature level has positions and addresses.
+    pub fn is_enforced(&self) -> bool {
+        self.is_enforced.load(Ordering::Relaxed)
+    }
+
+    /// Takes the feature level of a layout, and gives its peers the addresses that they have moved to.
+    pub fn follow(&self, layout: &Layout) {
+        self.is_enforced.store(layout.state.features.level() >= STARTS_SINCE, Ordering::Relaxed);
+        let known = self.lock();
+        for peer in layout.others() {
+            if let Some(address) =
+                known.get(&peer.incarnation).and_then(|it| it.note.address.clone())
+            {
+                peer.move_to(address);
+            }
+        }
+    }
+
+    /// This node's start and position.
+    pub fn own_mark(&self) -> Mark {
+        let untold = self.untold.lock().unwrap_or_else(PoisonError::into_inner);
+        let synced = self.store.synced_sequence();
+        let position = if untold.contains(&synced) { *untold.start() } else { synced };
+        Mark { start: self.runtime.opened.boot.this, position }
+    }
+
+    /// Leaves the next change of the store out of this node's position.
+    pub fn hide_next_change(&self) {
+        let mut untold = self.untold.lock().unwrap_or_else(PoisonError::into_inner);
+        let synced = self.store.synced_sequence();
+        let first = if untold.contains(&synced) { *untold.start() } else { synced };
+        *untold = first..=synced + 1;
+    }
+
+    /// Whether a message with this mark counts. If so, its position is noted. Otherwise the peer is greeted, so that
+    /// it learns why.
+    pub fn admit(&self, from: DataIncarnation, mark: Option<Mark>) -> bool {
+        let Some(mark) = mark.filter(|_| self.is_enforced()) else { return true };
+        let mut all = self.lock();
+        let Some(known) = all.get_mut(&from) else { return true };
+        let note = &mut known.note;
+        if mark.start == note.mark.start && !note.is_lacking && mark.position >= known.settled {
+            note.mark.position = note.mark.position.max(mark.position);
+            known.is_heard = true;
+            return true;
+        }
+        // Late messages are refused here too, and would hide this planted bug.
+        if self.runtime.instruments.has(PlantedBug::PurgeWithoutFence) && !note.is_lacking {
+            return true;
+        }
+        drop(all);
+        self.doubt(from);
+        false
+    }
+
+    /// Has a peer greeted soon.
+    pub fn doubt(&self, peer: DataIncarnation) {
+        let was_doubted = self.with(peer, |known| std::mem::replace(&mut known.is_doubted, true));
+        if was_doubted == Some(false) {
+            self.greeting_due.notify_one();
+        }
+    }
+
+    /// Whether a peer was to be greeted since the last call.
+    pub fn take_doubt(&self, peer: &Peer) -> bool {
+        self.with(peer.incarnation, |known| std::mem::take(&mut known.is_doubted)) == Some(true)
+    }
+
+    /// Registers the start that a peer announces. The directory is judged in the same step: from then on, nothing of
+    /// an earlier start counts that the verdict has not covered.
+    pub fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> Registration {
+        let start = hello.start();
+        let mut all = self.lock();
+        let is_first = !all.contains_key(&peer.incarnation);
+        let first = || KnownStart::new(PeerNote::new(peer.id.clone(), peer.incarnation, start));
+        let known = all.entry(peer.incarnation).or_insert_with(first);
+        let mut seen = known.note.mark;
+        let mut registration = if is_first { Registration::New } else { Registration::Known };
+        if seen.start != start {
+            if self.runtime.instruments.has(PlantedBug::PositionIgnored) {
+                seen.position = 0;
+            }
+            let is_made_up = !known.note.is_lacking || report.restored > seen.start.number;
+            let is_lacking = !is_made_up || !report.covers(hello, seen);
+            registration = match (self.is_enforced(), start < seen.start, is_lacking) {
+                (true, true, _) => return Registration::Replaced,
+                (false, true, _) | (false, _, true) => return Registration::RolledBack,
+                (true, false, true) => Registration::Lacking,
+                (_, false, false) => Registration::New,
+            };
+            let (mark, before) = (Mark { start, position: 0 }, Some(seen.start));
+            let note = PeerNote { mark, before, is_lacking, ..known.note.clone() };
+            *known = KnownStart { is_heard_before: known.is_heard, ..KnownStart::new(note) };
+        }
+        known.is_heard = true;
+        known.greeted = Some((Instant::now(), report.clone()));
+        registration
+    }
+
+    /// The start that this node vouches for as the one before the registered start. At feature level 2, that is only a
+    /// start which this very process has heard from: what it has read from its disk may have been restored too.
+    pub fn confirmed_start(&self, peer: &Peer) -> Option<PastBoot> {
+        let trusts_disk =
+            !self.is_enforced() || self.runtime.instruments.has(PlantedBug::StopConfirmedFromDisk);
+        self.with(peer.incarnation, |known| {
+            known.note.before.filter(|_| trusts_disk || known.is_heard_before)
+        })?
+    }
+
+    /// What is kept of a peer.
+    pub fn note_of(&self, peer: &Peer) -> Option<PeerNote> {
+        self.with(peer.incarnation, |known| known.note.clone())
+    }
+
+    /// What to tell a peer about its directory; `None` below feature level 2.
+    pub fn opinion_of(&self, peer: &Peer) -> Option<Opinion> {
+        let note = self.note_of(peer).filter(|_| self.is_enforced())?;
+        Some(Opinion { mark: note.mark, is_lacking: note.is_lacking })
+    }
+
+    /// Changes what is kept of a peer.
+    pub fn change_note(&self, peer: &Peer, change: impl FnOnce(&mut PeerNote)) {
+        self.with(peer.incarnation, |known| change(&mut known.note));
+    }
+
+    /// The notes on all nodes of a layout, as they are to be stored.
+    pub fn notes(&self, layout: &Layout) -> Vec<PeerNote> {
+        let listed = || layout.state.nodes.iter().chain(layout.state.joining());
+        let mut known = self.lock();
+        known.retain(|incarnation, _| listed().any(|node| node.incarnation == *incarnation));
+        known.values().map(|known| known.note.clone()).collect()
+    }
+
+    /// Notes the present positions with their time. To be called about once a second.
+    pub fn age_positions(&self) {
+        // A large value on a slow line is overtaken by the messages of other lanes.
+        let (now, age) = (Instant::now(), self.runtime.time_for_records(OVERTAKEN_FOR));
+        for known in self.lock().values_mut() {
+            known.lately.push_back((now, known.note.mark.position));
+            while let Some(&(_, position)) = known.lately.front().filter(|(at, _)| now - *at >= age)
+            {
+                known.settled = position;
+                known.lately.pop_front();
+            }
+        }
+    }
+
+    /// Whether a peer runs on a directory that is behind.
+    pub fn is_behind(&self, peer: &Peer) -> bool {
+        let is_behind = |known: &mut KnownStart| {
+            known.recent_report().is_some_and(|report| report.is_behind || known.note.is_lacking)
+        };
+        self.with(peer.incarnation, is_behind) == Some(true)
+    }
+
+    /// The address that a peer has reported lately, if requests go elsewhere.
+    pub fn claimed_address(&self, peer: &Peer) -> Option<PeerAddress> {
+        let claimed =
+            self.with(peer.incarnation, |known| known.recent_report()?.address.clone())?;
+        claimed.filter(|claimed| self.is_enforced() && *claimed != peer.address())
+    }
+
+    /// Where a node of a cluster state is reached now.
+    pub fn address_of(&self, node: &ClusterNode) -> Option<PeerAddress> {
+        let moved = self.with(node.incarnation, |known| known.note.address.clone()).flatten();
+        moved.or_else(|| PeerAddress::new(&node.peer).ok())
+    }
+
+    fn with<T>(&self, peer: DataIncarnation, work: impl FnOnce(&mut KnownStart) -> T) -> Option<T> {
+        self.lock().get_mut(&peer).map(work)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<DataIncarnation, KnownStart>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

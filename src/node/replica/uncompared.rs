@@ -1,0 +1,145 @@
+//! Vnodes that were not compared with their other replicas since a start that was not provably clean (correctness,
+//! section 11, rule 5).
+//!
+//! The directory may be a snapshot that lacks the writes of the last second before the crash, and no peer can tell. So
+//! before such a vnode answers a read, it fetches what the uncompared replicas have of the key. It counts by itself
+//! only where they don't answer.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::node::layout::{Layout, Peer, Place};
+use crate::node::replica::Replica;
+use crate::node::runtime::watched::Watched;
+use crate::peer::messages::ListAsk;
+use crate::storage::BoxFuture;
+use crate::types::{NodeId, VnodeId};
+
+/// How long a read waits for other replicas.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// For how long after the start lists wait for comparisons. A list can't fetch single keys.
+const LISTS_WAIT_FOR: Duration = Duration::from_secs(5);
+
+/// Merges what other replicas have of a key.
+pub trait FetchKey: Send + Sync {
+    fn fetch_key(
+        self: Arc<Self>,
+        place: Place,
+        from: Vec<Arc<Peer>>,
+        deadline: Instant,
+    ) -> BoxFuture<'static, ()>;
+}
+
+/// See the module's head.
+pub struct Uncompared {
+    /// Spares reads the lock once all vnodes are compared.
+    is_any: AtomicBool,
+    /// The replicas that each vnode has yet to be compared with.
+    left: Watched<BTreeMap<VnodeId, Vec<NodeId>>>,
+    since: OnceLock<Instant>,
+    /// Weak, because it uses the replica itself.
+    fetcher: OnceLock<Weak<dyn FetchKey>>,
+}
+
+impl Default for Uncompared {
+    fn default() -> Self {
+        let (since, fetcher) = (OnceLock::new(), OnceLock::new());
+        Self { is_any: AtomicBool::new(false), left: Watched::new(BTreeMap::new()), since, fetcher }
+    }
+}
+
+impl Uncompared {
+    /// Counts all shared vnodes as uncompared. To be called once, before the node serves.
+    pub fn begin(&self, layout: &Layout, fetcher: Weak<dyn FetchKey>) {
+        drop(self.fetcher.set(fetcher));
+        self.since.get_or_init(Instant::now);
+        self.left.change(|left| {
+            for peer in layout.others() {
+                for vnode in layout.shared_vnodes(&peer.id) {
+                    left.entry(vnode).or_default().push(peer.id.clone());
+                }
+            }
+            self.is_any.store(!left.is_empty(), Ordering::Relaxed);
+            false
+        });
+    }
+
+    /// Whether any vnode is uncompared.
+    pub fn is_any(&self) -> bool {
+        self.is_any.load(Ordering::Relaxed)
+    }
+
+    /// Notes that these vnodes have all that another node had of them at some time since the start.
+    pub fn compared(&self, node: &NodeId, vnodes: &[VnodeId]) {
+        if !self.is_any() {
+            return;
+        }
+        self.left.change(|left| {
+            for vnode in vnodes {
+                let Some(nodes) = left.get_mut(vnode) else { continue };
+                nodes.retain(|other| other != node);
+                if nodes.is_empty() {
+                    left.remove(vnode);
+                }
+            }
+            self.is_any.store(!left.is_empty(), Ordering::Relaxed);
+            true
+        });
+    }
+}
+
+/// The replicas that are up, and that a vnode has yet to be compared with.
+fn open_peers(
+    left: &BTreeMap<VnodeId, Vec<NodeId>>,
+    layout: &Layout,
+    vnode: VnodeId,
+) -> Vec<Arc<Peer>> {
+    let Some(nodes) = left.get(&vnode) else { return Vec::new() };
+    let mut holders = layout.present_holders(vnode);
+    holders.retain(|peer| peer.is_up() && nodes.contains(&peer.id));
+    holders
+}
+
+impl Replica {
+    fn uncompared_peers(&self, vnode: VnodeId) -> Vec<Arc<Peer>> {
+        if !self.uncompared.is_any() {
+            return Vec::new();
+        }
+        let layout = self.layout.get().expect("vnodes are uncompared only in a layout");
+        open_peers(&self.uncompared.left.borrow(), &layout, vnode)
+    }
+
+    /// Whether a read of this vnode has to ask other replicas first.
+    pub(super) fn is_uncompared(&self, vnode: VnodeId) -> bool {
+        !self.uncompared_peers(vnode).is_empty()
+    }
+
+    /// Merges what the uncompared replicas have of a key, as far as they answer in time.
+    pub(super) async fn fetch_if_uncompared(&self, place: &Place) {
+        let from = self.uncompared_peers(place.vnode);
+        if from.is_empty() {
+            return;
+        }
+        let Some(fetcher) = self.uncompared.fetcher.get().and_then(Weak::upgrade) else { return };
+        let deadline = Instant::now() + PATIENCE;
+        // A task of its own: a merge must not be cut off with the read.
+        let fetching = self.runtime.tasks.spawn(fetcher.fetch_key(place.clone(), from, deadline));
+        drop(Box::pin(timeout_at(deadline, fetching)).await);
+    }
+
+    /// Gives the first comparisons of the vnodes of a list a moment.
+    pub(super) async fn wait_if_uncompared(&self, layout: &Layout, ask: &ListAsk) {
+        let uncompared = &self.uncompared;
+        if uncompared.since.get().is_some_and(|since| since.elapsed() < LISTS_WAIT_FOR) {
+            let are_compared = |left: &_| {
+                ask.vnodes.iter().all(|(vnode, _)| open_peers(left, layout, *vnode).is_empty())
+            };
+            drop(timeout(PATIENCE, uncompared.left.wait_for(are_compared)).await);
+        }
+    }
+}

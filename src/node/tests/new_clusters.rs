@@ -1,0 +1,153 @@
+//! Copied data directories that begin a new cluster.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::world::{World, address, id, keys, path, reading, values_of};
+use crate::node::operation::{ChangeRequest, JoinRequest, Service};
+use crate::node::{Node, Randomness};
+use crate::protocol::cluster::renewal::NewCluster;
+use crate::storage::MemoryStore;
+use crate::types::Level;
+
+fn named(missing: &[usize], accepts_differences: bool) -> NewCluster {
+    let missing = missing.iter().map(|i| id(*i)).collect();
+    NewCluster { name: "look".into(), missing, accepts_differences }
+}
+
+async fn renew(disk: &MemoryStore, i: usize, asked: &NewCluster) {
+    let random = Randomness::from_seed(77 + i as u64);
+    Node::renew(disk, &id(i), asked, &random).await.expect("it is renewed");
+}
+
+/// Starts copies as nodes of a new cluster, in a world of their own.
+async fn launch_copies(size: usize, copies: &[(usize, &MemoryStore)], asked: &NewCluster) -> World {
+    let mut world =
+        World::new(size).configure(|settings| settings.gc_grace = Duration::from_secs(60));
+    for (i, copy) in copies {
+        let copy = copy.crash();
+        renew(&copy, *i, asked).await;
+        world.put_disk(*i, copy);
+        world.launch(*i).await;
+    }
+    world.settle().await;
+    world
+}
+
+async fn wait_until_merged(world: &World, nodes: &[usize]) {
+    let is_whole =
+        |world: &World, i| world.serves(i) && world.member(i).node.incomplete_vnodes().is_empty();
+    world.within(60, "they are merged", |world| nodes.iter().all(|i| is_whole(world, *i))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_of_different_moments_are_merged_and_the_flag_can_stay() {
+    let old = World::new(3).started().await;
+    let mut copies = Vec::new();
+    for (i, key) in keys(3).iter().enumerate() {
+        old.put(1, key, "v").level(Level::All).ok().await;
+        copies.push(old.member(i + 1).store.crash());
+    }
+    let asked = named(&[], false);
+    let mut world =
+        launch_copies(3, &[(1, &copies[0]), (2, &copies[1]), (3, &copies[2])], &asked).await;
+    wait_until_merged(&world, &[1, 2, 3]).await;
+    assert!(keys(3).iter().all(|key| world.is_everywhere(key)));
+    let cluster = world.state(1).cluster;
+    assert_ne!(cluster, old.state(1).cluster);
+    world.stop(1).await;
+    let disk = world.take_disk(1);
+    renew(&disk, 1, &asked).await;
+    world.put_disk(1, disk);
+    world.start(&[1]).await;
+    assert_eq!(world.state(1).cluster, cluster);
+    world.put(1, &keys(1)[0], "w").level(Level::All).ok().await;
+    assert_eq!(world.values(2, &keys(1)[0]).await, ["w"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_folder_has_to_be_named() {
+    let old = World::new(3).started().await;
+    old.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+    let copies = [1, 2].map(|i| old.member(i).store.crash());
+    let copies = [(1, &copies[0]), (2, &copies[1])];
+    let waiting = launch_copies(3, &copies, &named(&[], false)).await;
+    assert!(waiting.why_not(1).contains("--missing node-3"), "{}", waiting.why_not(1));
+    let world = launch_copies(3, &copies, &named(&[3], false)).await;
+    wait_until_merged(&world, &[1, 2]).await;
+    assert_eq!(world.values(2, &path("b", "k")).await, ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_folder_with_its_old_settings_sends_nothing_to_the_running_cluster() {
+    let world = World::new(3).started().await;
+    world.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+    let copy = world.member(1).store.crash();
+    renew(&copy, 1, &named(&[2, 3], false)).await;
+    let called = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&called);
+    world.network.set_witness(Arc::new(move |from, to, _, _| {
+        if *from == address(8) && to != from {
+            seen.lock().expect("not poisoned").push(to.clone());
+        }
+    }));
+    let mut world = world.configure(|settings| settings.initial_nodes[0].peer = address(8));
+    let (first, started) = world.start_copy(1, copy, 8).await;
+    started.expect("it forms a cluster of one");
+    first.node.stop().await;
+    let (second, started) = world.start_copy(1, first.store.crash(), 8).await;
+    started.expect("it starts again");
+    world.settle().await;
+    let read = second.node.get(reading(&path("b", "k"), Level::Quorum));
+    assert_eq!(values_of(&read.await.expect("it serves")), ["v"]);
+    assert_eq!(*called.lock().expect("not poisoned"), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn folders_of_two_layouts_need_consent_and_push_what_belongs_elsewhere() {
+    let mut old = World::new(3).started().await;
+    for key in keys(60) {
+        old.put(1, &key, "v").level(Level::All).ok().await;
+    }
+    // Only the older folder has these.
+    old.network.isolate(&address(1));
+    let alone: Vec<_> = (0..40).map(|i| path("b", &format!("alone-{i}"))).collect();
+    let before = old.member(1).store.crash();
+    for key in &alone {
+        old.put(1, key, "v").seen_nothing().level(Level::One).ok().await;
+    }
+    let older = old.member(1).store.crash();
+    old.crash(1);
+    old.put_disk(1, before);
+    old.start(&[1]).await;
+    old.network.rejoin(&address(1));
+    old.start_candidate(4, false).await;
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let join = vec![JoinRequest { id: id(4), peer: None, zone: None, weight: None }];
+    old.change(2, ChangeRequest { join, ..<_>::default() }).await.expect("it joins");
+    old.settle().await;
+    old.settled(60).await;
+    let newer = [2, 3, 4].map(|i| old.member(i).store.crash());
+    let copies = [(1, &older), (2, &newer[0]), (3, &newer[1]), (4, &newer[2])];
+    let refusing = launch_copies(4, &copies, &named(&[], false)).await;
+    assert!(refusing.why_not(1).contains("different layouts"), "{}", refusing.why_not(1));
+    let world = launch_copies(4, &copies, &named(&[], true)).await;
+    wait_until_merged(&world, &[1, 2, 3, 4]).await;
+    for key in keys(60).iter().chain(&alone) {
+        assert_eq!((1..=4).filter(|i| world.stored(*i, key).is_some()).count(), 3, "{key:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn folders_that_are_more_than_the_grace_apart_need_consent() {
+    let old = World::new(2).started().await;
+    old.settle().await;
+    let older = old.member(1).store.crash();
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    old.put(1, &path("b", "k"), "v").ok().await;
+    old.settle().await;
+    let world =
+        launch_copies(2, &[(1, &older), (2, &old.member(2).store.crash())], &named(&[], false))
+            .await;
+    assert!(world.why_not(2).contains("deleted keys can come back"), "{}", world.why_not(2));
+}

@@ -1,0 +1,191 @@
+//! Data directories that are put back from copies: one, some, or all of them.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::world::{World, address, keys, path, values_of};
+use crate::node::disk::directory::DirectoryError;
+use crate::node::{Phase, StartError};
+use crate::storage::{MemoryStore, Space};
+use crate::types::Level;
+
+const ALL: [usize; 3] = [1, 2, 3];
+
+fn snapshot(world: &World, i: usize) -> MemoryStore {
+    world.member(i).store.crash()
+}
+
+fn restore(world: &mut World, i: usize, copy: MemoryStore) {
+    world.crash(i);
+    world.put_disk(i, copy);
+}
+
+/// Lets peers hear and store one another's positions.
+async fn spread_positions() {
+    sleep(Duration::from_secs(2)).await;
+}
+
+fn is_whole(world: &World, i: usize) -> bool {
+    let node = &world.member(i).node;
+    world.serves(i)
+        && node.incomplete_vnodes().is_empty()
+        && node.cluster.greetings.past.behind().is_none()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_context_from_before_a_restore_of_all_nodes_replaces_no_later_write() {
+    let mut world = World::new(3).started().await;
+    let key = path("b", "k");
+    world.put(1, &key, "first").level(Level::All).ok().await;
+    let mut copies = Vec::new();
+    for i in ALL {
+        world.stop(i).await;
+        let disk = world.take_disk(i);
+        copies.push(disk.crash());
+        world.put_disk(i, disk);
+    }
+    world.start(&ALL).await;
+    let undone = world.put(1, &key, "undone").level(Level::All).ok().await.context;
+    for (i, copy) in ALL.into_iter().zip(copies) {
+        restore(&mut world, i, copy);
+    }
+    world.start(&ALL).await;
+    world.put(1, &key, "paid").level(Level::All).ok().await;
+    world.put(1, &key, "unaware").context(&undone).ok().await;
+    assert_eq!(world.values(2, &key).await, ["paid", "unaware"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_receives_what_it_lacks_and_votes_only_in_a_later_epoch() {
+    let mut world = World::new(3).started().await;
+    let copy = snapshot(&world, 1);
+    for key in keys(20) {
+        world.put(1, &key, "v").level(Level::All).ok().await;
+    }
+    spread_positions().await;
+    let epoch = world.state(2).epoch;
+    restore(&mut world, 1, copy);
+    let started = world.try_start(&[1]).await.remove(0);
+    assert!(matches!(started, Err(StartError::Behind { .. })), "{started:?}");
+    world.crash(1);
+    world.start(&[1]).await;
+    assert!(world.member(1).node.cluster.greetings.past.behind().is_some());
+    for key in keys(20) {
+        let read = world.get_at(1, &key, Level::One).await.expect("another replica answers");
+        assert_eq!(values_of(&read), ["v"]);
+    }
+    world.within(10, "it has caught up", |world| is_whole(world, 1)).await;
+    assert_eq!(world.state(1).epoch, epoch.next());
+    assert!(keys(20).iter().all(|key| world.is_everywhere(key)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_lacks_a_start_does_not_bring_a_purged_key_back() {
+    let mut world =
+        World::new(3).configure(|s| s.gc_grace = Duration::from_secs(2)).started().await;
+    let key = path("b", "k");
+    world.put(1, &key, "v").level(Level::All).ok().await;
+    let copy = snapshot(&world, 1);
+    world.crash(1);
+    world.start(&[1]).await;
+    world.delete(1, &key).level(Level::All).ok().await;
+    let is_purged = |world: &World| ALL.iter().all(|i| world.count(*i, Space::Records) == 0);
+    world.within(300, "it is purged", is_purged).await;
+    restore(&mut world, 1, copy);
+    world.start(&[1]).await;
+    world.within(10, "it has caught up", |world| is_whole(world, 1)).await;
+    sleep(Duration::from_secs(120)).await;
+    assert!(is_purged(&world));
+    assert_eq!(world.metric(1, "starling_alarms_total"), 0.0);
+    world.assert_trees_are_right().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_crash_a_read_shows_what_an_uncompared_replica_has() {
+    let mut world = World::new(3).configure(|s| s.hints.max_bytes = 0).started().await;
+    let key = path("b", "k");
+    // As if node 1 had acknowledged the write, and were then put back to the moment before.
+    world.crash(1);
+    world.put(2, &key, "w").seen_nothing().ok().await;
+    world.start(&[1]).await;
+    assert!(world.stored(1, &key).is_none());
+    let read = world.get_at(1, &key, Level::One).await.expect("it serves");
+    assert_eq!(values_of(&read), ["w"]);
+    world.settle().await;
+    assert!(!world.member(1).node.replica.uncompared.is_any());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_original_that_was_cut_off_stops_serving_and_its_acknowledgements_do_not_count() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    let (key, copy) = (path("b", "k"), snapshot(&world, 1));
+    world.network.isolate(&address(1));
+    let (second, started) = world.start_copy(1, copy, 8).await;
+    started.expect("the original can't be found");
+    world.network.rejoin(&address(1));
+    let late = world.put(1, &key, "v").seen_nothing().send().await;
+    assert!(late.is_err(), "{late:?}");
+    world.within(3, "it hears of its copy", |world| !world.serves(1)).await;
+    assert!(
+        world.why_not(1).contains("a copy of this node has taken its place"),
+        "{}",
+        world.why_not(1)
+    );
+    world.settle().await;
+    assert_eq!(*second.node.phase().borrow(), Phase::Serving);
+    world.put(2, &key, "w").seen_nothing().level(Level::All).ok().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_serves_while_two_of_three_are_older_copies() {
+    let mut world = World::new(3).started().await;
+    let copies = [snapshot(&world, 1), snapshot(&world, 2)];
+    world.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+    spread_positions().await;
+    for (i, copy) in [1, 2].into_iter().zip(copies) {
+        restore(&mut world, i, copy);
+    }
+    let started = world.try_start(&[1, 2]).await;
+    for (i, started) in [1, 2].into_iter().zip(started) {
+        assert!(matches!(started, Err(StartError::Behind { .. })), "{started:?}");
+        world.crash(i);
+        world.launch(i).await;
+    }
+    world.settle().await;
+    for i in ALL {
+        assert!(world.why_not(i).contains("--new-cluster"), "node-{i}: {}", world.why_not(i));
+    }
+    world.crash(1);
+    world.crash(2);
+    world.within(10, "the copies are gone", |world| world.serves(3)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_that_went_back_in_time_ends_and_its_directory_needs_a_rebuild() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    let copy = snapshot(&world, 1);
+    for key in keys(20) {
+        world.put(1, &key, "v").level(Level::All).ok().await;
+    }
+    sleep(Duration::from_secs(15)).await;
+    world.member(1).store.put_back(&copy);
+    let ended = tokio::time::timeout(Duration::from_secs(3), world.member(1).node.must_end()).await;
+    assert!(matches!(ended, Ok(StartError::Directory(DirectoryError::Forgotten))), "{ended:?}");
+    world.crash(1);
+    let refused = world.try_start(&[1]).await.remove(0).expect_err("it is marked");
+    assert!(refused.to_string().contains("--rebuild"), "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_nodes_stop_storing_positions() {
+    let world = World::new(3).started().await;
+    world.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
+    world.settle().await;
+    let notes = || ALL.map(|i| world.member(i).store.entries(Space::Meta));
+    let before = notes();
+    world.settle().await;
+    assert_eq!(notes(), before);
+}
