@@ -6,7 +6,6 @@ use super::history::{Attempt, Claim, Mint, Outcome, Reach, Recorded, Request, Va
 use super::observer::SeenVersion;
 use super::scenario::{KeyPlan, Scenario};
 use crate::protocol::causality::{Context, Dot, Record};
-use crate::storage::Durability;
 
 /// A rule that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +55,7 @@ impl Promises {
     /// Those of a scenario.
     pub fn of(scenario: &Scenario) -> Self {
         Self {
-            is_durable: scenario.durability == Durability::Sync,
+            is_durable: scenario.is_durable(),
             may_lose_a_disk: scenario.loses_data(),
             is_honest: !scenario.deceives(),
         }

@@ -1,6 +1,6 @@
 //! One simulated machine: a disk, a clock, and the process of a node on it, or none.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub struct Running {
     pub disk: Arc<SimDisk>,
     /// What the node counts.
     pub metrics: Arc<Metrics>,
+    /// A copy has taken its place, so its disk is no longer observed.
+    is_abandoned: Arc<AtomicBool>,
 }
 
 impl Running {
@@ -115,8 +117,6 @@ pub struct Machine {
     pub number: usize,
     /// `node-1` for number 0.
     pub name: String,
-    /// Where peers reach it.
-    pub address: PeerAddress,
     /// Its wall clock.
     pub clock: Arc<SimClock>,
     /// From when on its starts run this release, after it was made.
@@ -127,6 +127,8 @@ pub struct Machine {
 }
 
 struct State {
+    /// Where peers reach it.
+    address: PeerAddress,
     running: Option<Running>,
     disk: MemoryStore,
     faults: DiskFaults,
@@ -178,6 +180,7 @@ impl Machine {
     /// One with an empty disk, switched off.
     pub fn new(number: usize, address: PeerAddress, clock: (i64, i64)) -> Self {
         let state = State {
+            address,
             running: None,
             disk: SimDisk::empty(),
             faults: DiskFaults::default(),
@@ -190,7 +193,6 @@ impl Machine {
         Self {
             number,
             name: format!("node-{}", number + 1),
-            address,
             clock: Arc::new(SimClock::new(clock)),
             upgraded_at: Duration::ZERO,
             first_state: Arc::default(),
@@ -218,6 +220,29 @@ impl Machine {
         (state.disk, state.starts) = (disk, 1 << 16);
         drop(state);
         Some(copy)
+    }
+
+    /// Where peers reach it.
+    pub fn address(&self) -> PeerAddress {
+        self.lock().address.clone()
+    }
+
+    /// Gives a machine that is off another address.
+    pub fn move_to(&self, address: PeerAddress) {
+        self.lock().address = address;
+    }
+
+    /// What a snapshot of its disk holds: what a power cut would leave.
+    pub fn snapshot(&self) -> MemoryStore {
+        let state = self.lock();
+        state.running.as_ref().map_or(&state.disk, |running| running.disk.memory()).crash()
+    }
+
+    /// Takes its process away, which goes on at the present address. The machine is off then, and has no disk.
+    pub fn abandon(&self) -> Option<Running> {
+        let running = self.lock().running.take()?;
+        running.is_abandoned.store(true, Ordering::Relaxed);
+        Some(running)
     }
 
     /// What runs, if something does.
@@ -324,12 +349,13 @@ impl Machine {
         state.is_to_rebuild &= !is_in_a_cluster(&state.disk);
         let rebuild = state.is_to_rebuild;
         let disk = std::mem::replace(&mut state.disk, SimDisk::empty());
+        let is_abandoned = Arc::new(AtomicBool::new(false));
         let disk = SimDisk::new(
             disk,
             common.durability,
             state.faults.clone(),
             seed ^ 0x5eed,
-            self.batch_witness(common),
+            self.batch_witness(common, Arc::clone(&is_abandoned)),
         );
         let span = tracing::info_span!("node", name = %settings.id);
         let running = Running {
@@ -337,11 +363,9 @@ impl Machine {
             node: Arc::default(),
             disk: Arc::new(disk),
             metrics: Arc::new(Metrics::new()),
+            is_abandoned,
         };
         state.running = Some(running.clone());
-        let (history, number) = (common.history.clone(), self.number);
-        let (reads, discards) = (history.clone(), history.clone());
-        let on_untaken = Arc::clone(&common.on_untaken);
         let (process, node) = (running.process.clone(), Arc::clone(&running.node));
         let inbox = Arc::new(Inbox { process, node });
         let release = self.release();
@@ -349,7 +373,7 @@ impl Machine {
             store: Arc::clone(&running.disk) as Arc<dyn Store>,
             transport: common.network.attach_speaking(
                 release.messages,
-                self.address.clone(),
+                state.address.clone(),
                 inbox,
             ),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
@@ -359,18 +383,7 @@ impl Machine {
             admin: None,
             process: running.process.clone(),
             release,
-            instruments: Instruments {
-                bug: common.bug,
-                on_mint: Some(Arc::new(move |write| history.mint(number, write))),
-                on_discard: Some(Arc::new(move |dot| discards.discard(dot))),
-                on_untaken: Some(Arc::new(move |to, path, dot| on_untaken(number, to, path, dot))),
-                on_adopted: None,
-                on_show: Some(Arc::new(move |request_id, path, seen| {
-                    reads.show(request_id, path, seen);
-                })),
-                has_least_tokens: common.has_least_tokens,
-                has_short_lists: common.has_short_lists,
-            },
+            instruments: self.instruments(common, Arc::clone(&running.is_abandoned)),
             has_lost_data: false,
             doubts: Vec::new(),
             rebuild,
@@ -378,10 +391,35 @@ impl Machine {
         Some((running, seams))
     }
 
-    fn batch_witness(&self, common: &Common) -> BatchWitness {
+    fn instruments(&self, common: &Common, is_abandoned: Arc<AtomicBool>) -> Instruments {
+        let (history, number) = (common.history.clone(), self.number);
+        let (reads, discards) = (history.clone(), history.clone());
+        let on_untaken = Arc::clone(&common.on_untaken);
+        Instruments {
+            bug: common.bug,
+            on_mint: Some(Arc::new(move |write| history.mint(number, write))),
+            on_discard: Some(Arc::new(move |dot| discards.discard(dot))),
+            on_untaken: Some(Arc::new(move |to, path, dot| {
+                if !is_abandoned.load(Ordering::Relaxed) {
+                    on_untaken(number, to, path, dot);
+                }
+            })),
+            on_adopted: None,
+            on_show: Some(Arc::new(move |request_id, path, seen| {
+                reads.show(request_id, path, seen);
+            })),
+            has_least_tokens: common.has_least_tokens,
+            has_short_lists: common.has_short_lists,
+        }
+    }
+
+    fn batch_witness(&self, common: &Common, is_abandoned: Arc<AtomicBool>) -> BatchWitness {
         let (on_batch, number) = (Arc::clone(&common.on_batch), self.number);
         let (first_state, key) = (Arc::clone(&self.first_state), MetaKey::ClusterState.to_bytes());
         Arc::new(move |batch| {
+            if is_abandoned.load(Ordering::Relaxed) {
+                return;
+            }
             let state = batch.changes().iter().find_map(|change| match change {
                 BatchEntry::Put { space: Space::Meta, key: put, value } if *put == key => {
                     Some(value)
@@ -399,7 +437,7 @@ impl Machine {
     pub fn end(&self, ending: Ending, common: &Common) -> bool {
         let Some(running) = self.lock().running.take() else { return false };
         running.process.kill();
-        common.network.detach(&self.address);
+        common.network.detach(&self.address());
         let mut state = self.lock();
         state.losses += running.metrics.alarms(LOST_HISTORY);
         state.disk = running.disk.take_out(ending);

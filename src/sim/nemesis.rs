@@ -12,7 +12,12 @@ use super::scenario::{Fault, PlannedFault};
 use super::world::{World, address};
 use crate::config::Settings;
 use crate::node::StartError;
+use crate::peer::PeerAddress;
 use crate::storage::{MemoryStore, Space};
+use crate::types::STARTS_SINCE;
+
+/// How soon a process that wakes up has to stop serving, if a copy has taken its place.
+const REPLACED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Makes all faults that are selected, and returns when the last has ended.
 pub async fn run(world: Arc<World>) {
@@ -30,7 +35,7 @@ async fn make(world: Arc<World>, number: usize, planned: PlannedFault) {
     sleep(Duration::from_millis(planned.at_ms)).await;
     world.common.trace.note("fault", &format!("{number} begins: {:?}", planned.fault));
     let lasts = Duration::from_millis(planned.for_ms);
-    let mut making = Making { world: &world, number, lasts, kept: None };
+    let making = Making { world: &world, number, lasts };
     making.begin_and_end(&planned.fault).await;
     world.common.trace.note("fault", &format!("{number} ends"));
 }
@@ -39,12 +44,10 @@ struct Making<'a> {
     world: &'a Arc<World>,
     number: usize,
     lasts: Duration,
-    /// A copy of a disk.
-    kept: Option<MemoryStore>,
 }
 
 impl Making<'_> {
-    async fn begin_and_end(&mut self, fault: &Fault) {
+    async fn begin_and_end(&self, fault: &Fault) {
         // Before all nodes have formed the cluster, a lost promise would need operators to form it
         // anew.
         let has_formed = self.world.observer.formed() >= self.world.scenario.nodes;
@@ -67,6 +70,17 @@ impl Making<'_> {
             Fault::LoseDisk { node } => self.lose_disk(node).await,
             Fault::OldCopy { node } => self.old_copy(node).await,
             Fault::StartCopy { node } => self.start_copy(node).await,
+            Fault::WakeUp { node } => self.wake_up(node).await,
+            Fault::RestoreAll { is_stopped } => self.restore_all(is_stopped).await,
+            Fault::Move { node } => self.move_to(&[(node, self.new_address())]).await,
+            Fault::Swap { node, other } => {
+                let machines = &self.world.machines;
+                self.move_to(&[
+                    (node, machines[other].address()),
+                    (other, machines[node].address()),
+                ])
+                .await;
+            }
             Fault::LyingDisk { node } => self.lying_disk(node).await,
             Fault::ClockJump { node, by_ms } => self.world.machines[node].clock.jump(by_ms),
             Fault::DiskErrors { .. }
@@ -184,26 +198,80 @@ impl Making<'_> {
         self.power_on(node);
     }
 
-    async fn old_copy(&mut self, node: usize) {
+    async fn old_copy(&self, node: usize) {
         let machine = &self.world.machines[node];
-        // A snapshot of a running machine holds what a power cut would leave.
-        self.kept = Some(match machine.running() {
-            Some(running) => running.disk.memory().crash(),
-            None => machine.with_disk_at_rest(|disk| disk.crash()),
-        });
+        let copy = machine.snapshot();
         sleep(self.lasts).await;
         machine.end(Ending::PowerCut, &self.world.common);
-        if let Some(copy) = self.kept.take() {
+        machine.with_disk_at_rest(|disk| *disk = copy);
+        self.power_on(node);
+    }
+
+    /// An address that no machine has had, and that no other fault takes.
+    fn new_address(&self) -> PeerAddress {
+        address(self.world.machines.len() + self.number)
+    }
+
+    async fn move_to(&self, moves: &[(usize, PeerAddress)]) {
+        // Nodes can't move while the cluster forms, or below this level.
+        let observer = &self.world.observer;
+        let may_move =
+            observer.latest_state().is_some_and(|state| state.features.level() >= STARTS_SINCE);
+        if !may_move || observer.formed() < self.world.scenario.nodes {
+            return;
+        }
+        for (node, _) in moves {
+            self.world.machines[*node].end(Ending::PowerCut, &self.world.common);
+        }
+        for (node, address) in moves {
+            self.world.machines[*node].move_to(address.clone());
+        }
+        sleep(self.lasts).await;
+        moves.iter().for_each(|(node, _)| self.power_on(*node));
+    }
+
+    async fn wake_up(&self, node: usize) {
+        let (world, machine) = (self.world, &self.world.machines[node]);
+        let copy = machine.snapshot();
+        sleep(self.lasts).await;
+        let Some(original) = machine.abandon() else { return };
+        original.process.stop();
+        let old_address = machine.address();
+        machine.move_to(self.new_address());
+        machine.with_disk_at_rest(|disk| *disk = copy);
+        world.power_on(node).await;
+        original.process.resume();
+        sleep(REPLACED_WITHIN).await;
+        if original.serving().is_some() {
+            world.observer.miscounted(format!(
+                "{} still serves beside the copy that has replaced it",
+                machine.name
+            ));
+        }
+        original.process.kill();
+        world.common.network.detach(&old_address);
+    }
+
+    async fn restore_all(&self, is_stopped: bool) {
+        let (machines, common) = (&self.world.machines, &self.world.common);
+        if is_stopped {
+            futures_util::future::join_all(machines.iter().map(|machine| machine.stop(common)))
+                .await;
+        }
+        let copies: Vec<MemoryStore> = machines.iter().map(|machine| machine.snapshot()).collect();
+        (0..machines.len()).for_each(|node| self.power_on(node));
+        sleep(self.lasts).await;
+        for (machine, copy) in machines.iter().zip(copies) {
+            machine.end(Ending::PowerCut, common);
             machine.with_disk_at_rest(|disk| *disk = copy);
         }
-        self.power_on(node);
+        (0..machines.len()).for_each(|node| self.power_on(node));
     }
 
     async fn start_copy(&self, node: usize) {
         let (world, original) = (self.world, &self.world.machines[node]);
         let serves = || original.running().is_some_and(|running| running.serving().is_some());
-        // An address that no machine has, and no other copy.
-        let aside = address(world.machines.len() + self.number);
+        let aside = self.new_address();
         let Some(copy) = original.copied(aside.clone()).filter(|_| serves()) else { return };
         let settings = Settings { advertise_peer: aside, ..world.settings(node) };
         let started = copy.start(settings, &world.common).await;

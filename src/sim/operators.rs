@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::machine::Running;
 use super::scenario::{Action, PlannedAction, SAFETY_PHASE};
-use super::world::{World, address, node_id};
+use super::world::{World, node_id};
 use crate::node::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
 use crate::node::{Node, Phase};
 use crate::protocol::cluster::Role;
@@ -75,7 +75,7 @@ async fn act(world: &Arc<World>, planned: PlannedAction) -> bool {
         .map_or(0, |state| state.nodes.iter().filter(|node| node.role == Role::Member).count());
     let join = |number: usize| JoinRequest {
         id: node_id(number),
-        peer: Some(address(number).to_string()),
+        peer: Some(world.machines[number].address().to_string()),
         zone: None,
         weight: None,
     };

@@ -23,7 +23,7 @@ use super::world::{World, node_id, node_number};
 use crate::node::operation::{Get, Service, Terms};
 use crate::node::{Node, Phase};
 use crate::protocol::cluster::Role;
-use crate::storage::{Durability, Space};
+use crate::storage::Space;
 use crate::types::{Level, RequestId};
 
 /// From the end of all faults until every node that can serve does, and sees all others as up. By
@@ -94,8 +94,7 @@ pub async fn play(world: &Arc<World>) -> (Vec<Violation>, Vec<KeyEvidence>) {
 fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
     let scenario = &world.scenario;
     let may_have_lost = |machine: &Machine| {
-        scenario.durability != Durability::Sync
-            || (scenario.loses_data() && machine.number == scenario.victim)
+        !scenario.is_durable() || (scenario.loses_data() && machine.number == scenario.victim)
     };
     for machine in world.machines.iter().filter(|machine| !may_have_lost(machine)) {
         let losses = machine.losses();
@@ -155,7 +154,9 @@ async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
         });
     if let Some(why) = refuses {
         machine.end(super::disk::Ending::ProcessDied, &world.common);
-        if machine.number == world.scenario.victim && why.contains("data directory") {
+        // An older copy comes back by itself.
+        let is_lost = why.contains("data directory") && !why.contains("older copy");
+        if machine.number == world.scenario.victim && is_lost {
             machine.rebuild_at_next_start();
         }
     }

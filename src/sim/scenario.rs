@@ -7,6 +7,7 @@ mod clocks;
 mod copies;
 mod damage;
 mod faults;
+mod identity;
 mod levels;
 mod lists;
 mod lopsided;
@@ -71,6 +72,8 @@ pub struct Scenario {
     pub has_least_tokens: bool,
     /// Lists read few records at once, and skip short runs of deleted keys.
     pub has_short_lists: bool,
+    /// The peers always notice a disk that is put back, because nothing else fails.
+    pub are_snapshots_noticed: bool,
 }
 
 impl Scenario {
@@ -124,6 +127,7 @@ impl Scenario {
             // Not drawn, so that the rest of each seed's scenario stays the same.
             has_least_tokens: seed % 2 == 1,
             has_short_lists: false,
+            are_snapshots_noticed: false,
         };
         // Drawn last, so that the rest of each seed's scenario stays the same.
         match random.random_range(0..40) {
@@ -138,6 +142,7 @@ impl Scenario {
         releases::turn_some(&mut scenario);
         lists::turn_some(&mut scenario);
         batches::turn_some(&mut scenario);
+        identity::turn_some(&mut scenario);
         scenario
     }
 
@@ -185,6 +190,12 @@ impl Scenario {
     /// Whether a planned fault makes a disk lie about syncing, or rolls it back: its node does not
     /// notice at once what was lost.
     pub fn deceives(&self) -> bool {
-        self.faults.iter().any(|planned| planned.fault.deceives())
+        !self.are_snapshots_noticed && self.faults.iter().any(|planned| planned.fault.deceives())
+    }
+
+    /// Whether acknowledged writes are on disk, and stay there: no fault puts all disks back.
+    pub fn is_durable(&self) -> bool {
+        let restores = |planned: &PlannedFault| matches!(planned.fault, Fault::RestoreAll { .. });
+        self.durability == Durability::Sync && !self.faults.iter().any(restores)
     }
 }

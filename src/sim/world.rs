@@ -156,6 +156,8 @@ impl World {
                 StartError::Write(_) | StartError::Directory(_) | StartError::Roles(_) => {
                     sleep(Duration::from_secs(1)).await;
                 }
+                // As the server does, in its process.
+                StartError::Behind { .. } => {}
                 // As operators do where a directory is lost or is not the one it was.
                 StartError::RolledBack { .. } => {
                     machine.rebuild_at_next_start();
@@ -194,7 +196,10 @@ impl World {
     pub fn settings(&self, number: usize) -> Settings {
         let mut settings = self.template.clone();
         settings.id = node_id(number);
-        settings.advertise_peer = address(number);
+        settings.advertise_peer = self.machines[number].address();
+        for (node, machine) in settings.initial_nodes.iter_mut().zip(&self.machines) {
+            node.peer = machine.address();
+        }
         if number >= self.scenario.nodes {
             settings.join = settings.initial_nodes.drain(..).map(|node| node.peer).collect();
         }

@@ -1,5 +1,5 @@
 //! Of two processes on copies of one data directory, the later one ends. No other start ends for
-//! that reason.
+//! that reason. If the later one could not find the earlier one, that one stops serving when it is back.
 
 use crate::sim::evidence::Violation;
 use crate::sim::observer::Observer;

@@ -45,7 +45,10 @@ fn turn(scenario: &mut Scenario, random: &mut StdRng) {
 /// Whether a fault leaves the original running, and reachable from its copy.
 fn leaves_alone(fault: &Fault, original: usize) -> bool {
     match *fault {
-        Fault::PowerCutOfAll | Fault::Weather(_) => false,
+        Fault::PowerCutOfAll
+        | Fault::Weather(_)
+        | Fault::RestoreAll { .. }
+        | Fault::Swap { .. } => false,
         Fault::Kill { node, .. }
         | Fault::Stop { node }
         | Fault::Pause { node }
@@ -58,6 +61,8 @@ fn leaves_alone(fault: &Fault, original: usize) -> bool {
         | Fault::Corrupt { node }
         | Fault::LoseDisk { node }
         | Fault::OldCopy { node }
+        | Fault::WakeUp { node }
+        | Fault::Move { node }
         | Fault::LyingDisk { node }
         | Fault::StartCopy { node } => node != original,
         Fault::Cut { .. }

@@ -189,6 +189,29 @@ pub enum Fault {
         /// Whose.
         node: usize,
     },
+    /// A snapshot is taken. When the fault ends, the process is suspended and the snapshot is started at another
+    /// address. Once that serves, the old process wakes up.
+    WakeUp {
+        /// Which.
+        node: usize,
+    },
+    /// All disks are copied at one moment, and put back when the fault ends.
+    RestoreAll {
+        /// The nodes are stopped cleanly for the copy.
+        is_stopped: bool,
+    },
+    /// The machine loses power, and comes back at a new address.
+    Move {
+        /// Which.
+        node: usize,
+    },
+    /// Two machines lose power, and each comes back at the address of the other.
+    Swap {
+        /// One.
+        node: usize,
+        /// The other.
+        other: usize,
+    },
     /// A disk says that it synced what it did not; it loses power when the fault ends.
     LyingDisk {
         /// Whose.
@@ -210,7 +233,13 @@ impl Fault {
     }
 
     pub(super) fn deceives(&self) -> bool {
-        matches!(self, Self::OldCopy { .. } | Self::LyingDisk { .. })
+        matches!(
+            self,
+            Self::OldCopy { .. }
+                | Self::LyingDisk { .. }
+                | Self::WakeUp { .. }
+                | Self::RestoreAll { .. }
+        )
     }
 }
 
