@@ -1,12 +1,13 @@
-//! A copy of a running node's data directory that is started beside it.
+//! Copies of data directories: started beside their node, put back in its place, or opened as a new cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::http::Request;
 use crate::ports::Port;
-use crate::process;
+use crate::process::{self, eventually};
 
 /// Copies a folder, as a snapshot of the disk would.
 fn copy(from: &Path, to: &Path) {
@@ -60,4 +61,96 @@ async fn a_copy_of_a_running_node_ends_and_says_where_that_one_runs() {
     cluster.launch(2);
     cluster.wait_ready().await;
     assert_eq!(cluster.metric(2, "starling_actors_retired_total").await, 0.0);
+}
+
+fn saved(cluster: &Cluster, i: usize) -> PathBuf {
+    cluster.nodes[i].folder.join("saved")
+}
+
+fn save(cluster: &Cluster, i: usize) {
+    copy(&cluster.nodes[i].data_dir(), &saved(cluster, i));
+}
+
+fn put_back(cluster: &Cluster, i: usize) {
+    fs::remove_dir_all(cluster.nodes[i].data_dir()).expect("it is removed");
+    copy(&saved(cluster, i), &cluster.nodes[i].data_dir());
+}
+
+async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
+    (0..3).for_each(|i| cluster.launch_with(i, flags));
+    cluster.wait_ready().await;
+}
+
+async fn put(cluster: &Cluster, key: &str, value: &str) -> String {
+    let request = Request::put(format!("/v1/kv/b/{key}?consistency=all"), value);
+    cluster.ask(0, request).await.expect(204).context().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_restore_of_all_folders_an_older_context_replaces_no_new_write() {
+    let mut cluster = Cluster::start(3).await;
+    put(&cluster, "k", "first").await;
+    cluster.sigterm_all().await;
+    (0..3).for_each(|i| save(&cluster, i));
+    start_all(&mut cluster, &[]).await;
+    let undone = put(&cluster, "k", "undone by the restore").await;
+    cluster.sigterm_all().await;
+    (0..3).for_each(|i| put_back(&cluster, i));
+    start_all(&mut cluster, &[]).await;
+    put(&cluster, "k", "paid").await;
+    let unaware = cluster.ask(0, Request::put("/v1/kv/b/k", "unaware").context(&undone)).await;
+    assert!(unaware.status < 400, "{}", unaware.text());
+    let mut values = cluster.ask(1, Request::get("/v1/kv/b/k")).await.expect(300).values();
+    values.sort();
+    assert_eq!(values, [&b"paid"[..], b"unaware"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_folder_that_is_put_back_receives_what_it_lacks_without_a_command() {
+    let mut cluster = Cluster::start(3).await;
+    assert!(cluster.sigterm(2).await.success());
+    save(&cluster, 2);
+    cluster.launch(2);
+    cluster.wait_ready().await;
+    put(&cluster, "k", "after the copy").await;
+    cluster.kill9(2);
+    put_back(&cluster, 2);
+    cluster.launch(2);
+    cluster.wait_ready().await;
+    assert!(cluster.nodes[2].log().contains("is an older copy"), "{}", cluster.nodes[2].log());
+    eventually("it counts in reads", Duration::from_secs(60), || async {
+        let read = cluster.ask(2, Request::get("/v1/kv/b/k?consistency=all")).await;
+        read.status == 200 && read.text() == "after the copy"
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folders_that_were_saved_one_after_the_other_start_as_a_new_cluster() {
+    let mut cluster = Cluster::start(3).await;
+    for i in 0..3 {
+        put(&cluster, &format!("k{i}"), "v").await;
+        assert!(cluster.sigterm(i).await.success());
+        save(&cluster, i);
+        cluster.launch(i);
+        cluster.wait_ready().await;
+    }
+    cluster.kill9_all();
+    (0..3).for_each(|i| put_back(&cluster, i));
+    (0..3).for_each(|i| cluster.launch(i));
+    eventually("every log names the command", Duration::from_secs(60), || async {
+        cluster.nodes.iter().all(|node| node.log().contains("start every node with `--new-cluster"))
+    })
+    .await;
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        cluster.sigterm_all().await;
+        start_all(&mut cluster, &["--new-cluster", "restored"]).await;
+        for i in 0..3 {
+            let read = cluster.ask(0, Request::get(format!("/v1/kv/b/k{i}"))).await;
+            assert_eq!(read.expect(200).text(), "v");
+        }
+        ids.push(cluster.ask(0, Request::get("/v1/cluster")).await.json()["cluster_id"].clone());
+    }
+    assert_eq!(ids[0], ids[1], "a later start with the same name changes nothing");
 }

@@ -11,6 +11,7 @@ mod ports;
 mod process;
 
 mod access;
+mod addresses;
 mod bench;
 mod bodies;
 mod bucket_keys;
