@@ -194,11 +194,16 @@ wait_gone() {
     return 1
 }
 
+# Whether node I is ready, or only lacks the other nodes.
+has_started() {
+    [[ "$(ask --no-fail "$(url "$1")/readyz" 2>/dev/null)" =~ \"status\":\"ready\"|reaches\ no\ quorum ]]
+}
+
 wait_ready() {
     local i="$1" tenths
     for ((tenths = 0; tenths < READY_SECONDS * 5; tenths++)); do
         # Another node may have the port: then this one ends.
-        if ask -o /dev/null "$(url "$i")/readyz" 2>/dev/null && running_pid "$i" >/dev/null; then
+        if has_started "$i" && running_pid "$i" >/dev/null; then
             # Variables that keep a node from starting are not kept.
             [[ ! -e "$(node_dir "$i")/environment.new" ]] || mv "$(node_dir "$i")"/environment{.new,}
             return 0

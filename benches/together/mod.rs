@@ -85,10 +85,11 @@ impl Cluster {
         let settings =
             Settings::load(Some(&file), std::iter::empty(), Overrides::default())?.settings;
         let (stop, stopped) = oneshot::channel();
-        let ended = tokio::spawn(server::run(settings, Start::GoOn, async move {
-            // A dropped sender stops the node, too.
-            drop(stopped.await);
-        }));
+        let ended =
+            tokio::spawn(server::run(settings, Start::GoOn, Default::default(), async move {
+                // A dropped sender stops the node, too.
+                drop(stopped.await);
+            }));
         Ok(Running { stop, ended })
     }
 

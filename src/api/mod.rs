@@ -18,6 +18,7 @@ pub mod health;
 pub mod index;
 pub mod invitations;
 pub mod keys;
+pub mod log;
 pub mod problem;
 pub mod repair;
 pub mod siblings;

@@ -19,6 +19,8 @@ pub enum Outcome {
     Siblings,
     /// A signal has ended it before there was anything to show.
     Interrupted,
+    /// The command has reported its result, and ends with this exit code.
+    Code(u8),
 }
 
 /// The command line is well formed, but what it asks for makes no sense.
@@ -37,6 +39,7 @@ pub(super) fn code(result: anyhow::Result<Outcome>) -> ExitCode {
         Ok(Outcome::Done) => ExitCode::SUCCESS,
         Ok(Outcome::Siblings) => ExitCode::from(3),
         Ok(Outcome::Interrupted) => ExitCode::from(130),
+        Ok(Outcome::Code(code)) => ExitCode::from(code),
         Err(error) => {
             tell!("starling: {}", in_one_line(&error));
             ExitCode::from(of_failure(&error))
@@ -60,7 +63,7 @@ fn without_breaks(told: &str) -> String {
 }
 
 /// An error and its causes, each once: many errors repeat their cause in their own words.
-fn in_one_line(error: &anyhow::Error) -> String {
+pub(super) fn in_one_line(error: &anyhow::Error) -> String {
     let mut line = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if line.is_empty() {
@@ -72,7 +75,7 @@ fn in_one_line(error: &anyhow::Error) -> String {
     line
 }
 
-fn of_failure(error: &anyhow::Error) -> u8 {
+pub(super) fn of_failure(error: &anyhow::Error) -> u8 {
     if is_wrong_usage(error) { 2 } else { 1 }
 }
 

@@ -21,7 +21,9 @@ mod get;
 mod import;
 mod level;
 mod list;
+mod log;
 mod manuals;
+mod node_signals;
 mod output;
 mod pages;
 mod put;
@@ -79,6 +81,8 @@ enum Command {
     /// Make, show and revoke the tokens with which clients call
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Show or change what a running node logs
+    Log(log::LogArgs),
     /// Measure how many requests nodes answer, and how fast
     Bench(Box<bench::BenchArgs>),
     /// Check a settings file without starting anything
@@ -120,6 +124,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Cluster(command) => cluster::run(command).await,
         Command::Cert(command) => cert::run(command).await,
         Command::Token(command) => token::run(command).await,
+        Command::Log(args) => log::run(args).await,
         Command::Bench(args) => bench::run(*args).await,
         Command::CheckConfig(args) => check_config::run(&args),
         Command::Completions(args) => manuals::completions(&args, Cli::command()),

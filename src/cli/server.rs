@@ -1,24 +1,26 @@
 //! `starling server`.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use rustix::process::set_parent_process_death_signal;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getppid, getrlimit, setrlimit};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
-use super::exit::{Outcome, WrongUsage};
-use super::signals::StopSignals;
-use crate::config::{Loaded, MemoryLimit, Overrides, Settings};
-use crate::server::{NewCluster, Start, invited, return_freed_memory};
+use super::exit::{self, Outcome, WrongUsage};
+use super::node_signals::NodeSignals;
+use super::output::tell;
+use crate::config::{Loaded, LogFormat, MemoryLimit, Overrides, Settings};
+use crate::server::{Controls, NewCluster, Start, invited, return_freed_memory};
 use crate::telemetry;
 use crate::tls::invitation::Invitation;
 use crate::types::NodeId;
 
 /// Runs a node until SIGTERM. Settings come from the file, then from the environment
-/// (STARLING_HTTP, ...), then from these flags; the later wins.
+/// (STARLING_HTTP, ...), then from these flags; the later wins. SIGHUP reloads log.filter.
 #[derive(Args, Debug)]
 pub(super) struct ServerArgs {
     /// The settings file
@@ -81,6 +83,20 @@ pub(super) struct ServerArgs {
 }
 
 pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
+    let file = args.config.clone();
+    let mut format = None;
+    let Err(error) = serve(args, &mut format).await else { return Ok(Outcome::Done) };
+    match format.unwrap_or_else(|| LogFormat::load(file.as_deref(), std::env::vars_os())) {
+        LogFormat::Text => Err(error),
+        LogFormat::Json => {
+            tell!("{}", telemetry::tracing::last_json_line(&exit::in_one_line(&error)));
+            Ok(Outcome::Code(exit::of_failure(&error)))
+        }
+    }
+}
+
+/// Runs the node. Sets `format` once the log is set up.
+async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Result<()> {
     if let Some(parent) = args.parent_pid {
         end_with(parent)?;
     }
@@ -94,7 +110,9 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
             args.load(Overrides { invited, ..flags.clone() })?
         }
     };
-    telemetry::tracing::init(&loaded.settings.log)?;
+    let log = telemetry::tracing::init(&loaded.settings.log)?;
+    *format = Some(loaded.settings.log.format);
+    log_start(&loaded.settings);
     if let Some(invitation) = &invitation {
         invited::accept(invitation, &loaded.settings).await?;
         loaded = args.load(flags)?;
@@ -108,9 +126,26 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
         warn!("{warning}");
     }
     raise_file_limit();
-    let mut stop = StopSignals::catch().context("can't catch signals")?;
-    crate::server::run(settings, start, async move { stop.received().await }).await?;
-    Ok(Outcome::Done)
+    let signals = NodeSignals::catch().context("can't catch signals")?;
+    let controls = Arc::new(Controls::new(log));
+    let (signalled, delay) = (Arc::clone(&controls), settings.shutdown_delay);
+    let stop =
+        async move { signals.until_stop(&signalled, delay, || args.reload(&signalled)).await };
+    crate::server::run(settings, start, controls, stop).await
+}
+
+fn log_start(settings: &Settings) {
+    let data_dir = std::path::absolute(&settings.data_dir);
+    info!(
+        version = env!("CARGO_PKG_VERSION"),
+        id = %settings.id,
+        http = %settings.http,
+        peer = %settings.peer,
+        advertise_http = %settings.advertise_http,
+        advertise_peer = %settings.advertise_peer,
+        data_dir = %data_dir.as_ref().unwrap_or(&settings.data_dir).display(),
+        "starting"
+    );
 }
 
 impl ServerArgs {
@@ -141,6 +176,14 @@ impl ServerArgs {
             auth: self.auth.clone(),
             cors_origins: self.cors_origins.clone(),
         }
+    }
+
+    /// Reads the settings again, and applies those that can change without a restart.
+    fn reload(&self, controls: &Controls) {
+        let loaded = self.load(self.flags()).inspect_err(|error| {
+            error!(error = exit::in_one_line(error), "the settings were not reloaded");
+        });
+        controls.reload(loaded.as_ref().ok().map(|loaded| &loaded.settings));
     }
 
     fn load(&self, flags: Overrides) -> anyhow::Result<Loaded> {

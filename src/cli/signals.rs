@@ -46,7 +46,7 @@ async fn next(signal: Option<&mut Signal>) {
 }
 
 /// Whether SIGHUP, the lowest bit of the mask of ignored signals, is ignored: see proc(5).
-fn ignores_hangup() -> bool {
+pub(super) fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());

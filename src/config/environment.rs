@@ -36,6 +36,7 @@ pub(super) const KEYS: [&str; 61] = [
     "header_timeout",
     "body_timeout",
     "idle_timeout",
+    "shutdown_delay",
     "gc_grace",
     "allow_short_gc_grace",
     "upgrade_hold",

@@ -12,11 +12,12 @@ use super::file;
 use super::invitation;
 use super::section::{Findings, Section};
 use super::settings::{
-    BucketSettings, HintSettings, InitialNode, LogSettings, MembershipSettings, RepairSettings,
-    Secret, Settings, StorageSettings, StreamingSettings, TlsSettings, TraceSettings,
+    BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings, MembershipSettings,
+    RepairSettings, Secret, Settings, StorageSettings, StreamingSettings, TlsSettings,
+    TraceSettings,
 };
 use super::value::{
-    Count, FromValue, SecretOrNone, ServiceName, Share, Size, Sourced, Table, Value,
+    Count, DurationOrZero, FromValue, SecretOrNone, ServiceName, Share, Size, Sourced, Table, Value,
 };
 use crate::peer::PeerAddress;
 use crate::types::{Bucket, NodeId, WebOrigin};
@@ -114,6 +115,20 @@ impl Settings {
     }
 }
 
+impl LogFormat {
+    /// Reads `log.format` alone, so that errors in other settings can be reported in that format.
+    pub fn load(
+        file: Option<&Path>,
+        environment: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Self {
+        let mut findings = Findings::default();
+        let mut table = file.map(|p| file::read(p, &mut findings.errors)).unwrap_or_default();
+        environment::overlay(&mut table, environment);
+        let mut root = Section::new(String::new(), Origin::Default, table, &mut findings);
+        root.take_section("log").take("format").unwrap_or_default()
+    }
+}
+
 fn read(mut root: Section<'_>) -> Settings {
     let http = root.take_or("http", ([127, 0, 0, 1], 7070).into());
     let peer = root.take_or("peer", ([127, 0, 0, 1], 7071).into());
@@ -147,6 +162,7 @@ fn read(mut root: Section<'_>) -> Settings {
         header_timeout: root.take_or("header_timeout", Duration::from_secs(10)),
         body_timeout: root.take_or("body_timeout", Duration::from_secs(10)),
         idle_timeout: root.take_or("idle_timeout", LEAST_IDLE),
+        shutdown_delay: root.take_or("shutdown_delay", DurationOrZero(Duration::ZERO)).0,
         gc_grace: root.take_or("gc_grace", Duration::from_secs(3_600)),
         allow_short_gc_grace: root.take_or("allow_short_gc_grace", false),
         upgrade_hold: root.take_or("upgrade_hold", Duration::from_secs(24 * 3_600)),

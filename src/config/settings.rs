@@ -88,6 +88,8 @@ pub struct Settings {
     pub body_timeout: Duration,
     /// `idle_timeout`: how long a connection stays open without a request. Default and least 75 s.
     pub idle_timeout: Duration,
+    /// `shutdown_delay`: how long the node still serves after SIGTERM, while `/readyz` returns 503. Default 0.
+    pub shutdown_delay: Duration,
     /// `gc_grace`: how long a deletion is kept before it is purged; at least twice the longest
     /// request timeout, which is 60 s. Default 1 h.
     pub gc_grace: Duration,

@@ -253,6 +253,21 @@ impl FromValue for Duration {
     }
 }
 
+/// A duration that may be zero.
+pub(super) struct DurationOrZero(pub(super) Duration);
+
+impl FromValue for DurationOrZero {
+    const EXPECTED: &'static str =
+        "must be a text with a unit, such as \"500ms\", \"5s\" or \"0s\"";
+
+    fn from_value(value: &Value) -> Option<Self> {
+        match number_and_unit(value.as_text()?)? {
+            (0, "ms" | "s" | "m" | "h") => Some(Self(Duration::ZERO)),
+            _ => Duration::from_value(value).map(Self),
+        }
+    }
+}
+
 /// Splits `10s` or `8 MiB`.
 fn number_and_unit(text: &str) -> Option<(u64, &str)> {
     let text = text.trim();

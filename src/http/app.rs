@@ -4,6 +4,7 @@
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::extract::Request;
@@ -29,6 +30,7 @@ use super::router::{self, Group, Route};
 use super::shedding::Refusals;
 use super::shown::Shown;
 use super::{audit, headers, preconditions, target, trace};
+use crate::api::log::LogView;
 use crate::node::memory::{PATIENCE, SMALL_BYTES, Share};
 use crate::node::operation::{Caller, OperationError, Scope, Service};
 use crate::node::view::NodeRole;
@@ -38,7 +40,7 @@ use crate::types::{Bucket, KeyPath, ReplicationFactor, RequestId};
 /// The longest request target that is served.
 pub const MAX_TARGET_BYTES: usize = 16 * 1024;
 
-/// Collects the metrics of the API.
+/// The process around the node: its metrics, its logs, and whether it is about to stop.
 pub trait Observer: Send + Sync + 'static {
     /// A request was answered. `level` is the level's name, `count` if the client asked for a
     /// number, `default` if it asked for none, and empty if the request has no level. `outcome` is
@@ -68,6 +70,20 @@ pub trait Observer: Send + Sync + 'static {
 
     /// All metrics of the node, in Prometheus's text format.
     fn metrics_text(&self) -> String;
+
+    /// Whether the process will stop after `shutdown_delay`.
+    fn is_draining(&self) -> bool {
+        false
+    }
+
+    /// What the process logs.
+    fn log(&self) -> LogView;
+
+    /// Changes what it logs. `None` returns to the filter of the settings.
+    ///
+    /// # Errors
+    /// What is wrong with the filter.
+    fn set_log_filter(&self, filter: Option<&str>) -> Result<(), String>;
 }
 
 /// The state that all requests of the API share.
@@ -85,6 +101,8 @@ pub struct App {
     pub(super) admission: Arc<Admission>,
     pub(super) refusals: Refusals,
     pub(super) strangers: Strangers,
+    /// The port is closed: each response ends its connection.
+    pub(super) is_closing: AtomicBool,
 }
 
 /// The API, as each connection needs it.
@@ -197,6 +215,7 @@ impl App {
             admission,
             refusals: Refusals::default(),
             strangers: Strangers::default(),
+            is_closing: AtomicBool::new(false),
         }
     }
 
@@ -244,7 +263,7 @@ impl App {
             outcome,
             started.elapsed().as_secs_f64(),
         );
-        if !body.skip().await {
+        if !body.skip().await || self.is_closing.load(Ordering::Relaxed) {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         answer::into_response(answer)

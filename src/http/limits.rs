@@ -19,6 +19,8 @@ pub struct HttpLimits {
     pub idle_timeout: Duration,
     /// How fast a large value has to be sent or taken while others wait for the memory that it holds.
     pub least_bytes_per_second: u32,
+    /// How long open connections can still send a request when the server stops.
+    pub last_requests: Duration,
 }
 
 impl Default for HttpLimits {
@@ -31,6 +33,7 @@ impl Default for HttpLimits {
             body_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
             least_bytes_per_second: 256 << 10,
+            last_requests: Duration::ZERO,
         }
     }
 }

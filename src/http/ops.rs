@@ -1,12 +1,14 @@
-//! What operators and machines ask: health, readiness, metrics, errors explained.
+//! What operators and machines ask: health, readiness, metrics, the log's filter, errors explained.
 
-use http::HeaderValue;
+use http::{HeaderValue, Method};
 
 use super::answer::{self, Answer};
 use super::app::{App, Call};
+use super::body::RequestBody;
 use super::error::{self, Code, Failure};
-use super::query;
+use super::{audit, json, query};
 use crate::api::health::Status;
+use crate::api::log::LogChange;
 use crate::node::view::Readiness;
 
 /// Prometheus's text format.
@@ -27,6 +29,10 @@ pub async fn health(call: &Call<'_>) -> Result<Answer, Failure> {
 /// `not-ready`.
 pub async fn readiness(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
+    if app.observer.is_draining() {
+        let detail = "the node is about to stop; send requests to other nodes";
+        return Err(Failure::new(Code::NotReady, detail));
+    }
     match app.service.readiness() {
         Readiness::Ready => Ok(answer::json(&Status { status: "ready".into() })),
         Readiness::NotReady(why) => Err(Failure::new(Code::NotReady, why)),
@@ -41,6 +47,35 @@ pub async fn metrics(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let text = app.observer.metrics_text();
     Ok(answer::with_type(HeaderValue::from_static(METRICS_TYPE), text))
+}
+
+/// `GET /v1/log`.
+///
+/// # Errors
+/// `invalid-parameter`.
+pub async fn log(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    Ok(answer::json(&app.observer.log()))
+}
+
+/// `PUT /v1/log` sets the filter. `DELETE /v1/log` returns to that of the settings.
+///
+/// # Errors
+/// `unsupported-media-type`, `value-too-large`, `invalid-request`.
+pub async fn change_log(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    let change: Option<LogChange> = match call.head.method {
+        Method::PUT => Some(json::parse(call, body).await?),
+        _ => None,
+    };
+    call.subject = change.as_ref().map(audit::summary);
+    let set = app.observer.set_log_filter(change.as_ref().map(|change| change.filter.as_str()));
+    set.map_err(|why| Failure::new(Code::InvalidRequest, why))?;
+    Ok(answer::json(&app.observer.log()))
 }
 
 /// `GET /errors/{code}`.

@@ -112,13 +112,17 @@ const REPAIR: &[Operation] = &[
     (READ, Need::Known, |app, call, _| Box::pin(cluster::repair(app, call))),
     (POST, TO_RULE, |app, call, _| Box::pin(cluster::begin_repair(app, call))),
 ];
+const LOG: &[Operation] = &[
+    (READ, Need::Known, |app, call, _| Box::pin(ops::log(app, call))),
+    (CHANGE, TO_RULE, |app, call, body| Box::pin(ops::change_log(app, call, body))),
+];
 const TOKENS: &[Operation] = &[
     (READ, Need::AdminAlways, |app, call, _| Box::pin(tokens::list(app, call))),
     (POST, Need::AdminAlways, |app, call, body| Box::pin(tokens::create(app, call, body))),
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 32] = [
+pub static ROUTES: [Route; 33] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -180,6 +184,7 @@ pub static ROUTES: [Route; 32] = [
         Group::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(cluster::tasks(app, call)))],
     ),
+    route("/v1/log", Group::Cluster, LOG),
     route("/v1/tokens", Group::Access, TOKENS),
     route(
         "/v1/tokens/{id}",

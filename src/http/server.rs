@@ -89,7 +89,11 @@ pub async fn serve(
         () = server.accept_all(&listener) => {}
         () = app.admission.watch(|load| app.observer.load(load)) => {}
     }
-    drop(listener);
+    if limits.last_requests.is_zero() {
+        drop(listener);
+    } else {
+        server.take_last_requests(listener).await;
+    }
     stopped.send_replace(true);
     // Each connection holds a sender; nothing is ever sent.
     drop(server);
@@ -157,6 +161,27 @@ impl Server {
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
+        }
+    }
+
+    /// Closes the port, and lets open connections send one more request. Closing a connection that looks idle could
+    /// cut a request that is on its way.
+    async fn take_last_requests(&self, listener: TcpListener) {
+        const LOOK_EVERY: Duration = Duration::from_millis(10);
+        let app = &self.api.app;
+        app.is_closing.store(true, Ordering::Relaxed);
+        // Closing the port resets the connections that still wait to be accepted.
+        if let Ok(listener) = listener.into_std() {
+            for (stream, _) in std::iter::from_fn(|| listener.accept().ok()).take(BACKLOG as usize)
+            {
+                let stream =
+                    stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
+                stream.into_iter().for_each(|stream| self.take(stream));
+            }
+        }
+        let end = Instant::now() + app.limits.last_requests;
+        while self.open.load(Ordering::Relaxed) > 0 && Instant::now() < end {
+            sleep(LOOK_EVERY).await;
         }
     }
 

@@ -245,6 +245,10 @@ impl Node {
                     );
                 }
                 match &self.unheard(&layout)[..] {
+                    [] if self.overview.reaches_no_quorum(&layout) => {
+                        "this node reaches no quorum: it is cut off, or most other nodes are down"
+                            .into()
+                    }
                     [] => return Readiness::Ready,
                     unheard => format!("waiting to hear from {}", unheard.join(", ")),
                 }

@@ -1,7 +1,10 @@
 //! Opening the store of a node, and emptying it where it is to be rebuilt.
 
 use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,12 +114,26 @@ pub(super) async fn open_store(
         min_free_bytes: settings.storage.min_free_bytes,
         ..RocksOptions::default()
     };
-    let open = move || RocksStore::open_without(&dir, &options, damaged);
+    let open =
+        move || RocksStore::open_without(&dir, &options, damaged).inspect(|_| keep_private(&dir));
     let store = Arc::new(tokio::task::spawn_blocking(open).await??);
     if let Recovery::CutShort(cause) = store.recovery() {
         tracing::error!(%cause, "the log of the store was damaged: what was lost is taken in from the other replicas");
     }
     Ok(store)
+}
+
+/// Takes all rights on the data directory from everybody except its owner.
+fn keep_private(dir: &Path) {
+    const OF_OTHERS: u32 = 0o077;
+    let restricted = fs::metadata(dir).and_then(|found| match found.permissions().mode() {
+        mode if mode & OF_OTHERS == 0 => Ok(()),
+        mode => fs::set_permissions(dir, Permissions::from_mode(mode & !OF_OTHERS)),
+    });
+    // A volume of a container often belongs to another user. That is no reason not to serve.
+    if let Err(error) = restricted {
+        tracing::warn!(dir = %dir.display(), %error, "other users may be able to read the data directory");
+    }
 }
 
 /// Reopens a store that was closed for a restart of its node. Tries again while the disk refuses that, or

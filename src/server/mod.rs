@@ -1,9 +1,11 @@
 //! A node on a real machine: its files, its sockets, its signals.
 
 mod admin_token;
+mod controls;
 mod data_directory;
 mod freed_memory;
 pub mod invited;
+mod observer;
 mod pid_file;
 mod samples;
 mod security;
@@ -19,12 +21,14 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admin_token::AdminTokenFile;
+pub use self::controls::Controls;
 use self::data_directory::{empty, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
+use self::observer::ProcessObserver;
 use self::pid_file::PidFile;
 use self::samples::{
-    MetricsObserver, register_certificate_samples, register_memory_samples,
-    register_repair_samples, register_samples,
+    register_certificate_samples, register_memory_samples, register_repair_samples,
+    register_samples,
 };
 use self::security::{open_credentials, peer_options, warn_of_open_ports};
 use crate::config::Settings;
@@ -44,6 +48,9 @@ use crate::types::Release;
 /// How long requests that were begun may take once a stop was asked for. With the node's own drain
 /// this stays below the 10 s that a stop may take in all.
 const REQUESTS_DRAIN: Duration = Duration::from_secs(3);
+
+/// How long open connections can still send a request at the end of `shutdown_delay`. Part of [`REQUESTS_DRAIN`].
+const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
 /// What is left for answers to peers once the node has stopped.
 const PEERS_DRAIN: Duration = Duration::from_millis(500);
@@ -67,6 +74,7 @@ pub enum Start {
 pub async fn run(
     settings: Settings,
     start: Start,
+    controls: Arc<Controls>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
     let settings = Arc::new(settings);
@@ -77,7 +85,8 @@ pub async fn run(
     let credentials = open_credentials(&settings).await?;
     let listeners = Listeners::open(&settings, credentials.as_ref())?;
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let ended = run_listening(&settings, credentials.as_ref(), listeners, start, stop).await;
+    let credentials = credentials.as_ref();
+    let ended = run_listening(&settings, credentials, listeners, start, &controls, stop).await;
     if let (Err(error), Some(file)) = (&ended, pid_file)
         && matches!(error.downcast_ref(), Some(OpenError::Locked { .. }))
     {
@@ -92,6 +101,7 @@ async fn run_listening(
     credentials: Option<&Arc<Credentials>>,
     mut listeners: Listeners,
     start: Start,
+    controls: &Arc<Controls>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<()> {
     tokio::pin!(stop);
@@ -112,7 +122,7 @@ async fn run_listening(
         let opened = answering(&answers, &listeners.clients, opening, stop.as_mut()).await?;
         let Some(running) = opened else { return Ok(()) };
         let ended = match running {
-            Ok(running) => running.serve(listeners, stop.as_mut(), rests.next()).await,
+            Ok(running) => running.serve(listeners, controls, stop.as_mut(), rests.next()).await,
             Err(error) => {
                 // The ports are bound again below.
                 drop(listeners);
@@ -341,6 +351,7 @@ impl Running {
     async fn serve(
         mut self,
         listeners: Listeners,
+        controls: &Arc<Controls>,
         mut stop: Pin<&mut impl Future<Output = ()>>,
         rest: Duration,
     ) -> anyhow::Result<Ended> {
@@ -351,11 +362,11 @@ impl Running {
             // An error means that the sender is gone, which is a stop too.
             drop(stopped.wait_for(|stopped| *stopped).await);
         };
+        let observer = ProcessObserver::new(&self.settings.id, &self.metrics, &self.node, controls);
         let clients = tokio::spawn(http::serve(
             listeners.clients,
             Arc::new(Arc::clone(&self.node)) as Arc<dyn Service>,
-            Arc::new(MetricsObserver(Arc::clone(&self.metrics), Arc::clone(&self.node)))
-                as Arc<dyn Observer>,
+            Arc::new(observer) as Arc<dyn Observer>,
             self.limits(),
             origins(&self.settings),
             wait(stopped),
@@ -440,6 +451,7 @@ impl Running {
             header_timeout: self.settings.header_timeout,
             body_timeout: self.settings.body_timeout,
             idle_timeout: self.settings.idle_timeout,
+            last_requests: LAST_REQUESTS.min(self.settings.shutdown_delay),
             ..HttpLimits::default()
         }
     }

@@ -1,9 +1,7 @@
-//! The metrics of the store, the peers and repair, and the observer by which the HTTP API reports its own.
+//! The metrics of the store, the peers and repair.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::http::{Load, Observer};
 use crate::node::Node;
 use crate::node::operation::Service as _;
 use crate::node::view::RepairView;
@@ -165,44 +163,4 @@ pub(super) fn register_memory_samples(metrics: &Metrics, node: &Arc<Node>) {
         )]
     };
     metrics.register_samples(held);
-}
-
-/// Records what the HTTP API reports: in the metrics, and for what the node says of itself.
-pub(super) struct MetricsObserver(pub(super) Arc<Metrics>, pub(super) Arc<Node>);
-
-impl Observer for MetricsObserver {
-    fn request_finished(
-        &self,
-        operation: &'static str,
-        level: &'static str,
-        outcome: &'static str,
-        seconds: f64,
-    ) {
-        self.0.request_finished(operation, level, outcome, seconds);
-        self.1.request_finished(operation, outcome, Duration::from_secs_f64(seconds));
-    }
-
-    fn connection_opened(&self) {
-        self.0.connection_opened();
-    }
-
-    fn connection_closed(&self) {
-        self.0.connection_closed();
-    }
-
-    fn connection_refused(&self) {
-        self.0.connection_refused();
-    }
-
-    fn access_refused(&self, is_served: bool) {
-        self.0.access_refused(is_served);
-    }
-
-    fn load(&self, Load { limit, in_flight }: Load) {
-        self.0.load(limit, in_flight);
-    }
-
-    fn metrics_text(&self) -> String {
-        self.0.encode()
-    }
 }

@@ -151,7 +151,8 @@ async fn lines(format: LogFormat) -> Vec<String> {
     let log = Log::default();
     let writer = log.clone();
     let settings = LogSettings { format, filter: "info".into() };
-    let subscriber = subscriber(&settings, move || writer.clone(), false).expect("a right filter");
+    let (subscriber, _) =
+        subscriber(&settings, move || writer.clone(), false).expect("a right filter");
     let _logging = ::tracing::dispatcher::set_default(&subscriber);
     let request_id = RequestId::parse("order-17").expect("valid");
     let work = async {
@@ -177,4 +178,23 @@ async fn each_line_about_a_request_has_its_id_once() {
     assert_eq!(ids, [&Value::from("order-17"), &Value::from("told"), &Value::Null]);
     assert_eq!(json[0]["message"], "reading failed");
     assert_eq!(json[0]["key"], "k");
+}
+
+#[test]
+fn the_filter_changes_while_the_process_runs_and_a_misspelt_level_changes_nothing() {
+    let log = Log::default();
+    let writer = log.clone();
+    let settings = LogSettings { format: LogFormat::Text, filter: "info".into() };
+    let (subscriber, filter) =
+        subscriber(&settings, move || writer.clone(), false).expect("a right filter");
+    let _logging = ::tracing::dispatcher::set_default(&subscriber);
+    filter.set(Some("warn,starling=debug")).expect("a right filter");
+    for wrong in ["dbug", "", "info,", "starling=loud"] {
+        assert!(filter.set(Some(wrong)).is_err(), "{wrong:?}");
+    }
+    assert_eq!(filter.texts().present, "warn,starling=debug");
+    filter.set(None).expect("it was right before");
+    assert_eq!(filter.texts().present, "info");
+    filter.configure("error").expect("a right filter");
+    assert_eq!((&*filter.texts().present, &*filter.texts().configured), ("error", "error"));
 }

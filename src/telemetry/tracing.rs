@@ -1,63 +1,149 @@
 //! Logs: to stderr, as text for people or one JSON object a line for machines.
 
 use std::io::{self, IsTerminal};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tracing::Dispatch;
-use tracing_subscriber::EnvFilter;
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::ParseError;
-use tracing_subscriber::fmt::{MakeWriter, format};
+use tracing_subscriber::fmt::{self, MakeWriter, format};
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use super::lines::WithRequestId;
 use crate::config::{LogFormat, LogSettings};
 
-/// Why logging could not be set up.
+/// Why logging could not be set up or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The filter can't be read.
     #[error("log.filter is wrong: {0}")]
     Filter(#[from] ParseError),
+    /// A part of the filter is probably a misspelt level.
+    #[error(
+        "{0:?} is no level; use error, warn, info, debug or trace, or a filter such as info,starling::peer=debug"
+    )]
+    NoLevel(String),
     /// The process logs already.
     #[error("logging is set up already: {0}")]
     Twice(#[from] TryInitError),
+    /// The log no longer exists.
+    #[error("the log can't be changed: {0}")]
+    Gone(#[from] reload::Error),
+}
+
+/// Changes what a running process logs.
+#[derive(Debug)]
+pub struct LogFilter {
+    handle: reload::Handle<EnvFilter, Registry>,
+    texts: Mutex<FilterTexts>,
+}
+
+/// The filters of a process, as they were written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilterTexts {
+    /// The filter in effect.
+    pub present: String,
+    /// The value of `log.filter`.
+    pub configured: String,
+}
+
+impl LogFilter {
+    /// The filter in effect, and that of the settings.
+    pub fn texts(&self) -> FilterTexts {
+        self.lock().clone()
+    }
+
+    /// Uses a filter until the next change. `None` returns to `log.filter`.
+    ///
+    /// # Errors
+    /// [`LogError`]; the filter then stays as it was.
+    pub fn set(&self, filter: Option<&str>) -> Result<(), LogError> {
+        // A word that is no level counts as the name of a module. A typing error would silence the log.
+        let is_no_level = |part: &&str| {
+            part.is_empty() || (!part.contains('=') && part.parse::<LevelFilter>().is_err())
+        };
+        if let Some(part) = filter.and_then(|text| text.split(',').find(is_no_level)) {
+            return Err(LogError::NoLevel(part.to_owned()));
+        }
+        let mut texts = self.lock();
+        let filter = filter.unwrap_or(&texts.configured).to_owned();
+        self.handle.reload(EnvFilter::try_new(&filter)?)?;
+        texts.present = filter;
+        Ok(())
+    }
+
+    /// Uses a new value of `log.filter`.
+    ///
+    /// # Errors
+    /// [`LogError`]; the filter then stays as it was.
+    pub fn configure(&self, filter: &str) -> Result<(), LogError> {
+        let mut texts = self.lock();
+        self.handle.reload(EnvFilter::try_new(filter)?)?;
+        *texts = FilterTexts { present: filter.to_owned(), configured: filter.to_owned() };
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, FilterTexts> {
+        self.texts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Sets up logging for the whole process; to be called once.
 ///
 /// # Errors
 /// [`LogError`].
-pub fn init(settings: &LogSettings) -> Result<(), LogError> {
+pub fn init(settings: &LogSettings) -> Result<LogFilter, LogError> {
     let has_colours = io::stderr().is_terminal();
-    subscriber(settings, io::stderr, has_colours)?.try_init()?;
-    Ok(())
+    let (subscriber, filter) = subscriber(settings, io::stderr, has_colours)?;
+    subscriber.try_init()?;
+    if settings.format == LogFormat::Json {
+        // The default hook writes plain text.
+        std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
+    }
+    Ok(filter)
 }
 
-/// What writes the lines.
+/// Builds the subscriber that writes the lines.
 pub(super) fn subscriber<W>(
     settings: &LogSettings,
     writer: W,
     has_colours: bool,
-) -> Result<Dispatch, ParseError>
+) -> Result<(Dispatch, LogFilter), ParseError>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    let filter = EnvFilter::try_new(&settings.filter)?;
+    let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&settings.filter)?);
+    let filtered = Registry::default().with(filter);
     let format = settings.format;
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let layer = fmt::layer()
         .with_writer(writer)
         .with_ansi(has_colours)
         // It would say on stderr that stderr takes nothing, and panic.
         .log_internal_errors(false);
-    Ok(match format {
+    let subscriber = match format {
         LogFormat::Text => {
             let lines = format::format().with_ansi(has_colours);
-            Dispatch::new(builder.event_format(WithRequestId { lines, format }).finish())
+            Dispatch::new(filtered.with(layer.event_format(WithRequestId { lines, format })))
         }
         LogFormat::Json => {
             let lines = format::json().flatten_event(true);
-            let builder = builder.json().event_format(WithRequestId { lines, format });
-            Dispatch::new(builder.finish())
+            Dispatch::new(filtered.with(layer.json().event_format(WithRequestId { lines, format })))
         }
-    })
+    };
+    let texts =
+        FilterTexts { present: settings.filter.clone(), configured: settings.filter.clone() };
+    Ok((subscriber, LogFilter { handle, texts: Mutex::new(texts) }))
+}
+
+/// The last line of a JSON log. It is written directly, because the log may not be set up, or may filter errors out.
+pub fn last_json_line(error: &str) -> String {
+    use fmt::time::FormatTime as _;
+    let mut now = String::new();
+    fmt::time::SystemTime
+        .format_time(&mut format::Writer::new(&mut now))
+        .expect("a String takes any text");
+    let line = serde_json::json!({"timestamp": now, "level": "ERROR", "message": error, "target": "starling"});
+    line.to_string()
 }

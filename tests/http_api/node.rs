@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use starling::api::log::LogView;
 use starling::http::{HttpLimits, Load, Observer, Origins, listen, serve};
 use starling::node::memory::Memory;
 use starling::node::operation::{
@@ -552,6 +553,15 @@ impl Observer for Counts {
 
     fn metrics_text(&self) -> String {
         "# TYPE starling_up gauge\nstarling_up 1\n".into()
+    }
+
+    fn log(&self) -> LogView {
+        let node = NodeId::new("node-1").expect("valid");
+        LogView { node, filter: "info".into(), configured: "info".into() }
+    }
+
+    fn set_log_filter(&self, _: Option<&str>) -> Result<(), String> {
+        Ok(())
     }
 }
 

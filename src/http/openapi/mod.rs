@@ -7,6 +7,7 @@ mod certificates;
 mod documents;
 mod keys;
 mod lists;
+mod operators;
 mod parts;
 mod schemas;
 
@@ -46,6 +47,7 @@ pub fn describe() -> Value {
         certificates::certificates(),
         access::tokens(),
         operations(),
+        operators::operators(),
         documents::documents(),
     ];
     let mut paths: serde_json::Map<String, Value> = paths.into_iter().flatten().collect();
@@ -302,7 +304,7 @@ fn operations() -> Paths {
             "/readyz".into(),
             plain(
                 "getReadiness",
-                "Whether the node can serve",
+                "Whether the node should get requests: it serves, reaches a quorum, and is not about to stop",
                 reply("It can", "Status"),
                 &[400, 405, 503],
             ),

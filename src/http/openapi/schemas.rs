@@ -14,6 +14,7 @@ use crate::api::health::Status;
 use crate::api::index::Index;
 use crate::api::invitations::{Certified, InvitationView, NewInvitation, Redemption, RevokedView};
 use crate::api::keys::KeysView;
+use crate::api::log::{LogChange, LogView};
 use crate::api::problem::{ErrorPage, Problem};
 use crate::api::repair::{RepairBegun, RepairView};
 use crate::api::siblings::Siblings;
@@ -32,13 +33,13 @@ pub fn schemas() -> Value {
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();
     define!(requests:
         Batch<'_>, BatchOperation<'_>, BucketChange, BucketPatch, ChangeRequest, NewInvitation, RecoverRequest, Redemption,
-        TokenRequest,
+        LogChange, TokenRequest,
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
-        Siblings, Status, TasksView, TokensView, Upgraded,
+        LogView, Siblings, Status, TasksView, TokensView, Upgraded,
     );
     let mut all = requests.take_definitions(true);
     all.extend(answers.take_definitions(true));

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use self::alarms::Alarms;
-use self::copies::Counted;
+use self::copies::{Counted, Lacking};
 use crate::node::below::Below;
 use crate::node::cluster::Topology;
 use crate::node::disk::Disk;
@@ -52,6 +52,8 @@ pub struct Overview {
     begun: Instant,
     alarms: Alarms,
     copies: Counted,
+    /// The copies on nodes that are up, complete or not.
+    reached: Counted,
     own: Mutex<Option<(Instant, Status)>>,
     /// What the other nodes said last.
     said: Mutex<BTreeMap<NodeId, Said>>,
@@ -80,6 +82,7 @@ impl Overview {
             begun: Instant::now(),
             alarms: Alarms::new(&runtime.metrics),
             copies: Counted::default(),
+            reached: Counted::default(),
             own: Mutex::default(),
             said: Mutex::default(),
             asked: tokio::sync::Mutex::default(),
@@ -92,6 +95,17 @@ impl Overview {
             replica,
             peers,
         }
+    }
+
+    /// Whether this node sees no majority of the nodes, and no quorum of most partitions. If only some partitions lack
+    /// a quorum, other nodes would serve clients no better.
+    pub fn reaches_no_quorum(&self, layout: &Layout) -> bool {
+        let down = layout.others().filter(|peer| !peer.is_up()).count();
+        if 2 * down < layout.peers.len() {
+            return false;
+        }
+        let left = &self.reached.of(layout, Lacking::default()).left;
+        2 * left.without_quorum > left.partitions
     }
 
     /// Asks all nodes that are up how they are, unless they were asked a moment ago.

@@ -206,6 +206,8 @@ async fn readiness_waits_until_it_is_known_who_is_up() {
     world.crash(1);
     world.start(&[1]).await;
     assert!(matches!(world.member(1).node.readiness_view(), Readiness::NotReady(_)));
+    world.start(&[2]).await;
+    assert!(matches!(world.member(2).node.readiness_view(), Readiness::NotReady(_)));
     world.settle().await;
     assert_eq!(world.member(1).node.readiness_view(), Readiness::Ready);
 }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use super::topology::{join, three_and_a_candidate, write_all};
 use super::world::{World, id, keys, path};
 use crate::node::operation::{BucketChange, ChangeRequest, OperationError, Service};
-use crate::node::view::{ClusterView, CopiesView, NodeState, NodeView, PhaseView, Severity};
+use crate::node::view::{
+    ClusterView, CopiesView, NodeState, NodeView, PhaseView, Readiness, Severity,
+};
 use crate::storage::Space;
 use crate::storage::schema::record_key;
 use crate::types::{Bucket, KeyPath, Level, Release, Weight};
@@ -83,6 +85,21 @@ async fn nodes_that_go_down_are_named_with_what_to_do() {
     says(&world, 1, "Data can't be reached. node-1 sees 1 of 3 nodes: is it cut off?").await;
     world.start(&[2, 3]).await;
     says(&world, 1, WELL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_not_ready_while_most_partitions_have_no_quorum() {
+    let is_ready = |world: &World| world.member(1).node.readiness() == Readiness::Ready;
+    let mut world = World::new(5).started().await;
+    world.settle().await;
+    world.crash(4);
+    world.crash(5);
+    says(&world, 1, "Data is at risk. Start node-4 or node-5 now.").await;
+    assert!(is_ready(&world), "the majority serves most keys");
+    world.crash(3);
+    world.within(30, "the minority is not ready", |world| !is_ready(world)).await;
+    world.start(&[3]).await;
+    world.within(30, "the majority is ready again", is_ready).await;
 }
 
 #[tokio::test(start_paused = true)]

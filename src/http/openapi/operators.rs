@@ -1,0 +1,27 @@
+//! The description of the calls with which operators look at one node.
+
+use serde_json::Value;
+
+use super::parts::{json_body, parameters, reply, with_errors};
+use super::{Paths, operation, reading};
+
+/// Their paths.
+pub fn operators() -> Paths {
+    vec![("/v1/log".into(), log())]
+}
+
+fn call(id: &str, summary: &str, response: Value, errors: &[u16]) -> Value {
+    operation("operations", id, summary, parameters(&["RequestId"]), with_errors(response, errors))
+}
+
+fn log() -> Value {
+    let filter = || reply("The filter", "Log");
+    let mut log = reading(call("getLog", "What this node logs", filter(), &[400, 405, 429]));
+    let summary = "Change what this node logs, until its next restart or SIGHUP";
+    let mut put = call("putLog", summary, filter(), &[400, 405, 408, 413, 415, 429]);
+    put["requestBody"] = json_body("LogChange");
+    log.insert("put".into(), put);
+    let summary = "Return to the filter of the settings";
+    log.insert("delete".into(), call("deleteLog", summary, filter(), &[400, 405, 429]));
+    log.into()
+}

@@ -1,0 +1,40 @@
+//! What signals and operators change in a running process. It outlives a node whose store is reopened.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::config::Settings;
+use crate::telemetry::tracing::LogFilter;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Controls {
+    is_draining: AtomicBool,
+    /// `None` in a process that has no log.
+    pub(super) log: Option<LogFilter>,
+}
+
+impl Controls {
+    /// The controls of a process with this log.
+    pub fn new(log: LogFilter) -> Self {
+        Self { log: Some(log), ..Self::default() }
+    }
+
+    /// From now on `/readyz` returns 503. Requests are still served.
+    pub fn begin_draining(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Applies the settings that can change without a restart. `None`: the settings could not be read.
+    pub fn reload(&self, settings: Option<&Settings>) {
+        let Some((log, settings)) = self.log.as_ref().zip(settings) else { return };
+        let filter = &settings.log.filter;
+        match log.configure(filter) {
+            Ok(()) => tracing::info!(filter, "reloaded log.filter"),
+            Err(error) => tracing::error!(%error, "log.filter stays as it was"),
+        }
+    }
+}
