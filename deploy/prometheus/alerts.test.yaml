@@ -78,8 +78,8 @@ tests:
             exp_annotations:
               summary: node-3:7070 does not answer
               description: >-
-                Start this node again, and stop no other one until it is back. Clients go on through the others,
-                and what it misses is kept for it.
+                Start this node again, unless `starling cluster status` says that it is opening its data. Stop no
+                other node until it is back. Clients use the others meanwhile.
               runbook_url: docs/alerts.md#starlingnodedown
       - {eval_time: 30m, alertname: StarlingQuorumAtRisk, exp_alerts: []}
       - {eval_time: 30m, alertname: StarlingNodeNotReady, exp_alerts: []}
@@ -537,3 +537,64 @@ tests:
               summary: A certificate of node-2:7070 expires in 10d 0h 0m 0s
               description: Renew it. The node takes it up without a restart.
               runbook_url: docs/alerts.md#starlingcertificateexpires
+
+  - name: One clock is ten minutes ahead, and that of Prometheus is wrong too
+    interval: 1m
+    input_series:
+      - {series: 'starling_clock_seconds{job="starling",instance="node-1:7070"}', values: 100+60x10}
+      - {series: 'starling_clock_seconds{job="starling",instance="node-2:7070"}', values: 98+60x10}
+      - {series: 'starling_clock_seconds{job="starling",instance="node-3:7070"}', values: 700+60x10}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: StarlingClockWrong
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, instance: "node-3:7070"}
+            exp_annotations:
+              summary: The clock of node-3:7070 is wrong by 10m 0s
+              description: >-
+                Correct it (`timedatectl`). Until then, values expire at the wrong time, and an older write can win in
+                buckets that use `lww`.
+              runbook_url: docs/alerts.md#starlingclockwrong
+
+  - name: Of four tokens, one is old, one is its successor, one is new and one is short-lived
+    interval: 1m
+    input_series:
+      - {series: 'starling_token_expiry_timestamp_seconds{job="starling",instance="node-1:7070",name="shop",id="a"}', values: 865800x40}
+      - {series: 'starling_token_created_timestamp_seconds{job="starling",instance="node-1:7070",name="shop",id="a"}', values: -7000000x40}
+      - {series: 'starling_token_expiry_timestamp_seconds{job="starling",instance="node-2:7070",name="shop",id="a"}', values: 865800x40}
+      - {series: 'starling_token_created_timestamp_seconds{job="starling",instance="node-2:7070",name="shop",id="a"}', values: -7000000x40}
+      - {series: 'starling_token_expiry_timestamp_seconds{job="starling",instance="node-1:7070",name="shop",id="b"}', values: 7776000x40}
+      - {series: 'starling_token_created_timestamp_seconds{job="starling",instance="node-1:7070",name="shop",id="b"}', values: 0x40}
+      - {series: 'starling_token_expiry_timestamp_seconds{job="starling",instance="node-1:7070",name="week",id="c"}', values: 604800x40}
+      - {series: 'starling_token_created_timestamp_seconds{job="starling",instance="node-1:7070",name="week",id="c"}', values: 0x40}
+      - {series: 'starling_token_expiry_timestamp_seconds{job="starling",instance="node-1:7070",name="ci",id="d"}', values: 2400x40}
+      - {series: 'starling_token_created_timestamp_seconds{job="starling",instance="node-1:7070",name="ci",id="d"}', values: -80000x40}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: StarlingTokenExpires
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, name: shop, id: a}
+            exp_annotations:
+              summary: The token shop expires in 10d 0h 0m 0s
+              description: >-
+                Create a second token with this name, and give it to the clients. Then run `starling token revoke a`.
+              runbook_url: docs/alerts.md#starlingtokenexpires
+
+  - name: One disk is slow, one is fast and one is idle
+    interval: 30s
+    input_series:
+      - {series: 'starling_storage_syncs_total{job="starling",instance="node-1:7070"}', values: 0+60x20}
+      - {series: 'starling_storage_sync_seconds_total{job="starling",instance="node-1:7070"}', values: 0+30x20}
+      - {series: 'starling_storage_syncs_total{job="starling",instance="node-2:7070"}', values: 0+6000x20}
+      - {series: 'starling_storage_sync_seconds_total{job="starling",instance="node-2:7070"}', values: 0+30x20}
+      - {series: 'starling_storage_syncs_total{job="starling",instance="node-3:7070"}', values: 9x20}
+      - {series: 'starling_storage_sync_seconds_total{job="starling",instance="node-3:7070"}', values: 9x20}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: StarlingDiskSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, instance: "node-1:7070"}
+            exp_annotations:
+              summary: "The disk of node-1:7070 is slow: 500ms a sync"
+              description: See whether another program uses the disk, or whether it is throttled or failing.
+              runbook_url: docs/alerts.md#starlingdiskslow

@@ -14,8 +14,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: >-
-            Start this node again, and stop no other one until it is back. Clients go on through the
-            others, and what it misses is kept for it.
+            Start this node again, unless `starling cluster status` says that it is opening its data. Stop no
+            other node until it is back. Clients use the others meanwhile.
           runbook_url: docs/alerts.md#starlingnodedown
 
       # Two nodes, or half of a cluster of one or two.
@@ -220,6 +220,41 @@ groups:
             at the wrong time, and the wrong write may win in buckets with `lww`.
           runbook_url: docs/alerts.md#starlingclocksapart
 
+      # Needs no writes. Five seconds leave room for a slow scrape.
+      - alert: StarlingClockWrong
+        expr: >-
+          abs(
+            starling_clock_seconds - timestamp(starling_clock_seconds)
+            - on (cluster, job) group_left ()
+            quantile by (cluster, job) (0.5, starling_clock_seconds - timestamp(starling_clock_seconds))
+          ) > 5
+        for: 1m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is wrong by {{ $value | humanizeDuration }}"
+          description: >-
+            Correct it (`timedatectl`). Until then, values expire at the wrong time, and an older write can win in
+            buckets that use `lww`.
+          runbook_url: docs/alerts.md#starlingclockwrong
+
+      # In the last 14 days and the last quarter of a token's life. Tokens for a day or less are meant to expire.
+      - alert: StarlingTokenExpires
+        expr: >-
+          min by (cluster, job, name, id) (
+            starling_token_expiry_timestamp_seconds - time() < 14 * 86400
+            < (starling_token_expiry_timestamp_seconds - starling_token_created_timestamp_seconds > 86400) / 4
+          )
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The token {{ $labels.name }} expires in {{ $value | humanizeDuration }}"
+          description: >-
+            Create a second token with this name, and give it to the clients. Then run
+            `starling token revoke {{ $labels.id }}`.
+          runbook_url: docs/alerts.md#starlingtokenexpires
+
       # Nodes whose certificates have expired can't reach one another.
       - alert: StarlingCertificateExpires
         expr: starling_certificate_expiry_timestamp_seconds - time() < 30 * 86400
@@ -244,6 +279,16 @@ groups:
             Look into the node's log and the kernel's. Stop no other node until this one takes writes again,
             or was replaced.
           runbook_url: docs/alerts.md#starlingdiskfailing
+
+      - alert: StarlingDiskSlow
+        expr: rate(starling_storage_sync_seconds_total[2m]) / rate(starling_storage_syncs_total[2m]) > 0.25
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow: {{ $value | humanizeDuration }} a sync"
+          description: See whether another program uses the disk, or whether it is throttled or failing.
+          runbook_url: docs/alerts.md#starlingdiskslow
 
       # Less than 1 GiB or 15 % is free, or less than 40 % and it will be used up within a day at the
       # current rate.

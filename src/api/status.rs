@@ -35,6 +35,19 @@ pub struct StatusView {
     pub requests: RequestsView,
     /// How long such requests took in the last minute or so.
     pub latency_ms: LatencyView,
+    /// If its clock is wrong: how far it is ahead of most other clocks. Negative if it is behind.
+    #[serde(default)]
+    pub clock_ahead_ms: Option<i64>,
+    /// If its disk is slow: how long a sync takes.
+    #[serde(default)]
+    pub slow_sync_ms: Option<u64>,
+}
+
+/// The alarms that a node no longer reports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Acknowledged {
+    /// Their kinds. Empty if the node had none.
+    pub alarms: Vec<String>,
 }
 
 /// How many requests for keys a node has answered since its start. A batch counts as one write, and a list as one read.

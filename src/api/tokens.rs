@@ -10,7 +10,7 @@ use crate::types::{BucketPattern, CallerName, Rights};
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "NewToken")]
 pub struct TokenRequest {
-    /// What it is called: each has a name of its own.
+    /// What it is called. Two valid tokens can have one name, so that one can replace the other.
     pub name: CallerName,
     /// What its holder may do. `admin` is everything, in all buckets.
     pub rights: Rights,

@@ -11,6 +11,9 @@ use super::display_as_in_json;
 pub struct VerdictView {
     /// How much it matters.
     pub severity: Severity,
+    /// The highest severity of all situations, including those in `also`.
+    #[serde(default)]
+    pub worst: Option<Severity>,
     /// Names the situation for programs, such as `node-down`.
     pub code: String,
     /// First whether data is safe, then what to do.
@@ -36,7 +39,9 @@ pub struct AdviceView {
 }
 
 /// How much a verdict matters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Severity {

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::access::AccessArgs;
 use super::exit::{CODES, Unanswered, WrongUsage};
+use crate::api::cluster::{ClusterView, NodeView};
 use crate::api::problem::Problem;
 use crate::cli::output::tell;
 use crate::types::{Bucket, Key};
@@ -60,6 +61,21 @@ impl NodeArgs {
     pub(super) fn client_of(&self, http: &str) -> anyhow::Result<Client> {
         let scheme = if self.node.contains("https://") { "https://" } else { "" };
         Client::with(&format!("{scheme}{http}"), &self.access)
+    }
+
+    /// A client of exactly one node of the cluster that these nodes have described.
+    pub(super) fn client_for(
+        &self,
+        cluster: &ClusterView,
+        node: &NodeView,
+    ) -> anyhow::Result<Client> {
+        // The address that was typed may be the only one that works from here, as with a forwarded port.
+        if cluster.nodes.len() == 1 && !self.are_several() {
+            return self.client();
+        }
+        let unknown =
+            || format!("the address of {} is not known yet; try again in a moment", node.id);
+        self.client_of(node.http.as_ref().with_context(unknown)?)
     }
 
     pub(super) fn are_several(&self) -> bool {

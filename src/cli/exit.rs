@@ -8,7 +8,7 @@ use crate::config::SettingsErrors;
 /// What `--help` says of exit codes.
 pub(super) const CODES: &str = "\
 Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage;
-3 `get` found siblings";
+3 `get` found siblings; 4 and 5 `cluster status --check` found a warning, or worse";
 
 /// The result of a command that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

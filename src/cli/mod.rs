@@ -1,7 +1,7 @@
 //! The command line: one file a subcommand.
 //!
 //! Values and tables go to stdout, everything else to stderr. Exit codes: 0 success, 1 failure,
-//! 2 wrong usage, 3 a `get` that found siblings.
+//! 2 wrong usage, 3 a `get` that found siblings, 4 and 5 `cluster status --check`.
 
 #![warn(clippy::print_stderr)]
 

@@ -30,7 +30,7 @@ pub(super) enum TokenCommand {
 /// make one: the first is in the file admin-token in each node's data directory.
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
-    /// What to call it
+    /// What to call it. To renew a token, use its name again
     name: CallerName,
     /// What its holder may do: read, write, admin (everything)
     #[arg(long, value_name = "RIGHT,...", value_delimiter = ',', default_value = "read")]
@@ -62,7 +62,7 @@ pub(super) struct ListArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct RevokeArgs {
-    /// Its id, or its name
+    /// Its id, or its name if no other token has that
     token: String,
     #[command(flatten)]
     node: NodeArgs,
@@ -107,8 +107,14 @@ async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
     let TokensView { tokens } = client.get("/v1/tokens").await?;
     let named: Vec<&TokenView> =
         tokens.iter().filter(|it| it.id == *token || it.name == *token).collect();
-    let [revoked] = named[..] else {
-        bail!("there is no token {token:?}; `starling token list` shows those there are");
+    let revoked = match named[..] {
+        [only] => only,
+        [] => bail!("there is no token {token:?}; `starling token list` shows those there are"),
+        _ => {
+            let both: Vec<TokenView> = named.into_iter().cloned().collect();
+            tell!("{}", render(&both).trim_end());
+            bail!("two tokens are called {token:?}; name the one to revoke by its id");
+        }
     };
     let path = format!("/v1/tokens/{}", revoked.id);
     let (answer, is_in_doubt) = send_write(client.request("DELETE", &path)).await?;

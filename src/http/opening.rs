@@ -56,6 +56,11 @@ impl Opening {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
+    /// Why the data can't be opened just now.
+    pub fn trouble(&self) -> Option<String> {
+        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Answers the first request of each connection, until it is dropped.
     pub async fn answer_clients(self: &Arc<Self>, port: &Port) -> Infallible {
         let places = Arc::new(Semaphore::new(TOGETHER));
@@ -107,7 +112,7 @@ impl Opening {
             }
             // `/metrics` is refused too: an empty but successful answer would make alerts treat the node as running.
             _ => {
-                let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                let trouble = self.trouble();
                 let why = trouble.as_deref().unwrap_or(WHY);
                 refusal((Code::NotReady, why), came, &signature)
             }

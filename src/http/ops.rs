@@ -9,6 +9,7 @@ use super::error::{self, Code, Failure};
 use super::{audit, json, query};
 use crate::api::health::Status;
 use crate::api::log::LogChange;
+use crate::api::status::Acknowledged;
 use crate::node::view::Readiness;
 
 /// Prometheus's text format.
@@ -76,6 +77,17 @@ pub async fn change_log(
     let set = app.observer.set_log_filter(change.as_ref().map(|change| change.filter.as_str()));
     set.map_err(|why| Failure::new(Code::InvalidRequest, why))?;
     Ok(answer::json(&app.observer.log()))
+}
+
+/// `DELETE /v1/alarms`.
+///
+/// # Errors
+/// `invalid-parameter`.
+pub async fn acknowledge(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    let acknowledged = Acknowledged { alarms: app.service.acknowledge_alarms() };
+    call.subject = Some(audit::summary(&acknowledged));
+    Ok(answer::json(&acknowledged))
 }
 
 /// `GET /errors/{code}`.

@@ -122,7 +122,7 @@ const TOKENS: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 33] = [
+pub static ROUTES: [Route; 34] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -183,6 +183,11 @@ pub static ROUTES: [Route; 33] = [
         "/v1/tasks",
         Group::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(cluster::tasks(app, call)))],
+    ),
+    route(
+        "/v1/alarms",
+        Group::Cluster,
+        &[(DELETE, TO_RULE, |app, call, _| Box::pin(ops::acknowledge(app, call)))],
     ),
     route("/v1/log", Group::Cluster, LOG),
     route("/v1/tokens", Group::Access, TOKENS),

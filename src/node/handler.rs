@@ -161,6 +161,9 @@ impl Node {
         if envelope.request.asker() != Asker::Member {
             return Box::pin(self.reply_in_any_state(envelope, caller)).await;
         }
+        if let Some(status) = self.overview.status_while_starting(&envelope) {
+            return Ok(Answer::Status(status));
+        }
         let at = self.check_sender(&envelope)?;
         if !self.peers.starts.admit(envelope.incarnation, aside.mark) {
             return Err(Refusal::OtherStart);

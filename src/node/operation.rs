@@ -273,6 +273,11 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// Stops reporting the alarms that this node has raised so far, and returns their kinds.
+    fn acknowledge_alarms(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Compares all shared vnodes now. With `accept_loss`, gives up keys whose only copies are
     /// damaged, and returns how many.
     ///

@@ -91,6 +91,10 @@ impl Service for Arc<Node> {
         Box::pin(async move { self.overview.tasks_of(&node).await })
     }
 
+    fn acknowledge_alarms(&self) -> Vec<String> {
+        self.overview.acknowledge_alarms()
+    }
+
     fn begin_repair(&self, accept_loss: bool) -> BoxFuture<'_, Result<u64, OperationError>> {
         Box::pin(Node::begin_repair(self, accept_loss))
     }

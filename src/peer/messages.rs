@@ -45,7 +45,7 @@ pub use mint::{Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport};
-pub use status::{Comparison, KeptHints, Requests, Status, Task, VnodeSet};
+pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
 pub use upgrade::{Abilities, UpgradeAsk};
 pub use wording::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
 

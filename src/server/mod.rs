@@ -6,6 +6,7 @@ mod data_directory;
 mod freed_memory;
 pub mod invited;
 mod observer;
+mod peer_port;
 mod pid_file;
 mod samples;
 mod security;
@@ -25,10 +26,11 @@ pub use self::controls::Controls;
 use self::data_directory::{empty, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
 use self::observer::ProcessObserver;
+use self::peer_port::PeerPort;
 use self::pid_file::PidFile;
 use self::samples::{
     register_certificate_samples, register_memory_samples, register_repair_samples,
-    register_samples,
+    register_samples, register_time_samples,
 };
 use self::security::{open_credentials, peer_options, warn_of_open_ports};
 use crate::config::Settings;
@@ -111,21 +113,21 @@ async fn run_listening(
         }
         open_store(settings, None).await
     };
-    let answers = answers_of(settings)?;
-    let opened = answering(&answers, &listeners.clients, opening, stop.as_mut()).await?;
+    let opened = answering(&listeners, opening, stop.as_mut()).await?;
     let Some(mut store) = opened else { return Ok(()) };
     let mut rests = Rests::default();
     // Matters until the node has its first cluster state, also if its store is opened anew before.
     let rebuild = start == Start::Rebuild;
     loop {
         let opening = async { Ok(Running::open(settings, credentials, &store, rebuild).await) };
-        let opened = answering(&answers, &listeners.clients, opening, stop.as_mut()).await?;
+        let opened = answering(&listeners, opening, stop.as_mut()).await?;
         let Some(running) = opened else { return Ok(()) };
         let ended = match running {
             Ok(running) => running.serve(listeners, controls, stop.as_mut(), rests.next()).await,
             Err(error) => {
                 // The ports are bound again below.
-                drop(listeners);
+                drop(listeners.clients);
+                listeners.peers.close(PEERS_DRAIN).await;
                 Err(error)
             }
         };
@@ -144,26 +146,23 @@ async fn run_listening(
         if let Some(broken) = &broken {
             tracing::warn!(cause = %broken.cause, "the store can't go on as it is; it is opened anew");
         }
-        let answers = answers_of(settings)?;
+        listeners = Listeners::open(settings, credentials)?;
         let opening = async {
             if let Err(error) = store.close().await {
                 tracing::warn!(%error, "closing the store failed");
             }
-            open_again(settings, broken.and_then(|broken| broken.damaged), &answers).await
+            open_again(settings, broken.and_then(|broken| broken.damaged), &listeners.answers).await
         };
-        let clients = Listeners::for_clients(settings, credentials)?;
-        let opened = answering(&answers, &clients, opening, stop.as_mut()).await?;
+        let opened = answering(&listeners, opening, stop.as_mut()).await?;
         let Some(again) = opened else { return Ok(()) };
         store = again;
-        listeners = Listeners { clients, peers: Listeners::for_peers(settings, credentials)? };
     }
 }
 
 /// Opens a store while clients get answers: the disk may hang, the log be long, or a damaged file large. `None`: `stop`
 /// was done before.
 async fn answering<T>(
-    answers: &Arc<http::Opening>,
-    clients: &Port,
+    Listeners { answers, clients, .. }: &Listeners,
     opening: impl Future<Output = anyhow::Result<T>>,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> anyhow::Result<Option<T>> {
@@ -245,14 +244,18 @@ const STILL_BROKEN: Duration = Duration::from_secs(3);
 
 struct Listeners {
     clients: Port,
-    peers: PeerListener,
+    peers: PeerPort,
+    /// Responds on both ports until the node exists.
+    answers: Arc<http::Opening>,
 }
 
 impl Listeners {
     /// Binds both ports before anything else, so that a port in use is reported at once.
     fn open(settings: &Settings, credentials: Option<&Arc<Credentials>>) -> anyhow::Result<Self> {
         let clients = Self::for_clients(settings, credentials)?;
-        Ok(Self { clients, peers: Self::for_peers(settings, credentials)? })
+        let answers = answers_of(settings)?;
+        let peers = PeerPort::serve(Self::for_peers(settings, credentials)?, &answers);
+        Ok(Self { clients, peers, answers })
     }
 
     fn for_clients(
@@ -342,6 +345,7 @@ impl Running {
         let node = Node::open(Arc::clone(settings), seams).await?;
         register_repair_samples(&metrics, &node);
         register_memory_samples(&metrics, &node);
+        register_time_samples(&metrics, &node);
         let (settings, store) = (Arc::clone(settings), Arc::clone(store));
         Ok(Self { settings, node, store, transport, metrics, outbox, _background: background })
     }
@@ -356,7 +360,7 @@ impl Running {
         rest: Duration,
     ) -> anyhow::Result<Ended> {
         tokio::spawn(service_manager::report(self.node.phase()));
-        let peers = listeners.peers.serve(Arc::clone(&self.node) as _);
+        let peers = listeners.peers.hand_to(&self.node);
         let (stopping, stopped) = tokio::sync::watch::channel(false);
         let wait = |mut stopped: tokio::sync::watch::Receiver<bool>| async move {
             // An error means that the sender is gone, which is a stop too.

@@ -35,6 +35,42 @@ pub(super) fn register_certificate_samples(metrics: &Metrics, credentials: &Arc<
     });
 }
 
+/// The node's clock, and the tokens that expire.
+pub(super) fn register_time_samples(metrics: &Metrics, node: &Arc<Node>) {
+    let node = Arc::downgrade(node);
+    metrics.register_samples(move || {
+        let Some(node) = node.upgrade() else { return Vec::new() };
+        let (now_ms, seconds) = (node.wall_ms(), |ms: u64| ms as f64 / 1_000.0);
+        let mut samples = vec![Sample::gauge(
+            "clock_seconds",
+            "The node's clock, in seconds since 1970",
+            seconds(now_ms),
+        )];
+        for (id, token) in node.tokens() {
+            let Some(expires_ms) = token.expires_ms.filter(|_| !token.is_expired(now_ms)) else {
+                continue;
+            };
+            let of_token = [
+                Sample::gauge(
+                    "token_expiry_timestamp_seconds",
+                    "When a token expires, in seconds since 1970",
+                    seconds(expires_ms),
+                ),
+                Sample::gauge(
+                    "token_created_timestamp_seconds",
+                    "When a token that expires was created, in seconds since 1970",
+                    seconds(token.created_ms),
+                ),
+            ];
+            samples
+                .extend(of_token.map(|it| {
+                    it.with_label("name", token.name()).with_label("id", id.to_string())
+                }));
+        }
+        samples
+    });
+}
+
 pub(super) fn register_repair_samples(metrics: &Metrics, node: &Arc<Node>) {
     let node = Arc::downgrade(node);
     metrics.register_samples(move || {

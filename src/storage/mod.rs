@@ -149,6 +149,8 @@ pub struct StoreStatistics {
     pub syncs: u64,
     /// Time spent in writing groups that were fsynced, in seconds.
     pub sync_seconds: f64,
+    /// The median time of the last few syncs.
+    pub usual_sync: std::time::Duration,
     /// Batches that wait for the writer now.
     pub queued_batches: u64,
     /// Bytes in them.

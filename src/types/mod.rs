@@ -35,7 +35,7 @@ pub use names::{Bucket, NameError, NodeId, Zone};
 pub use range::{KeyRange, Order};
 pub use release::{
     ACCESS_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel, MessageVersions,
-    MessageVersionsError, Release, STARTS_SINCE,
+    MessageVersionsError, RENEWAL_SINCE, Release, STARTS_SINCE,
 };
 pub use ring::{
     PartitionCount, PartitionCountError, PartitionId, ReplicationFactor, ReplicationFactorError,

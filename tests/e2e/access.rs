@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Client, Request};
+use crate::process::run;
 
 /// Three nodes that serve only callers whom they know.
 async fn guarded() -> Cluster {
@@ -50,6 +51,7 @@ async fn a_token_works_on_all_nodes_until_it_is_revoked_on_open_connections_too(
     let secret = made["secret"].as_str().expect("the secret").to_owned();
     let id = made["id"].as_str().expect("the id").to_owned();
     assert!(secret.starts_with(&format!("starling_{id}_")), "{id}");
+    make(&cluster, 1, &admins[0], wanted.clone()).await.expect(201);
     make(&cluster, 2, &admins[0], wanted).await.expect_problem(409, "token-conflict");
     let listed = cluster.ask(2, with(&admins[0], Request::get("/v1/tokens"))).await.expect(200);
     assert!(listed.text().contains("\"carts\"") && !listed.text().contains(&secret));
@@ -76,4 +78,34 @@ async fn a_token_works_on_all_nodes_until_it_is_revoked_on_open_connections_too(
     }
     let log = cluster.nodes[0].log();
     assert!(log.contains("POST /v1/tokens") && log.contains("admin-token of node-2"), "{log}");
+}
+
+#[tokio::test]
+async fn a_token_is_renewed_under_its_name_and_has_a_metric_until_it_is_revoked() {
+    let cluster = Cluster::start(1).await;
+    let (node, admin) = (format!("http://{}", cluster.http(0)), own_token(&cluster, 0));
+    let name = "the \"shop\"";
+    let mut ids = Vec::new();
+    for expires in ["5d", "90d"] {
+        let wanted =
+            json!({"name": name, "rights": ["read"], "buckets": ["*"], "expires": expires});
+        let made = make(&cluster, 0, &admin, wanted).await.expect(201).json();
+        ids.push(made["id"].as_str().expect("the id").to_owned());
+    }
+    let file = cluster.nodes[0].data_dir().join("admin-token");
+    let file = file.to_str().expect("UTF-8");
+    let revoke = async |token: &str| {
+        run(&["token", "revoke", token, "--node", &node, "--token-file", file]).await
+    };
+    let refused = revoke(name).await;
+    let listed = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && ids.iter().all(|id| listed.contains(id)), "{listed}");
+    assert!(revoke(&ids[0]).await.status.success());
+    let metrics = cluster.ask(0, Request::get("/metrics")).await.expect(200).text();
+    let series = format!(
+        r#"starling_token_expiry_timestamp_seconds{{name="the \"shop\"",id="{}"}}"#,
+        ids[1]
+    );
+    assert!(metrics.contains(&series) && !metrics.contains(&ids[0]), "{metrics}");
+    assert!(revoke(name).await.status.success(), "one token is left with this name");
 }

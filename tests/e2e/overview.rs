@@ -1,5 +1,8 @@
-//! What a cluster says of itself in four situations: by the API, by `starling cluster status`, and while that watches.
+//! What a cluster says of itself in several situations: by the API, by `starling cluster status`, and while that watches.
 
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -83,4 +86,74 @@ async fn the_right_sentence_stands_at_the_head_in_every_situation() {
     cluster.launch(4);
     cluster.wait_ready().await;
     says(&cluster, 0, WELL).await;
+}
+
+/// Compiles a library that makes a disk slow or hanging.
+fn compiled(cluster: &Cluster, name: &str) -> PathBuf {
+    let library = cluster.folder().join(format!("{name}.so"));
+    let source = format!("{}/tests/e2e/{name}.c", env!("CARGO_MANIFEST_DIR"));
+    let mut compiler = Command::new("cc");
+    let status = compiler.args(["-shared", "-fPIC", &source, "-o"]).arg(&library).status();
+    assert!(status.expect("cc starts").success());
+    library
+}
+
+/// Waits until the first node reports a situation.
+async fn reports(cluster: &Cluster, code: &str, text: &str) {
+    eventually(code, Duration::from_secs(60), || async {
+        let verdict = &cluster.ask(0, Request::get("/v1/cluster")).await.json()["verdict"];
+        verdict["code"] == code && verdict["sentence"].as_str().is_some_and(|it| it.contains(text))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_disk_is_named_until_it_is_fast_again() {
+    let mut cluster = Cluster::planned(3, "");
+    let (library, slow) = (compiled(&cluster, "slow_disk"), cluster.folder().join("slow"));
+    (0..2).for_each(|i| cluster.launch(i));
+    cluster.launch_under(2, &[("LD_PRELOAD", &library), ("SLOW_WHILE", &slow)]);
+    cluster.wait_ready().await;
+    fs::write(&slow, "").expect("written");
+    for key in 0..3 {
+        cluster
+            .ask(2, Request::put(format!("/v1/kv/b/{key}?w=3&timeout=60s"), "v"))
+            .await
+            .expect(204);
+    }
+    reports(&cluster, "disk-slow", "node-3").await;
+    fs::remove_file(&slow).expect("removed");
+    says(&cluster, 0, WELL).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_opens_its_data_is_named_and_scripts_can_wait_for_it() {
+    let mut cluster = Cluster::start(3).await;
+    let node = format!("http://{}", cluster.http(0));
+    let run = async |words: &[&str]| {
+        process::run(&[&["cluster"], words, &["--node", &node]].concat()).await
+    };
+    cluster.kill9(2);
+    reports(&cluster, "node-down", "Start node-3 again").await;
+    cluster.ask(0, Request::put("/v1/kv/b/missed", "v")).await.expect(204);
+    let (library, hangs) = (compiled(&cluster, "hanging_disk"), cluster.folder().join("hangs"));
+    fs::write(&hangs, "").expect("written");
+    cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
+    reports(&cluster, "node-opening", "node-3 is opening its data, nothing to do.").await;
+    assert_eq!(run(&["status", "--check"]).await.status.code(), Some(4));
+    assert_eq!(run(&["wait", "node-9"]).await.status.code(), Some(2));
+    let early = run(&["wait", "node-1", "--timeout", "1s"]).await;
+    assert_eq!(early.status.code(), Some(1), "node-1 is needed for a quorum: {early:?}");
+
+    fs::remove_file(&hangs).expect("removed");
+    let waited = run(&["wait", "node-3"]).await;
+    assert!(waited.status.success(), "{waited:?}");
+    let explained = cluster.ask(0, Request::get("/v1/explain/b/missed")).await.expect(200).json();
+    let has_it = |replica: &Value| replica["versions"].as_array().is_some_and(|it| it.len() == 1);
+    assert!(explained["replicas"].as_array().expect("replicas").iter().all(has_it), "{explained}");
+    eventually("the check passes", Duration::from_secs(60), || async {
+        run(&["status", "--check"]).await.status.success()
+    })
+    .await;
+    assert!(run(&["acknowledge"]).await.status.success());
 }

@@ -272,8 +272,8 @@ pub static ABOUT: [About; 43] = [
         StatusCode::CONFLICT,
         "Conflict with an existing token",
         [
-            "The name or the certificate belongs to another token, the token is the last one with admin, or there are too \
-             many.",
+            "Two tokens have the name already, a token with another name has the certificate, the token is the last one \
+             with admin, or there are too many.",
             "Read the detail, then choose another name, or revoke or make another token first.",
         ],
     ),

@@ -1,5 +1,6 @@
 //! `starling cluster`.
 
+mod acknowledge;
 mod change;
 mod explain;
 mod invite;
@@ -10,6 +11,7 @@ mod status;
 mod tasks;
 mod upgrade;
 mod verdict;
+mod wait;
 mod waiting;
 mod watch;
 
@@ -25,6 +27,10 @@ use super::exit::Outcome;
 pub(super) enum ClusterCommand {
     /// Show whether all data is safe and what to do, then the nodes, their states and their shares
     Status(status::StatusArgs),
+    /// Wait until a node is ready and its replicas are equal to the others
+    Wait(wait::WaitArgs),
+    /// Remove alarms whose cause is gone from the status
+    Acknowledge(acknowledge::AcknowledgeArgs),
     /// Show which nodes hold which partition of the ring
     Ring(ring::RingArgs),
     /// Show what a change of the layout would move; changes nothing
@@ -48,6 +54,8 @@ pub(super) enum ClusterCommand {
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<Outcome> {
     match command {
         ClusterCommand::Status(args) => status::run(args).await,
+        ClusterCommand::Wait(args) => wait::run(args).await,
+        ClusterCommand::Acknowledge(args) => acknowledge::run(args).await,
         ClusterCommand::Ring(args) => ring::run(args).await,
         ClusterCommand::Plan(args) => change::plan(args).await,
         ClusterCommand::Apply(args) => change::apply(args).await,

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{tasks, upgrade, verdict, waiting, watch};
 use crate::api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
 use crate::api::status::CopiesView;
+use crate::api::verdict::Severity;
 use crate::cli::client::{Client, NodeArgs, read};
 use crate::cli::exit::Outcome;
 use crate::cli::output;
@@ -24,6 +25,10 @@ pub(in crate::cli) struct StatusArgs {
     /// Update until Ctrl-C. If the output is not a terminal, print a line for each change
     #[arg(long, conflicts_with = "tasks")]
     watch: bool,
+    /// Exit with 0 if nobody has to act, 4 for a warning, 5 if data is at risk or requests are refused, and 1 if the
+    /// node can't tell
+    #[arg(long, conflicts_with_all = ["tasks", "watch"])]
+    check: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -36,16 +41,28 @@ pub(in crate::cli) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
     if args.watch {
         return watch::run(&client, args.json).await;
     }
-    if args.json {
+    let answer = if args.json {
         let mut answer = client.get_json("/v1/cluster").await?;
         if let Ok(cluster) = read(&answer) {
             advise(&mut answer, &cluster);
         }
         output::write_json(&answer)?;
+        answer
+    } else {
+        let page = Page::fetch(&client).await?;
+        output::write(page.text.as_bytes())?;
+        page.answer
+    };
+    if !args.check {
         return Ok(Outcome::Done);
     }
-    output::write(Page::fetch(&client).await?.text.as_bytes())?;
-    Ok(Outcome::Done)
+    let ClusterView { verdict, .. } = read(&answer)?;
+    Ok(match verdict.map(|verdict| verdict.worst.unwrap_or(verdict.severity)) {
+        Some(Severity::Ok | Severity::Info) => Outcome::Done,
+        Some(Severity::Warn) => Outcome::Code(4),
+        Some(Severity::Bad) => Outcome::Code(5),
+        Some(Severity::Unknown) | None => Outcome::Code(1),
+    })
 }
 
 /// Adds what to do where a change waits for a node that is down.

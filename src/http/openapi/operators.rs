@@ -1,13 +1,16 @@
 //! The description of the calls with which operators look at one node.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::parts::{json_body, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
 /// Their paths.
 pub fn operators() -> Paths {
-    vec![("/v1/log".into(), log())]
+    let summary = "Stop reporting the alarms that this node has raised so far";
+    let alarms =
+        call("deleteAlarms", summary, reply("Their kinds", "Acknowledged"), &[400, 405, 429]);
+    vec![("/v1/alarms".into(), json!({"delete": alarms})), ("/v1/log".into(), log())]
 }
 
 fn call(id: &str, summary: &str, response: Value, errors: &[u16]) -> Value {

@@ -18,6 +18,7 @@ use crate::api::log::{LogChange, LogView};
 use crate::api::problem::{ErrorPage, Problem};
 use crate::api::repair::{RepairBegun, RepairView};
 use crate::api::siblings::Siblings;
+use crate::api::status::Acknowledged;
 use crate::api::tasks::TasksView;
 use crate::api::tokens::{MadeToken, TokenRequest, TokensView};
 
@@ -39,7 +40,7 @@ pub fn schemas() -> Value {
     define!(answers:
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
-        LogView, Siblings, Status, TasksView, TokensView, Upgraded,
+        Acknowledged, LogView, Siblings, Status, TasksView, TokensView, Upgraded,
     );
     let mut all = requests.take_definitions(true);
     all.extend(answers.take_definitions(true));

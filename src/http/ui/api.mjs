@@ -18,6 +18,8 @@ import { credentials } from "./token.mjs";
  * @property {string[]} alarms
  * @property {number} oldest_proof_seconds
  * @property {boolean} overloaded
+ * @property {number | null} [clock_ahead_ms]
+ * @property {number | null} [slow_sync_ms]
  * @property {Requests} requests
  * @property {Latency} latency_ms
  */

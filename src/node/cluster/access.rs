@@ -123,10 +123,11 @@ impl Access {
             created_ms: self.runtime.clock.wall_ms(),
         };
         let added = self.decide("tokens can be made", |features| {
+            let level = features.level();
             features.change_tokens(|tokens| match tokens.get(token.id()) {
                 // An earlier attempt was decided after all.
                 Some(known) if **known == entry => Ok(()),
-                _ => tokens.add(token.id(), entry.clone()).map_err(ChangeError::from),
+                _ => tokens.add(token.id(), entry.clone(), level).map_err(ChangeError::from),
             })
         });
         // Where it does not work yet, it will in a moment. Without the secret it would be lost.

@@ -28,11 +28,13 @@ const KINDS: [&str; 13] = [
 /// For how long an alarm is told. That begins when somebody first looks: nobody may have looked for long.
 const TOLD_FOR: Duration = Duration::from_secs(60 * 60);
 
+type Reported = BTreeMap<&'static str, (u64, Instant)>;
+
 /// See the module's head.
 #[derive(Debug, Default)]
 pub struct Alarms {
-    /// How often each kind was raised, and when that was first told.
-    told: Mutex<BTreeMap<&'static str, (u64, Instant)>>,
+    /// How often each kind was raised, and until when that is reported.
+    told: Mutex<Reported>,
 }
 
 impl Alarms {
@@ -46,23 +48,28 @@ impl Alarms {
 
     /// The kinds that were raised lately.
     pub fn lately(&self, metrics: &Metrics) -> Vec<String> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut recent = Vec::new();
-        for kind in KINDS {
-            let count = metrics.alarms(kind);
-            if count == 0 {
-                continue;
-            }
-            let (before, since) = told.entry(kind).or_insert_with(|| (count, Instant::now()));
-            if count > *before {
-                (*before, *since) = (count, Instant::now());
-            }
-            if since.elapsed() < TOLD_FOR {
-                recent.push(kind.to_owned());
-            }
-        }
-        recent
+        still_reported(&mut self.told.lock().unwrap_or_else(PoisonError::into_inner), metrics)
     }
+
+    /// Returns the kinds that were raised lately. They are no longer reported, until they are raised again.
+    pub fn acknowledge(&self, metrics: &Metrics) -> Vec<String> {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let kinds = still_reported(&mut told, metrics);
+        told.values_mut().for_each(|(_, until)| *until = Instant::now());
+        kinds
+    }
+}
+
+fn still_reported(told: &mut Reported, metrics: &Metrics) -> Vec<String> {
+    let now = Instant::now();
+    for kind in KINDS {
+        let count = metrics.alarms(kind);
+        if count > told.get(kind).map_or(0, |(before, _)| *before) {
+            told.insert(kind, (count, now + TOLD_FOR));
+        }
+    }
+    let recent = told.iter().filter(|(_, (_, until))| now < *until);
+    recent.map(|(kind, _)| (*kind).to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -82,6 +89,17 @@ mod tests {
             metrics.alarm("wrong-tree");
             assert_eq!(alarms.lately(&metrics), ["wrong-tree"]);
             tokio::time::advance(TOLD_FOR).await;
+            assert!(alarms.lately(&metrics).is_empty());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_acknowledged_alarm_returns_only_if_it_is_raised_again() {
+        let metrics = Metrics::new();
+        let alarms = Alarms::new(&metrics);
+        for _ in 0..2 {
+            metrics.alarm("read-failed");
+            assert_eq!(alarms.acknowledge(&metrics), ["read-failed"]);
             assert!(alarms.lately(&metrics).is_empty());
         }
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::copies::Copies;
-use super::verdict::{Away, Change, Facts};
-use super::{Overview, Said};
+use super::verdict::{Away, Change, ExpiringToken, Facts};
+use super::{Overview, Said, clocks};
 use crate::node::layout::{Layout, Peer};
 use crate::node::view::{ClusterView, NodeRole, NodeState, PhaseView};
-use crate::peer::messages::{Refusal, Status};
+use crate::peer::messages::{Refusal, StartStage, Status};
 use crate::protocol::cluster::{ClusterNode, Moves, Role};
 use crate::types::{NodeId, Weight};
 
@@ -24,6 +24,12 @@ const OLD_HINT_SECONDS: u64 = 2;
 
 /// Certificates are told of that expire within this time, as the alert does.
 const SOON_SECONDS: i64 = 30 * 86_400;
+
+/// A disk is slow if most of its last syncs took this long, in ms.
+const SLOW_SYNC_MS: u64 = 250;
+
+/// A node that has just started may be silent for this long.
+const JUST_STARTED: Duration = Duration::from_secs(10);
 
 /// So many other nodes are named to ask instead.
 const MOST_OTHERS: usize = 4;
@@ -162,10 +168,32 @@ impl Look<'_> {
         ends.collect()
     }
 
-    fn silent(&self) -> Vec<NodeId> {
-        let peers = self.nodes().into_iter().filter_map(|node| self.peer(node));
-        let up = peers.filter(|peer| peer.state() == NodeState::Up);
-        up.map(|peer| peer.id.clone()).filter(|id| !self.said.contains_key(id)).collect()
+    fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
+        let fresh = self.said.iter().filter(|(_, said)| said.at.elapsed() < FRESH);
+        clocks::wrong(
+            fresh.filter_map(|(id, said)| Some((id.clone(), said.clock_ahead_ms?))).collect(),
+        )
+    }
+
+    fn slow_disks(&self) -> Vec<(NodeId, u64)> {
+        let is_slow =
+            |status: &Status| status.sync_ms >= SLOW_SYNC_MS && status.refuses_writes.is_none();
+        let slow = self.statuses().filter(|(_, status)| is_slow(status));
+        slow.map(|(id, status)| (id.clone(), status.sync_ms)).collect()
+    }
+
+    fn expiring_tokens(&self, now_ms: u64) -> Vec<ExpiringToken> {
+        let tokens = self.layout.state.features.tokens();
+        let soon = tokens.iter().filter(|(_, entry)| entry.expires_soon(now_ms));
+        soon.map(|(id, entry)| ExpiringToken {
+            id,
+            name: entry.name(),
+            seconds: entry.expires_ms.unwrap_or(now_ms).saturating_sub(now_ms) / 1_000,
+            is_renewed: tokens
+                .iter()
+                .any(|(_, other)| other.holder == entry.holder && other.outlives(entry)),
+        })
+        .collect()
     }
 }
 
@@ -192,6 +220,9 @@ impl Overview {
         let moved =
             away().filter_map(|peer| Some((peer.id.clone(), starts.claimed_address(peer)?.into())));
         let down = self.down(look, &emptied);
+        let mut starting = self.starting();
+        // A node that opens a new disk responds at the address of the lost one.
+        starting.retain(|(id, _)| !emptied.contains(id));
         let mut copies = look.copies.left.clone();
         // One that has lost its disk brings nothing back.
         copies.rescuers.retain(|id| down.iter().any(|away| away.node == *id));
@@ -223,8 +254,27 @@ impl Overview {
             open: look.those(|status| status.is_open),
             at_odds: look.at_odds(),
             certificates: look.certificates(self.runtime.clock.wall_ms()),
-            silent: look.silent(),
+            silent: self.silent(look, &starting),
+            starting,
+            wrong_clocks: look.wrong_clocks(),
+            slow_disks: look.slow_disks(),
+            expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
         }
+    }
+
+    /// The nodes that have been up for a while, and have never said how they are.
+    fn silent(&self, look: &Look<'_>, starting: &[(NodeId, StartStage)]) -> Vec<NodeId> {
+        let peers = look.nodes().into_iter().filter_map(|node| look.peer(node));
+        let up = peers
+            .filter(|peer| peer.state() == NodeState::Up && self.in_its_state(peer) > JUST_STARTED);
+        let has_spoken =
+            |id: &NodeId| look.said.contains_key(id) || starting.iter().any(|(node, _)| node == id);
+        up.map(|peer| peer.id.clone()).filter(|id| !has_spoken(id)).collect()
+    }
+
+    /// For how long a peer has been up, or down, as far as this node has seen.
+    fn in_its_state(&self, peer: &Peer) -> Duration {
+        self.peers.membership.since(peer).map_or(self.begun, |changed| changed.at).elapsed()
     }
 
     /// The nodes that are down, and could be started again.
@@ -252,10 +302,7 @@ impl Overview {
         let long = LONG_UNCOMPARED.max(3 * self.runtime.settings.repair.interval);
         let is_long_up = |id: &NodeId| {
             let peer = look.layout.peer(id).filter(|_| !look.is_down(id));
-            peer.is_some_and(|peer| {
-                let since = self.peers.membership.since(peer).map_or(self.begun, |it| it.at);
-                since.elapsed() > long
-            })
+            peer.is_some_and(|peer| self.in_its_state(peer) > long)
         };
         let mut found: Vec<(NodeId, NodeId)> = Vec::new();
         for (id, status) in look.statuses().filter(|(id, _)| is_long_up(id)) {

@@ -4,6 +4,7 @@
 //! little in a large cluster.
 
 mod alarms;
+mod clocks;
 mod copies;
 mod facts;
 mod own;
@@ -28,7 +29,7 @@ use crate::node::repair::Repair;
 use crate::node::replica::Replica;
 use crate::node::runtime::Runtime;
 use crate::node::transfer::Transfer;
-use crate::peer::messages::{Answer, Request, Status};
+use crate::peer::messages::{Answer, Request, StartStage, Status};
 use crate::types::{DataIncarnation, NodeId};
 
 /// For how long an answer is good enough.
@@ -67,6 +68,8 @@ struct Said {
     incarnation: DataIncarnation,
     at: Instant,
     status: Arc<Status>,
+    /// How far its clock was at least ahead of this node's, in ms; negative if behind. `None`: it did not say.
+    clock_ahead_ms: Option<i64>,
 }
 
 impl Overview {
@@ -108,18 +111,19 @@ impl Overview {
         2 * left.without_quorum > left.partitions
     }
 
-    /// Asks all nodes that are up how they are, unless they were asked a moment ago.
+    /// Asks all nodes how they are, unless they were asked a moment ago. A node that counts as down may be starting.
     async fn ask_all(&self, layout: &Arc<Layout>) {
         let mut asked = self.asked.lock().await;
         if asked.is_some_and(|at| at.elapsed() < MEMORY) {
             return;
         }
         let deadline = Instant::now() + ASK_TIMEOUT;
-        let up = layout.others().filter(|peer| peer.is_up());
-        let answers = join_all(up.map(|peer| self.ask(layout, peer, deadline))).await;
+        let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
         let mut said = self.said();
         said.retain(|id, said| {
-            layout.peer(id).is_some_and(|peer| peer.incarnation == said.incarnation)
+            // A node that was starting may have died since.
+            said.status.starting.is_none()
+                && layout.peer(id).is_some_and(|peer| peer.incarnation == said.incarnation)
         });
         said.extend(answers.into_iter().flatten());
         drop(said);
@@ -127,19 +131,32 @@ impl Overview {
     }
 
     async fn ask(&self, layout: &Layout, peer: &Peer, deadline: Instant) -> Option<(NodeId, Said)> {
+        let asked_ms = self.runtime.clock.wall_ms();
         let answer = self.peers.call(&layout.stamp, peer, Request::Status, deadline, None).await;
         let Ok(Answer::Status(status)) = answer else { return None };
         let (incarnation, at) = (peer.incarnation, Instant::now());
-        Some((peer.id.clone(), Said { incarnation, at, status: Arc::new(*status) }))
+        let call_ms = asked_ms..=self.runtime.clock.wall_ms();
+        let clock_ahead_ms = status.now_ms.map(|theirs_ms| clocks::ahead_ms(theirs_ms, &call_ms));
+        Some((peer.id.clone(), Said { incarnation, at, status: Arc::new(*status), clock_ahead_ms }))
     }
 
-    /// What all nodes said last, this one included.
+    /// The nodes that run and do not serve yet.
+    fn starting(&self) -> Vec<(NodeId, StartStage)> {
+        let said = self.said();
+        said.iter()
+            .filter_map(|(id, said)| Some((id.clone(), said.status.starting.clone()?)))
+            .collect()
+    }
+
+    /// What all nodes said last while they served, this one included.
     fn all_said(&self, layout: &Layout) -> BTreeMap<NodeId, Said> {
         let mut all = self.said().clone();
+        all.retain(|_, said| said.status.starting.is_none());
         let me = layout.this();
         if let Ok(status) = self.own_status() {
             let (incarnation, at) = (me.incarnation, Instant::now());
-            all.insert(me.id.clone(), Said { incarnation, at, status: Arc::new(status) });
+            let said = Said { incarnation, at, status: Arc::new(status), clock_ahead_ms: Some(0) };
+            all.insert(me.id.clone(), said);
         }
         all
     }

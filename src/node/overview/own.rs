@@ -5,8 +5,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{MEMORY, Overview};
 use crate::node::layout::Layout;
+use crate::node::runtime::Phase;
 use crate::node::view::{HintsView, PairView, TaskView};
-use crate::peer::messages::{Comparison, KeptHints, Refusal, Status, Task, VnodeSet};
+use crate::peer::messages::{
+    Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task, VnodeSet,
+};
 
 /// So many lost keys are named, by their hashes.
 const MOST_NAMED: usize = 100;
@@ -15,12 +18,32 @@ impl Overview {
     /// How this node is. Worked out at most once a second, however many ask.
     pub fn own_status(&self) -> Result<Status, Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        if let Some((_, status)) = self.own().as_ref().filter(|(at, _)| at.elapsed() < MEMORY) {
-            return Ok(status.clone());
+        let cached = self.own().clone().filter(|(at, _)| at.elapsed() < MEMORY);
+        let (_, status) = cached.unwrap_or_else(|| {
+            let fresh = (Instant::now(), self.look_at_this(&layout));
+            *self.own() = Some(fresh.clone());
+            fresh
+        });
+        Ok(Status { now_ms: Some(self.runtime.clock.wall_ms()), ..status })
+    }
+
+    /// The response to a peer that asks how this node is, if this node is still starting.
+    pub fn status_while_starting(&self, envelope: &Envelope) -> Option<Box<Status>> {
+        let is_meant = || envelope.to == Some(self.runtime.opened.identity.incarnation);
+        if !matches!(envelope.request, Request::Status) || !is_meant() {
+            return None;
         }
-        let status = self.look_at_this(&layout);
-        *self.own() = Some((Instant::now(), status.clone()));
-        Ok(status)
+        match &*self.runtime.phase.borrow() {
+            Phase::Starting(why) => Some(Status::of_start(StartStage::Waiting(why.clone()))),
+            _ => None,
+        }
+    }
+
+    /// Stops reporting the alarms that were raised so far, and returns their kinds.
+    pub fn acknowledge_alarms(&self) -> Vec<String> {
+        let kinds = self.alarms.acknowledge(&self.runtime.metrics);
+        *self.own() = None;
+        kinds
     }
 
     fn look_at_this(&self, layout: &Layout) -> Status {
@@ -30,9 +53,10 @@ impl Overview {
         let lost: Vec<_> = damaged.iter().filter(|unmended| unmended.is_lost).collect();
         let named = lost.iter().take(MOST_NAMED);
         let lately = self.runtime.tally.lately();
+        let statistics = store.statistics();
         Status {
             started_ms: self.started_ms,
-            disk_bytes: store.statistics().disk_bytes,
+            disk_bytes: statistics.disk_bytes,
             free_bytes: store.free_bytes().ok(),
             refuses_writes: self.disk.refusal(),
             incomplete: VnodeSet::new(self.replica.vnodes.incomplete()),
@@ -51,6 +75,9 @@ impl Overview {
             is_open: self.runtime.settings.is_open(),
             secrets: self.layout.secret_marks(),
             certificates_end: self.peers.transport.certificates_end(),
+            now_ms: None,
+            sync_ms: statistics.usual_sync.as_millis() as u64,
+            starting: None,
         }
     }
 }

@@ -35,7 +35,8 @@ impl Overview {
         let lacking = Lacking { incomplete: incomplete.collect(), refusing };
         let copies = self.copies.of(&layout, lacking);
         let look = Look { layout: &layout, view: &view, said: &said, copies: &copies, unready };
-        view.verdict = Some(verdict(&self.facts(&look)));
+        let facts = self.facts(&look);
+        view.verdict = Some(verdict(&facts));
         for node in &mut view.nodes {
             let is_needed = copies.left.without_quorum > 0 || copies.needed.contains(&node.id);
             let is_listed = is_live(&layout, node);
@@ -43,7 +44,11 @@ impl Overview {
             let said = said.get(&node.id).filter(|_| is_listed);
             node.tls = said.and_then(|said| said.status.tls);
             node.auth = said.map(|said| said.status.auth.clone()).filter(|auth| !auth.is_empty());
-            node.status = said.map(status_view);
+            node.status = said.map(|said| StatusView {
+                clock_ahead_ms: of_node(&facts.wrong_clocks, &node.id),
+                slow_sync_ms: of_node(&facts.slow_disks, &node.id),
+                ..status_view(said)
+            });
         }
         let mut tables = copies.tables.iter().cloned();
         view.copies = tables.next();
@@ -108,6 +113,10 @@ fn is_live(layout: &Layout, node: &NodeView) -> bool {
     }
 }
 
+fn of_node<T: Copy>(all: &[(NodeId, T)], id: &NodeId) -> Option<T> {
+    all.iter().find(|(node, _)| node == id).map(|(_, value)| *value)
+}
+
 fn status_view(said: &Said) -> StatusView {
     let status = &*said.status;
     let Requests { reads, writes, refused, failed } = status.requests;
@@ -132,6 +141,8 @@ fn status_view(said: &Said) -> StatusView {
         overloaded: status.is_overloaded,
         requests: RequestsView { reads, writes, refused, failed },
         latency_ms: LatencyView { read_p50, read_p99, write_p50, write_p99 },
+        clock_ahead_ms: None,
+        slow_sync_ms: None,
     }
 }
 

@@ -94,6 +94,7 @@ async fn a_token_works_everywhere_at_once_and_is_refused_everywhere_at_once() {
     }
     let forged = BearerToken::new(token.id(), [9; SECRET_BYTES]);
     assert_eq!(identify(&world, 2, &forged), Err(CallerError::Unknown(token.id())));
+    make(&world, 3, new_token("ada")).await;
     let again = world.member(2).node.create_token(new_token("ada")).await.expect_err("taken");
     assert!(matches!(again, TopologyError::Token(TokenError::NameTaken(_))), "{again}");
 

@@ -215,7 +215,9 @@ async fn a_key_whose_copies_are_all_damaged_is_never_called_safe() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let told = look(&world, 2).await.verdict.expect("a node always says it");
     assert_eq!(told.code, "alarm", "somebody should look at those disks: {told:?}");
-    tokio::time::sleep(Duration::from_secs(3_700)).await;
+    for i in 1..=3 {
+        world.member(i).node.acknowledge_alarms();
+    }
     says(&world, 2, WELL).await;
 }
 
@@ -228,6 +230,7 @@ async fn nodes_of_the_first_release_say_nothing_of_themselves() {
     world.start(&[1]).await;
     world.settle().await;
     says(&world, 1, WELL).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
     let view = look(&world, 1).await;
     assert!(node(&view, 1).status.is_some() && node(&view, 2).status.is_none());
     let also = view.verdict.expect("a node always says it").also;
@@ -257,4 +260,35 @@ async fn a_node_that_was_sent_away_while_it_was_down_is_waited_for_and_named() {
     world.change(1, dead).await.expect("it is gone");
     world.settled(60).await;
     assert!(look(&world, 1).await.transition.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_names_the_wrong_clock_without_any_write() {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    world.clock(3).set_ahead(600_000);
+    for through in 1..=3 {
+        says(&world, through, "All data is safe. The clock of node-3 is 10 min ahead: correct it.")
+            .await;
+    }
+    let view = look(&world, 1).await;
+    let ahead = |i| node(&view, i).status.as_ref().and_then(|status| status.clock_ahead_ms);
+    assert_eq!([1, 2, 3].map(|i| ahead(i).is_some()), [false, false, true]);
+    world.clock(3).set_ahead(0);
+    says(&world, 1, WELL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_just_restarted_needs_no_warning() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    world.crash(3);
+    world.settle().await;
+    assert_eq!(sentence(&world, 1).await, "All data is safe. Start node-3 again.");
+    world.start(&[3]).await;
+    for _ in 0..100 {
+        let also = look(&world, 1).await.verdict.expect("a node always says it").also;
+        assert!(also.is_empty(), "{also:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }

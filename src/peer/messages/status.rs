@@ -54,9 +54,31 @@ pub struct Status {
     pub secrets: Vec<u32>,
     /// When the first certificate expires that it needs, in seconds since 1970; `None`: it needs none, or does not say.
     pub certificates_end: Option<i64>,
+    /// Its wall clock when it responded, in ms since 1970; `None`: its release does not say.
+    pub now_ms: Option<u64>,
+    /// The median time of its disk's last syncs, in ms.
+    pub sync_ms: u64,
+    /// Set while the node does not serve yet. All other fields are then empty.
+    pub starting: Option<StartStage>,
+}
+
+/// How far a node is that runs and does not serve yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StartStage {
+    /// It is opening its store.
+    Opening,
+    /// Opening the store has failed for this reason, and is tried again.
+    Stuck(String),
+    /// Its store is open. The text says why it does not serve yet.
+    Waiting(String),
 }
 
 impl Status {
+    /// The status of a node that does not serve yet.
+    pub fn of_start(stage: StartStage) -> Box<Self> {
+        Box::new(Self { starting: Some(stage), ..Self::default() })
+    }
+
     /// Whether this node takes the contexts that another one hands out, as far as both say.
     pub fn takes_contexts_of(&self, other: &Self) -> bool {
         let sealed = other.secrets.first();
@@ -179,6 +201,9 @@ impl From<Tagged> for Status {
             is_open: fields.get(21).unwrap_or_default(),
             secrets: fields.get(22).unwrap_or_default(),
             certificates_end: fields.get(23),
+            now_ms: fields.get(30),
+            sync_ms: fields.get(31).unwrap_or_default(),
+            starting: fields.get(32),
         }
     }
 }
@@ -213,6 +238,13 @@ impl From<Status> for Tagged {
         fields.set(22, &status.secrets);
         if let Some(end) = &status.certificates_end {
             fields.set(23, end);
+        }
+        if let Some(now_ms) = &status.now_ms {
+            fields.set(30, now_ms);
+        }
+        fields.set(31, &status.sync_ms);
+        if let Some(stage) = &status.starting {
+            fields.set(32, stage);
         }
         fields
     }
@@ -260,6 +292,9 @@ mod tests {
             refuses_writes: Some(Refusal::DiskFull),
             incomplete: VnodeSet::new([vnode(3, 1)]),
             latencies_us: [Some(1), None, None, Some(9)],
+            now_ms: Some(11),
+            sync_ms: 500,
+            starting: Some(StartStage::Stuck("no space".into())),
             ..Status::default()
         };
         let mut fields = Tagged::from(status.clone());

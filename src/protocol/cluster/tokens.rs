@@ -11,7 +11,8 @@ use super::features::Features;
 use super::{ChangeError, ClusterState};
 use crate::protocol::bearer::{AdminToken, BearerToken, TokenHash};
 use crate::types::{
-    ACCESS_SINCE, Bucket, BucketPattern, CallerName, NodeId, Right, Rights, TokenId,
+    ACCESS_SINCE, Bucket, BucketPattern, CallerName, FeatureLevel, NodeId, RENEWAL_SINCE, Right,
+    Rights, TokenId,
 };
 
 /// The number of the field with them.
@@ -22,6 +23,11 @@ const MAX_TOKENS: usize = 1_000;
 
 /// How long those that have expired are kept at least, in ms: a week.
 const EXPIRED_FOR_MS: u64 = 7 * 24 * 3_600 * 1_000;
+
+/// How many valid tokens can have one name: the old one, and the one that replaces it.
+const MOST_OF_ONE_NAME: usize = 2;
+
+const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Who a token belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +69,7 @@ pub struct TokenEntry {
 #[serde(from = "BTreeMap<TokenId, Arc<TokenEntry>>", into = "BTreeMap<TokenId, Arc<TokenEntry>>")]
 pub struct Tokens {
     entries: BTreeMap<TokenId, Arc<TokenEntry>>,
-    /// The ids of those that have a certificate.
+    /// The ids of those that have a certificate. Of two with the same one, the one that is valid for longer.
     by_certificate: BTreeMap<CallerName, TokenId>,
 }
 
@@ -73,8 +79,11 @@ pub enum TokenError {
     /// The rights and the buckets don't go together.
     #[error(transparent)]
     Grant(#[from] GrantError),
-    /// Another token has the name.
-    #[error("there is a token with the name {0} already; choose another name, or revoke that one")]
+    /// Too many tokens have the name.
+    #[error(
+        "the name {0} is taken: two tokens can share a name, once the upgrade of the cluster is finished; \
+         choose another name, or revoke a token"
+    )]
     NameTaken(CallerName),
     /// Another token has the certificate.
     #[error("the certificate {0} belongs to another token already; revoke that one first")]
@@ -164,6 +173,21 @@ impl TokenEntry {
         self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 
+    /// Whether somebody should renew it: less than 14 days and less than a quarter of its life are left. Tokens for a
+    /// day or less are meant to expire. The alert `StarlingTokenExpires` has the same rule.
+    pub fn expires_soon(&self, now_ms: u64) -> bool {
+        let Some(expires_ms) = self.expires_ms.filter(|_| !self.is_expired(now_ms)) else {
+            return false;
+        };
+        let life_ms = expires_ms.saturating_sub(self.created_ms);
+        life_ms > DAY_MS && expires_ms - now_ms < (14 * DAY_MS).min(life_ms / 4)
+    }
+
+    /// Whether it is valid for longer than another token.
+    pub fn outlives(&self, other: &Self) -> bool {
+        self.expires_ms.unwrap_or(u64::MAX) > other.expires_ms.unwrap_or(u64::MAX)
+    }
+
     /// What people call it.
     pub fn name(&self) -> String {
         match &self.holder {
@@ -175,10 +199,14 @@ impl TokenEntry {
 
 impl From<BTreeMap<TokenId, Arc<TokenEntry>>> for Tokens {
     fn from(entries: BTreeMap<TokenId, Arc<TokenEntry>>) -> Self {
-        let certificate = |(id, entry): (&TokenId, &Arc<TokenEntry>)| {
-            entry.certificate.clone().map(|certificate| (certificate, *id))
-        };
-        let by_certificate = entries.iter().filter_map(certificate).collect();
+        let mut by_certificate = BTreeMap::new();
+        for (id, entry) in &entries {
+            let Some(certificate) = &entry.certificate else { continue };
+            let chosen = by_certificate.entry(certificate.clone()).or_insert(*id);
+            if entry.outlives(&entries[&*chosen]) {
+                *chosen = *id;
+            }
+        }
         Self { entries, by_certificate }
     }
 }
@@ -223,7 +251,12 @@ impl Tokens {
     ///
     /// # Errors
     /// [`TokenError`] if its name or certificate is taken, or if there are too many.
-    pub fn add(&mut self, id: TokenId, entry: TokenEntry) -> Result<(), TokenError> {
+    pub fn add(
+        &mut self,
+        id: TokenId,
+        entry: TokenEntry,
+        level: FeatureLevel,
+    ) -> Result<(), TokenError> {
         let now_ms = entry.created_ms;
         let is_in_the_way = |other: &TokenEntry| {
             let certificate = other.certificate.as_ref();
@@ -237,13 +270,16 @@ impl Tokens {
         if self.entries.values().any(|other| is_over(other)) {
             self.change(|entries| entries.retain(|_, other| !is_over(other)));
         }
+        let most = if level >= RENEWAL_SINCE { MOST_OF_ONE_NAME } else { 1 };
         if let Holder::Named(name) = &entry.holder
-            && self.entries.values().any(|other| other.holder == entry.holder)
+            && self.entries.values().filter(|other| other.holder == entry.holder).count() >= most
         {
             return Err(TokenError::NameTaken(name.clone()));
         }
         if let Some(certificate) = &entry.certificate
-            && self.by_certificate.contains_key(certificate)
+            && self
+                .of_certificate(certificate)
+                .is_some_and(|(_, other)| other.holder != entry.holder)
         {
             return Err(TokenError::CertificateTaken(certificate.clone()));
         }
@@ -373,7 +409,6 @@ mod tests {
     use crate::protocol::bearer::SECRET_BYTES;
     use crate::protocol::cluster::features::tests::{formed, written};
     use crate::protocol::cluster::{edited, raised};
-    use crate::types::FeatureLevel;
 
     fn token(id: u64) -> BearerToken {
         BearerToken::new(TokenId::new(id), [7; SECRET_BYTES])
@@ -401,7 +436,8 @@ mod tests {
         entry: &TokenEntry,
     ) -> Result<ClusterState, ChangeError> {
         edited(state, |features| {
-            let add = |tokens: &mut Tokens| tokens.add(TokenId::new(id), entry.clone());
+            let add =
+                |tokens: &mut Tokens| tokens.add(TokenId::new(id), entry.clone(), ACCESS_SINCE);
             features.change_tokens(add).map_err(ChangeError::from)
         })
     }
@@ -438,23 +474,60 @@ mod tests {
             TokenEntry { created_ms, expires_ms, ..entry(name, Grant::all()) }
         };
         let mut tokens = Tokens::default();
-        tokens.add(TokenId::new(1), of_a_build("ci", 0)).expect("free");
-        assert!(tokens.add(TokenId::new(2), of_a_build("ci", 99)).is_err(), "it is in use");
-        tokens.add(TokenId::new(2), of_a_build("ci", 100)).expect("nobody uses the name");
+        tokens.add(TokenId::new(1), of_a_build("ci", 0), ACCESS_SINCE).expect("free");
+        assert!(
+            tokens.add(TokenId::new(2), of_a_build("ci", 99), ACCESS_SINCE).is_err(),
+            "it is in use"
+        );
+        tokens
+            .add(TokenId::new(2), of_a_build("ci", 100), ACCESS_SINCE)
+            .expect("nobody uses the name");
         assert!(tokens.get(TokenId::new(1)).is_none());
         let forgotten = 200 + EXPIRED_FOR_MS;
-        tokens.add(TokenId::new(3), of_a_build("other", forgotten - 1)).expect("free");
+        tokens
+            .add(TokenId::new(3), of_a_build("other", forgotten - 1), ACCESS_SINCE)
+            .expect("free");
         assert!(tokens.get(TokenId::new(2)).is_some(), "its holder is told that it has expired");
-        tokens.add(TokenId::new(4), of_a_build("third", forgotten)).expect("free");
+        tokens.add(TokenId::new(4), of_a_build("third", forgotten), ACCESS_SINCE).expect("free");
         assert!(tokens.get(TokenId::new(2)).is_none());
+    }
+
+    #[test]
+    fn two_tokens_share_a_name_and_the_certificate_stands_for_the_later_one() {
+        let until =
+            |expires_ms| TokenEntry { expires_ms: Some(expires_ms), ..entry("shop", Grant::all()) };
+        let mut tokens = Tokens::default();
+        let mut add = |id, entry| tokens.add(TokenId::new(id), entry, RENEWAL_SINCE);
+        add(2, until(100)).expect("free");
+        add(1, until(900)).expect("it renews the first");
+        assert!(matches!(add(3, until(900)), Err(TokenError::NameTaken(_))));
+        let other = TokenEntry { certificate: until(0).certificate, ..entry("ci", Grant::all()) };
+        assert!(matches!(add(3, other), Err(TokenError::CertificateTaken(_))));
+        let found = tokens.of_certificate(&until(0).certificate.expect("it has one"));
+        assert_eq!(found.map(|(id, _)| id), Some(TokenId::new(1)));
+    }
+
+    #[test]
+    fn a_token_expires_soon_in_its_last_days_unless_it_is_short_lived() {
+        let soon = |life_days: u64, left_hours: u64| {
+            let expires_ms = life_days * DAY_MS;
+            let token = TokenEntry {
+                created_ms: 0,
+                expires_ms: Some(expires_ms),
+                ..entry("ci", Grant::all())
+            };
+            token.expires_soon(expires_ms - left_hours * DAY_MS / 24)
+        };
+        assert_eq!([soon(90, 15 * 24), soon(90, 13 * 24), soon(90, 0)], [false, true, false]);
+        assert_eq!([soon(8, 49), soon(8, 47), soon(1, 1)], [false, true, false]);
     }
 
     #[test]
     fn the_last_administrator_is_not_revoked() {
         let mut tokens = Tokens::default();
-        tokens.add(TokenId::new(1), entry("ada", Grant::all())).expect("free");
+        tokens.add(TokenId::new(1), entry("ada", Grant::all()), ACCESS_SINCE).expect("free");
         tokens
-            .add(TokenId::new(2), entry("ci", of(Right::Read, "*").expect("fits")))
+            .add(TokenId::new(2), entry("ci", of(Right::Read, "*").expect("fits")), ACCESS_SINCE)
             .expect("free");
         assert_eq!(tokens.revoke(TokenId::new(1), 9), Err(TokenError::LastAdmin(TokenId::new(1))));
         assert_eq!(tokens.revoke(TokenId::new(3), 9), Err(TokenError::Unknown(TokenId::new(3))));

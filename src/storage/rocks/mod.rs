@@ -18,6 +18,7 @@ mod queue;
 mod read;
 mod readable;
 mod readers;
+mod recent_syncs;
 mod record_cache;
 mod salvage;
 mod statistics;
@@ -472,7 +473,8 @@ impl Store for RocksStore {
     }
 
     fn statistics(&self) -> StoreStatistics {
-        let mut statistics = StoreStatistics::default();
+        let usual_sync = self.inner.monitor.recent_syncs.median();
+        let mut statistics = StoreStatistics { usual_sync, ..StoreStatistics::default() };
         self.inner.reads.report(&mut statistics);
         statistics::of_writes(&self.inner.writes, &self.inner.queue.fill(), &mut statistics);
         if let Some(database) = self.inner.database.load().as_ref() {

@@ -25,6 +25,7 @@ use crate::storage::{Batch, Broken, EngineError, Health, Space, Syncing};
 
 use super::open::Database;
 use super::queue::{Queue, Waiting};
+use super::recent_syncs::RecentSyncs;
 use super::{salvage, statistics};
 
 /// How often the free space is looked at.
@@ -69,6 +70,8 @@ pub(super) struct Monitor {
     state: Mutex<State>,
     stopped: Condvar,
     broken: watch::Sender<Option<Broken>>,
+    /// Includes those of the small file, so that an idle disk is measured too.
+    pub(super) recent_syncs: RecentSyncs,
 }
 
 struct State {
@@ -112,6 +115,7 @@ impl Monitor {
             state: Mutex::new(state),
             stopped: Condvar::new(),
             broken: watch::Sender::new(None),
+            recent_syncs: RecentSyncs::default(),
         })
     }
 
@@ -230,7 +234,9 @@ impl Monitor {
                 Err(_) => {}
             }
             if Instant::now() >= next_trial {
+                let begun = Instant::now();
                 self.note_trial(try_disk(&self.dir));
+                self.recent_syncs.add(begun.elapsed());
                 self.try_store(queue);
                 let is_sound = self.health() == Health::Sound;
                 next_trial = Instant::now() + if is_sound { TRY_EVERY } else { TRY_AGAIN_EVERY };

@@ -187,6 +187,7 @@ impl Writer {
         };
         if sync {
             self.counters.count_sync(started);
+            self.monitor.recent_syncs.add(started.elapsed());
             if written.is_ok() {
                 self.counters.note_synced(sequence);
             }

@@ -2,7 +2,26 @@
 
 use super::words::{are, list, size, span};
 use super::{Change, Facts, Finding};
-use crate::node::view::Severity;
+use crate::node::view::{AdviceView, Severity};
+
+/// Replaces advice that would begin a transition while one runs: the cluster would refuse it.
+pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {
+    let begins_transition = |advice: &AdviceView| {
+        let command = advice.command.as_deref().unwrap_or_default();
+        ["starling cluster apply", "starling server --rebuild"]
+            .iter()
+            .any(|it| command.starts_with(it))
+    };
+    let is_running = facts.change.as_ref().is_some_and(|change| !change.is_ending);
+    let Some(last) = advice.iter().rposition(begins_transition).filter(|_| is_running) else {
+        return;
+    };
+    advice[last].text = "A transition is running, and no other can begin. Wait for its end, or abort it if it is stuck. \
+                         The next step is then shown here."
+        .into();
+    advice[last].command = Some("starling cluster abort".into());
+    advice.retain(|advice| !begins_transition(advice));
+}
 
 pub fn stuck(facts: &Facts) -> Option<Finding> {
     let change = facts.change.as_ref().filter(|change| !change.waits_for.is_empty())?;

@@ -1,6 +1,7 @@
 //! What a verdict is made of.
 
-use crate::types::NodeId;
+use crate::peer::messages::StartStage;
+use crate::types::{NodeId, TokenId};
 
 /// The cluster as one node knows it. What is empty, or `None`, is not the case.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +62,25 @@ pub struct Facts {
     pub certificates: Vec<(NodeId, i64)>,
     /// Nodes that are up and say nothing of themselves.
     pub silent: Vec<NodeId>,
+    /// Nodes that run and do not serve yet. Most of them are also in `down`.
+    pub starting: Vec<(NodeId, StartStage)>,
+    /// Nodes whose clocks are wrong, and how far each is ahead, in ms. Negative if it is behind.
+    pub wrong_clocks: Vec<(NodeId, i64)>,
+    /// Nodes whose disks are slow, and how long a sync takes, in ms.
+    pub slow_disks: Vec<(NodeId, u64)>,
+    /// Tokens that expire soon.
+    pub expiring_tokens: Vec<ExpiringToken>,
+}
+
+/// A token that expires soon.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpiringToken {
+    pub id: TokenId,
+    pub name: String,
+    /// How long it is still valid.
+    pub seconds: u64,
+    /// Another token with its name is valid for longer.
+    pub is_renewed: bool,
 }
 
 /// A node that is down.

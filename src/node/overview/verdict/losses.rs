@@ -25,7 +25,7 @@ fn is_cut_off(facts: &Facts) -> bool {
 }
 
 pub fn cut_off(facts: &Facts) -> Option<Finding> {
-    if !is_cut_off(facts) || facts.is_kept_apart() {
+    if !is_cut_off(facts) || facts.is_kept_apart() || facts.waits_for_starts() {
         return None;
     }
     let (all, this) = (facts.nodes.len(), facts.this());
@@ -38,7 +38,8 @@ pub fn cut_off(facts: &Facts) -> Option<Finding> {
 }
 
 pub fn no_quorum(facts: &Facts) -> Option<Finding> {
-    if facts.copies.without_quorum == 0 || is_cut_off(facts) || facts.is_kept_apart() {
+    let is_explained = is_cut_off(facts) || facts.is_kept_apart() || facts.waits_for_starts();
+    if facts.copies.without_quorum == 0 || is_explained {
         return None;
     }
     let rescuers = &facts.copies.rescuers;
@@ -169,7 +170,13 @@ pub fn alarm(facts: &Facts) -> Option<Finding> {
     let act = format!("{} raised {an}.", list(&nodes, "and"));
     let said = facts.alarms.iter().map(|(node, kinds)| format!("{node}: {}.", kinds.join(", ")));
     let why = said.collect::<Vec<_>>().join(" ");
-    let read = "The log says what happened. The alarm is told here for an hour.";
+    let read = "The node's log says what happened.";
     let finding = Finding::new(Severity::Warn, "alarm", "Data may be at risk.", act);
-    Some(finding.because(why).advise("Read", read, None))
+    let done = "Acknowledge the alarm. Otherwise it is shown for an hour.";
+    let acknowledge = Some("starling cluster acknowledge".into());
+    Some(finding.because(why).advise("Read", read, None).advise(
+        "The cause is gone",
+        done,
+        acknowledge,
+    ))
 }

@@ -7,12 +7,14 @@ mod certificates;
 mod changes;
 mod facts;
 mod losses;
+mod machines;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod troubles;
 mod words;
 
-pub use facts::{Away, Change, CopiesLeft, Facts};
+pub use facts::{Away, Change, CopiesLeft, ExpiringToken, Facts};
 
 use crate::node::view::{AdviceView, Severity, VerdictView};
 use crate::types::NodeId;
@@ -39,9 +41,10 @@ struct Finding {
 }
 
 /// All situations but that of a healthy cluster, the worst first.
-const SITUATIONS: [fn(&Facts) -> Option<Finding>; 24] = [
+const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     losses::not_ready,
     certificates::expired,
+    machines::quorum_is_starting,
     losses::cut_off,
     losses::no_quorum,
     losses::writes_blocked,
@@ -54,12 +57,16 @@ const SITUATIONS: [fn(&Facts) -> Option<Finding>; 24] = [
     troubles::node_restored,
     troubles::same_name,
     troubles::node_lost,
+    machines::node_starting,
     changes::stuck,
     changes::node_filling,
+    machines::wrong_clock,
+    machines::slow_disk,
     changes::running,
     troubles::too_few_nodes,
     troubles::not_compared,
     certificates::expires,
+    tokens::expires,
     troubles::overloaded,
     changes::candidate,
     changes::suspect,
@@ -69,10 +76,13 @@ const SITUATIONS: [fn(&Facts) -> Option<Finding>; 24] = [
 /// What the facts mean.
 pub fn verdict(facts: &Facts) -> VerdictView {
     let mut findings = SITUATIONS.iter().filter_map(|situation| situation(facts));
-    let first = findings.next().unwrap_or_else(|| healthy(facts));
+    let mut first = findings.next().unwrap_or_else(|| healthy(facts));
+    changes::put_abort_first(&mut first.advice, facts);
     // Nothing else is known then.
-    let others = findings.take_while(|_| first.severity != Severity::Unknown);
-    let mut also: Vec<String> = others.map(|finding| finding.beside(facts)).collect();
+    let others: Vec<Finding> =
+        findings.take_while(|_| first.severity != Severity::Unknown).collect();
+    let worst = others.iter().map(|finding| finding.severity).chain([first.severity]).max();
+    let mut also: Vec<String> = others.into_iter().map(|finding| finding.beside(facts)).collect();
     if !facts.silent.is_empty() && facts.unready.is_none() {
         let silent = words::list(&facts.silent, "and");
         also.push(format!("No word of its own state from {silent}: an older release, or busy."));
@@ -91,6 +101,7 @@ pub fn verdict(facts: &Facts) -> VerdictView {
     }
     VerdictView {
         severity: first.severity,
+        worst,
         code: first.code.into(),
         sentence: format!("{} {}", first.data, first.act),
         why: first.why,
@@ -147,6 +158,18 @@ impl Facts {
     /// Whether nodes are down only for expired certificates.
     fn is_kept_apart(&self) -> bool {
         !self.down.is_empty() && self.stopped().is_empty()
+    }
+
+    fn is_starting(&self, node: &NodeId) -> bool {
+        self.starting.iter().any(|(starting, _)| starting == node)
+    }
+
+    /// Whether partitions lack a quorum, and will have it when the starting nodes serve.
+    fn waits_for_starts(&self) -> bool {
+        let are_all_starting =
+            !self.down.is_empty() && self.down.iter().all(|away| self.is_starting(&away.node));
+        let is_one_enough = self.copies.rescuers.iter().any(|node| self.is_starting(node));
+        self.copies.without_quorum > 0 && (are_all_starting || is_one_enough)
     }
 
     fn this(&self) -> &str {

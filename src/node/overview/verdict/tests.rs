@@ -1,8 +1,9 @@
 //! One test for each situation of the table, and for what is told beside it.
 
-use super::{Away, Change, CopiesLeft, Facts, verdict};
+use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, verdict};
 use crate::node::view::{Severity, VerdictView};
-use crate::types::NodeId;
+use crate::peer::messages::StartStage;
+use crate::types::{NodeId, TokenId};
 
 fn ids(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
     numbers.into_iter().map(|i| NodeId::new(&format!("node-{i}")).expect("valid")).collect()
@@ -353,4 +354,72 @@ fn the_rest_is_told_too_the_worst_first() {
     // That data is safe is not told beside something worse.
     let facts = Facts { candidates: ids([6]), ..without_quorum(5, [2, 4], &[2, 4]) };
     assert_eq!(verdict(&facts).also, ["node-6 waits to be taken in."]);
+}
+
+#[test]
+fn while_a_transition_runs_the_first_command_aborts_it() {
+    let stuck = Change { waits_for: ids([3]), ..change([4]) };
+    let running = Facts { change: Some(stuck), ..well(3) };
+    for facts in
+        [Facts { down: down([3]), ..running.clone() }, Facts { emptied: ids([3]), ..running }]
+    {
+        let said = verdict(&facts);
+        let commands: Vec<&str> =
+            said.advice.iter().filter_map(|it| it.command.as_deref()).collect();
+        assert_eq!(commands, ["starling cluster abort"], "{said:?}");
+    }
+}
+
+#[test]
+fn a_node_that_is_starting_is_not_to_be_started() {
+    let starting = |stage| vec![(ids([3]).remove(0), stage)];
+    let facts = Facts { down: down([3]), starting: starting(StartStage::Opening), ..well(3) };
+    let sentence = "All data is safe. node-3 is opening its data, nothing to do.";
+    assert!(check(&facts, Severity::Warn, "node-opening", sentence).also.is_empty());
+    let facts = Facts { starting: starting(StartStage::Stuck("no space".into())), ..facts };
+    let sentence = "All data is safe. node-3 can't open its data: check the disk.";
+    assert_eq!(check(&facts, Severity::Warn, "node-stuck", sentence).why, "node-3 says: no space.");
+    let facts =
+        Facts { starting: starting(StartStage::Opening), ..without_quorum(3, [2, 3], &[2, 3]) };
+    let sentence = "Data can't be reached. node-3 is opening its data, nothing to do.";
+    assert!(check(&facts, Severity::Bad, "node-opening", sentence).also.is_empty());
+}
+
+#[test]
+fn wrong_clocks_and_slow_disks_are_named_with_their_figures() {
+    let node = |i| ids([i]).remove(0);
+    let facts = Facts { wrong_clocks: vec![(node(3), 599_990)], ..well(3) };
+    let sentence = "All data is safe. The clock of node-3 is 10 min ahead: correct it.";
+    check(&facts, Severity::Warn, "clock-wrong", sentence);
+    let facts = Facts { slow_disks: vec![(node(3), 500)], ..well(3) };
+    check(
+        &facts,
+        Severity::Warn,
+        "disk-slow",
+        "All data is safe. The disk of node-3 is slow: 500 ms a sync.",
+    );
+    let facts = Facts { wrong_clocks: vec![(node(1), -900), (node(2), 3_000)], ..well(5) };
+    let sentence =
+        "All data is safe. The clocks of node-1 and node-2 are wrong by up to 3 s: correct them.";
+    check(&facts, Severity::Warn, "clock-wrong", sentence);
+}
+
+#[test]
+fn a_token_that_expires_is_renewed_and_then_revoked() {
+    let token = ExpiringToken {
+        id: TokenId::new(0xab),
+        name: "shop".into(),
+        seconds: 432_000,
+        is_renewed: false,
+    };
+    let facts = Facts { expiring_tokens: vec![token.clone()], ..well(3) };
+    let sentence = "All data is safe. Renew the token shop: it expires in 5 days.";
+    check(&facts, Severity::Warn, "token-expires", sentence);
+    let facts =
+        Facts { expiring_tokens: vec![ExpiringToken { is_renewed: true, ..token }], ..well(3) };
+    let revoke = "starling token revoke 00000000000000ab";
+    assert_eq!(verdict(&facts).advice[0].command.as_deref(), Some(revoke));
+    // Scripts must not miss it behind a harmless first sentence.
+    let said = verdict(&Facts { change: Some(change([4])), ..facts });
+    assert_eq!((said.severity, said.worst), (Severity::Info, Some(Severity::Warn)));
 }

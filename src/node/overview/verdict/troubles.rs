@@ -33,6 +33,7 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     down.retain(|id| {
         !facts.restored.contains(id) && facts.moved.iter().all(|(moved, _)| moved != id)
     });
+    down.retain(|node| !facts.is_starting(node));
     let id = down.first().filter(|_| facts.copies.without_quorum == 0)?;
     let act = format!("Start {} again.", list(&down, "and"));
     let (fewest, wanted) = facts.copies.fewest;

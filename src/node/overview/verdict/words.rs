@@ -40,6 +40,11 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
+/// The same for a time that may be short.
+pub fn milliseconds(ms: u64) -> String {
+    if ms < 2_000 { format!("{ms} ms") } else { span(ms.saturating_add(500) / 1_000) }
+}
+
 /// A size, in the one unit that fits best.
 pub fn size(bytes: u64) -> String {
     const UNITS: [(&str, u32); 4] = [("TB", 12), ("GB", 9), ("MB", 6), ("kB", 3)];

@@ -1,0 +1,47 @@
+//! `starling cluster acknowledge`.
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+
+use crate::api::cluster::{ClusterView, NodeState, NodeView};
+use crate::api::status::Acknowledged;
+use crate::cli::client::{NodeArgs, json, read, send};
+use crate::cli::exit::Outcome;
+use crate::cli::output::tell;
+use crate::types::NodeId;
+
+/// Removes alarms from `cluster status` and the web page, once their cause is gone. An alarm that is raised again
+/// returns. All other warnings end with their cause.
+#[derive(Args, Debug)]
+pub(in crate::cli) struct AcknowledgeArgs {
+    /// Only the alarms of this node [default: of all nodes that are up]
+    #[arg(value_name = "NODE")]
+    only: Option<NodeId>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(in crate::cli) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
+    let cluster: ClusterView = args.node.client()?.get("/v1/cluster").await?;
+    let is_meant = |node: &&NodeView| {
+        node.state != NodeState::Down && args.only.as_ref().is_none_or(|only| *only == node.id)
+    };
+    let meant: Vec<&NodeView> = cluster.nodes.iter().filter(is_meant).collect();
+    ensure!(
+        !meant.is_empty(),
+        "no node of this name is up; `starling cluster status` lists the nodes"
+    );
+    let has_alarms =
+        |node: &&NodeView| node.status.as_ref().is_some_and(|it| !it.alarms.is_empty());
+    let alarmed: Vec<&NodeView> = meant.into_iter().filter(has_alarms).collect();
+    if alarmed.is_empty() {
+        tell!("there is no alarm to acknowledge");
+    }
+    for node in alarmed {
+        let request = args.node.client_for(&cluster, node)?.request("DELETE", "/v1/alarms");
+        let response = send(request).await.and_then(|response| json(&response));
+        let Acknowledged { alarms } = read(&response.with_context(|| node.id.to_string())?)?;
+        tell!("{}: acknowledged {}", node.id, alarms.join(", "));
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,224 @@
+//! `starling cluster wait`.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, bail, ensure};
+use clap::Args;
+use http::StatusCode;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
+use crate::api::repair::RepairView;
+use crate::cli::client::{Client, NodeArgs, json, problem, read, send};
+use crate::cli::exit::{Outcome, Unanswered, WrongUsage};
+use crate::cli::output::{self, tell};
+use crate::types::{NodeId, Ttl};
+
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// A node that takes longer to respond is asked again.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
+/// a quorum. Run it before and after each restart.
+#[derive(Args, Debug)]
+pub(in crate::cli) struct WaitArgs {
+    /// The node to wait for [default: all nodes, and the end of a running transition]
+    #[arg(value_name = "NODE")]
+    only: Option<NodeId>,
+    /// Fail after this time, such as 30s or 2h
+    #[arg(long, value_name = "TIME", default_value = "10m")]
+    timeout: Ttl,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// What is still missing. Any other error ends the wait.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct NotYet(String);
+
+pub(in crate::cli) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
+    let mut wait = Wait { client: args.node.client()?, args: &args, compared_since: None };
+    let mut missing = "no node has responded".to_owned();
+    let waiting = async {
+        loop {
+            let Err(error) = wait.check().await else { return Ok(()) };
+            if !error.is::<NotYet>() && !error.is::<Unanswered>() {
+                return Err(error);
+            }
+            if missing != error.to_string() {
+                missing = error.to_string();
+                tell!("waiting: {missing}");
+            }
+            sleep(ASK_EVERY).await;
+        }
+    };
+    let waited = timeout(Duration::from_millis(args.timeout.ms()), waiting).await;
+    waited.map_err(|_| anyhow!("gave up after {}: {missing}", args.timeout))??;
+    output::write_line(&match &args.only {
+        Some(id) => format!("{id} is ready, and its replicas are equal to the others"),
+        None => "all nodes are ready, and their replicas are equal".to_owned(),
+    })?;
+    Ok(Outcome::Done)
+}
+
+struct Wait<'a> {
+    args: &'a WaitArgs,
+    client: Client,
+    /// When the nodes were found ready, and told to compare their replicas. Older comparisons don't count.
+    compared_since: Option<Instant>,
+}
+
+impl Wait<'_> {
+    async fn check(&mut self) -> anyhow::Result<()> {
+        // A node that fails in between has to compare again.
+        let compared_since = self.compared_since.take();
+        let cluster: ClusterView = read(&fetch(&self.client, "/v1/cluster").await?)?;
+        let nodes = awaited(&cluster, self.args.only.as_ref())?;
+        let clients = nodes.iter().map(|node| self.args.node.client_for(&cluster, node));
+        let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
+        for client in &clients {
+            fetch(client, "/readyz").await?;
+        }
+        let since = match compared_since {
+            Some(since) => since,
+            None => begin_comparing(&clients).await?,
+        };
+        self.compared_since = Some(since);
+        for (node, client) in nodes.iter().zip(&clients) {
+            let repair: RepairView = read(&fetch(client, "/v1/repair").await?)?;
+            let is_up = |id: &NodeId| {
+                members(&cluster).any(|it| it.id == *id && it.state != NodeState::Down)
+            };
+            let mut pairs = repair.pairs.iter().filter(|pair| is_up(&pair.node));
+            if let Some(pair) =
+                pairs.find(|it| it.oldest_proof_seconds > since.elapsed().as_secs_f64())
+            {
+                bail!(NotYet(format!("{} compares its replicas with {}", node.id, pair.node)));
+            }
+        }
+        self.check_seen(&cluster, &nodes).await
+    }
+
+    /// Checks that every node sends requests to the awaited ones.
+    async fn check_seen(&self, cluster: &ClusterView, awaited: &[&NodeView]) -> anyhow::Result<()> {
+        for node in members(cluster).filter(|node| node.state == NodeState::Up) {
+            let client = self.args.node.client_for(cluster, node)?;
+            let theirs: ClusterView = read(&fetch(&client, "/v1/cluster").await?)?;
+            let is_seen =
+                |id: &NodeId| members(&theirs).any(|it| it.id == *id && it.state == NodeState::Up);
+            if let Some(unseen) = awaited.iter().find(|it| !is_seen(&it.id)) {
+                bail!(NotYet(format!("{} does not see {} yet", node.id, unseen.id)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Has the nodes compare their replicas now. Without the right `admin`, their regular comparison is awaited.
+async fn begin_comparing(clients: &[Client]) -> anyhow::Result<Instant> {
+    let begun = Instant::now();
+    for client in clients {
+        let response = send(client.request("POST", "/v1/repair").timeout(PATIENCE)).await?;
+        ensure!(
+            !response.status.is_server_error(),
+            NotYet("a node can't compare its replicas yet".into())
+        );
+    }
+    Ok(begun)
+}
+
+async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
+    let response = send(client.request("GET", path).timeout(PATIENCE)).await?;
+    if response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS {
+        // Without the request id, so that the same reason is printed once.
+        let problem = problem(&response).to_string();
+        bail!(NotYet(problem.rsplit_once(" (").map_or(&*problem, |(detail, _)| detail).to_owned()));
+    }
+    json(&response)
+}
+
+fn members(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
+    cluster.nodes.iter().filter(|node| node.role != NodeRole::Candidate)
+}
+
+/// The nodes to wait for, once the cluster's view of them is good.
+fn awaited<'a>(
+    cluster: &'a ClusterView,
+    only: Option<&NodeId>,
+) -> anyhow::Result<Vec<&'a NodeView>> {
+    let nodes: Vec<&NodeView> = match only {
+        Some(id) => cluster.nodes.iter().filter(|node| node.id == *id).collect(),
+        None => members(cluster).collect(),
+    };
+    if nodes.is_empty() {
+        let names: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
+        bail!(WrongUsage(format!(
+            "the cluster has no node of this name; it has {}",
+            names.join(", ")
+        )));
+    }
+    // A node with a new disk is listed twice. Its last entry says more.
+    if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
+        bail!(NotYet(missing));
+    }
+    ensure!(
+        only.is_some() || cluster.transition.is_none(),
+        NotYet("a transition is running".into())
+    );
+    // In a cluster of one or two, no node can ever stop without costing a quorum.
+    let needed = nodes.iter().find(|node| !node.may_stop);
+    if let Some((needed, missing)) = needed.zip(members(cluster).find_map(missing_of)) {
+        bail!(NotYet(format!("{} can't stop while {missing}", needed.id)));
+    }
+    Ok(nodes)
+}
+
+/// Why a node is no full replica.
+fn missing_of(node: &NodeView) -> Option<String> {
+    let status = node.status.as_ref();
+    let why = match (node.state, node.role) {
+        (NodeState::Up, NodeRole::Candidate) => "has not been added to the cluster",
+        (NodeState::Up, NodeRole::Joining) => "is receiving its data",
+        (NodeState::Up, _) if status.is_some_and(|it| it.incomplete_partitions > 0) => {
+            "is being filled"
+        }
+        (NodeState::Up, _) if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
+        (NodeState::Up, _) if node.http.is_none() => "has not been heard yet",
+        (NodeState::Up, _) => return None,
+        _ => "is not up",
+    };
+    Some(format!("{} {why}", node.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cli::cluster::tests::cluster;
+
+    fn node(id: &str, state: &str, may_stop: bool) -> Value {
+        json!({"id": id, "state": state, "may_stop": may_stop, "http": "host:7070"})
+    }
+
+    fn missing(nodes: &[Value], only: Option<&str>) -> Option<String> {
+        let only = only.map(|id| NodeId::new(id).expect("valid"));
+        awaited(&cluster(nodes, &json!(null)), only.as_ref()).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_node_is_awaited_until_it_is_up_and_can_stop() {
+        let nodes = [node("a", "up", false), node("b", "up", true), node("c", "down", true)];
+        assert_eq!(missing(&nodes, None).as_deref(), Some("c is not up"));
+        assert_eq!(missing(&nodes, Some("a")).as_deref(), Some("a can't stop while c is not up"));
+        assert_eq!(missing(&nodes, Some("b")), None);
+        assert!(missing(&nodes, Some("d")).is_some_and(|error| error.ends_with("it has a, b, c")));
+    }
+
+    #[test]
+    fn a_node_that_can_never_stop_is_not_awaited_for_ever() {
+        assert_eq!(missing(&[node("a", "up", false)], Some("a")), None);
+    }
+}

@@ -1,0 +1,81 @@
+//! Situations of one machine: a node that starts, a slow disk, a wrong clock.
+
+use super::words::{are, list, milliseconds};
+use super::{Facts, Finding, UNREACHED};
+use crate::node::view::Severity;
+use crate::peer::messages::StartStage;
+use crate::types::NodeId;
+
+fn starting(facts: &Facts) -> Option<Finding> {
+    let is_stuck = |(_, stage): &&(NodeId, StartStage)| matches!(stage, StartStage::Stuck(_));
+    let (id, stage) = facts.starting.iter().find(is_stuck).or(facts.starting.first())?;
+    let alike = facts.starting.iter().filter(|(_, other)| other == stage);
+    let nodes: Vec<NodeId> = alike.map(|(node, _)| node.clone()).collect();
+    let (names, is) = (list(&nodes, "and"), are(nodes.len()));
+    let its = if nodes.len() == 1 { "its" } else { "their" };
+    let (severity, data) = match facts.copies.without_quorum {
+        0 => (Severity::Warn, facts.data()),
+        _ => (Severity::Bad, UNREACHED),
+    };
+    let of = |code, act| Finding::new(severity, code, data, act);
+    let wait = Some(format!("starling cluster wait {id}"));
+    Some(match stage {
+        StartStage::Opening => of("node-opening", format!("{names} {is} opening {its} data, nothing to do."))
+            .because("That takes long only after a crash, or with a slow disk. A restart would begin it again.")
+            .advise("Wait", "Stop no other node meanwhile.", wait),
+        StartStage::Waiting(why) => of("node-starting", format!("{names} {is} starting."))
+            .because(format!("{id} says: {why}."))
+            .advise("Wait", "Stop no other node meanwhile.", wait),
+        StartStage::Stuck(why) => of("node-stuck", format!("{names} can't open {its} data: check the disk."))
+            .because(format!("{id} says: {why}."))
+            .advise("The disk", "Free space on it, or connect it again. The node needs no restart.", None),
+    })
+}
+
+/// The same, if only starting nodes keep data from being reached.
+pub fn quorum_is_starting(facts: &Facts) -> Option<Finding> {
+    starting(facts).filter(|_| facts.waits_for_starts())
+}
+
+/// The same in all other cases.
+pub fn node_starting(facts: &Facts) -> Option<Finding> {
+    starting(facts).filter(|_| !facts.waits_for_starts())
+}
+
+pub fn slow_disk(facts: &Facts) -> Option<Finding> {
+    let (_, ms) = facts.slow_disks.iter().max_by_key(|(_, ms)| *ms)?;
+    let took = milliseconds(*ms);
+    let act = match &nodes_of(&facts.slow_disks)[..] {
+        [one] => format!("The disk of {one} is slow: {took} a sync."),
+        several => format!("The disks of {} are slow: up to {took} a sync.", list(several, "and")),
+    };
+    let finding = Finding::new(Severity::Warn, "disk-slow", facts.data(), act);
+    let finding = finding
+        .because("Writes that need this disk wait for it, and so do reads of the same keys.");
+    let check = "On that machine, see whether another program uses the disk, or whether it is throttled or failing.";
+    Some(finding.advise("The disk", check, None))
+}
+
+pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
+    let (_, ms) = facts.wrong_clocks.iter().max_by_key(|(_, ms)| ms.unsigned_abs())?;
+    let (by, way) = (milliseconds(ms.unsigned_abs()), if *ms > 0 { "ahead" } else { "behind" });
+    let act = match &nodes_of(&facts.wrong_clocks)[..] {
+        [one] => format!("The clock of {one} is {by} {way}: correct it."),
+        several => {
+            format!("The clocks of {} are wrong by up to {by}: correct them.", list(several, "and"))
+        }
+    };
+    let why = "Values with a ttl expire at the wrong time. In buckets that use lww, an older write can win.";
+    let finding = Finding::new(Severity::Warn, "clock-wrong", facts.data(), act).because(why);
+    let check = match facts.nodes.len() - facts.down.len().min(facts.nodes.len()) {
+        0..=2 => {
+            "Of two clocks, either can be the wrong one. On both machines, see whether the time is synchronised."
+        }
+        _ => "On that machine, see whether the time is synchronised.",
+    };
+    Some(finding.advise("The clock", check, Some("timedatectl".into())))
+}
+
+fn nodes_of<T>(all: &[(NodeId, T)]) -> Vec<NodeId> {
+    all.iter().map(|(node, _)| node.clone()).collect()
+}

@@ -1,0 +1,96 @@
+//! The port for peers. It is served before the node exists, so that other nodes can tell a node that opens its data
+//! from one that is dead.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::SetOnce;
+use tokio::time::timeout;
+
+use crate::http::Opening;
+use crate::node::Node;
+use crate::peer::http::{PeerListener, PeerServer};
+use crate::peer::messages::{
+    Answer, Asker, Envelope, Refusal, Reply, Request, StartStage, Status, decode_with, encode,
+};
+use crate::peer::{Caller, Handler};
+use crate::storage::BoxFuture;
+use crate::types::Release;
+
+/// See the module.
+pub(super) struct PeerPort {
+    relay: Arc<Relay>,
+    server: PeerServer,
+}
+
+/// Passes messages to the node, once it exists.
+struct Relay {
+    node: SetOnce<Arc<Node>>,
+    opening: Arc<Opening>,
+}
+
+impl PeerPort {
+    pub(super) fn serve(listener: PeerListener, opening: &Arc<Opening>) -> Self {
+        let relay = Arc::new(Relay { node: SetOnce::new(), opening: Arc::clone(opening) });
+        Self { server: listener.serve(Arc::clone(&relay) as _), relay }
+    }
+
+    /// From now on the node handles all messages.
+    pub(super) fn hand_to(self, node: &Arc<Node>) -> PeerServer {
+        assert!(self.relay.node.set(Arc::clone(node)).is_ok(), "this method consumes the port");
+        self.server
+    }
+
+    /// Closes the port, so that it can be bound again.
+    pub(super) async fn close(self, within: Duration) {
+        self.server.shutdown(within).await;
+    }
+}
+
+impl Handler for Relay {
+    fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {
+        match self.node.get() {
+            Some(node) => Arc::clone(node).call(caller, request),
+            None => Box::pin(self.call_while_opening(caller, request)),
+        }
+    }
+
+    fn receive(self: Arc<Self>, caller: &Caller, message: Bytes) {
+        if let Some(node) = self.node.get() {
+            Arc::clone(node).receive(caller, message);
+        }
+    }
+}
+
+impl Relay {
+    async fn call_while_opening(self: Arc<Self>, caller: Caller, request: Bytes) -> Bytes {
+        let spoken = Release::claimed().messages;
+        let reply: Reply = match decode_with::<Envelope>(&request, spoken) {
+            Err(refusal) => Err(refusal),
+            Ok((Envelope { request: Request::Status, .. }, _)) => {
+                let stage = self.opening.trouble().map_or(StartStage::Opening, StartStage::Stuck);
+                Ok(Answer::Status(Status::of_start(stage)))
+            }
+            // A client waits for these, and another replica can serve them.
+            Ok((envelope, _)) if envelope.request.asker() == Asker::Member => {
+                Err(Refusal::NotServing)
+            }
+            // Greetings wait: nodes that start together have to hear each other.
+            Ok((envelope, _)) => {
+                match timeout(Duration::from_millis(envelope.timeout_ms.into()), self.node.wait())
+                    .await
+                {
+                    Ok(node) => return Arc::clone(node).call(caller, request).await,
+                    Err(_) => Err(Refusal::NotServing),
+                }
+            }
+        };
+        let version = request.first().copied().filter(|version| spoken.include(*version));
+        let version = version.unwrap_or(spoken.newest());
+        let refusal: Reply = Err(Refusal::NotServing);
+        encode(&reply, version)
+            .or_else(|_| encode(&refusal, version))
+            .expect("every version has refusals")
+    }
+}

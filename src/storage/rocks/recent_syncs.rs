@@ -1,0 +1,41 @@
+//! How long the disk took for its last syncs.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The last five, the newest first. Their median ignores one or two outliers.
+#[derive(Debug, Default)]
+pub(super) struct RecentSyncs(Mutex<[Duration; 5]>);
+
+impl RecentSyncs {
+    pub(super) fn add(&self, took: Duration) {
+        let mut times = self.lock();
+        times.rotate_right(1);
+        times[0] = took;
+    }
+
+    pub(super) fn median(&self) -> Duration {
+        let mut times = *self.lock();
+        times.sort_unstable();
+        times[times.len() / 2]
+    }
+
+    fn lock(&self) -> MutexGuard<'_, [Duration; 5]> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_of_the_last_five_syncs_decide() {
+        let syncs = RecentSyncs::default();
+        let medians = [500, 500, 500, 1, 1, 1].map(|ms| {
+            syncs.add(Duration::from_millis(ms));
+            syncs.median().as_millis()
+        });
+        assert_eq!(medians, [0, 0, 500, 500, 500, 1]);
+    }
+}
