@@ -21,7 +21,13 @@ PROMETHEUS = ROOT / "deploy/prometheus"
 RULES, TESTS = PROMETHEUS / "alerts.yaml", PROMETHEUS / "alerts.test.yaml"
 PAGE, METRICS_PAGE = "docs/alerts.md", "docs/monitoring.md"
 BOARD = ROOT / "deploy/grafana/starling.json"
-METRICS_IN = ("src/telemetry/metrics.rs", "src/server/samples.rs", "src/telemetry/traces/outbox.rs")
+METRICS_IN = (
+    "src/server/census.rs",
+    "src/server/samples.rs",
+    "src/telemetry/metrics.rs",
+    "src/telemetry/traces/outbox.rs",
+    "src/telemetry/usage/mod.rs",
+)
 
 METRIC = re.compile(r"\b(?:starling|process)_[a-z0-9_]+\b")
 # Grafana has removed them, or will.

@@ -598,3 +598,19 @@ tests:
               summary: "The disk of node-1:7070 is slow: 500ms a sync"
               description: See whether another program uses the disk, or whether it is throttled or failing.
               runbook_url: docs/alerts.md#starlingdiskslow
+
+  - name: Siblings pile up in one bucket, and were resolved in another
+    interval: 1m
+    input_series:
+      - {series: 'starling_bucket_most_siblings{job="starling",instance="node-1:7070",bucket="carts"}', values: 20+1x20}
+      - {series: 'starling_bucket_most_siblings{job="starling",instance="node-2:7070",bucket="carts"}', values: 20x20}
+      - {series: 'starling_bucket_most_siblings{job="starling",instance="node-1:7070",bucket="notes"}', values: 50x5 stale}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: StarlingManySiblings
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, bucket: carts}
+            exp_annotations:
+              summary: A key in the bucket carts has 31 siblings
+              description: "`starling top` lists the keys. Their clients have to merge siblings, and write with a context."
+              runbook_url: docs/alerts.md#starlingmanysiblings

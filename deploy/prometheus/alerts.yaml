@@ -373,3 +373,14 @@ groups:
             The board of Grafana shows which node is slow, and whether its disk, its processor or a peer is
             the cause.
           runbook_url: docs/alerts.md#starlingrequestsslow
+
+      # A node reports a key for five minutes after its last use, so a key that was resolved at once does not fire.
+      - alert: StarlingManySiblings
+        expr: max by (cluster, job, bucket) (starling_bucket_most_siblings) >= 20
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A key in the bucket {{ $labels.bucket }} has {{ $value }} siblings"
+          description: "`starling top` lists the keys. Their clients have to merge siblings, and write with a context."
+          runbook_url: docs/alerts.md#starlingmanysiblings

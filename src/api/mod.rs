@@ -25,6 +25,7 @@ pub mod siblings;
 pub mod status;
 pub mod tasks;
 pub mod tokens;
+pub mod top;
 pub mod verdict;
 
 /// Shows an enum's value as it is in JSON.

@@ -31,6 +31,7 @@ mod server;
 pub mod signals;
 mod table;
 mod token;
+mod top;
 mod touch;
 
 use std::process::ExitCode;
@@ -81,6 +82,8 @@ enum Command {
     /// Make, show and revoke the tokens with which clients call
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// Show the busiest buckets and keys, and keys with many siblings
+    Top(top::TopArgs),
     /// Show or change what a running node logs
     Log(log::LogArgs),
     /// Measure how many requests nodes answer, and how fast
@@ -124,6 +127,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Cluster(command) => cluster::run(command).await,
         Command::Cert(command) => cert::run(command).await,
         Command::Token(command) => token::run(command).await,
+        Command::Top(args) => top::run(args).await,
         Command::Log(args) => log::run(args).await,
         Command::Bench(args) => bench::run(*args).await,
         Command::CheckConfig(args) => check_config::run(&args),

@@ -59,3 +59,9 @@ pub(super) fn show<T: DeserializeOwned>(
 pub(super) fn has_colours() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
+
+/// Writes over what stands on the terminal, line by line, so that nothing flickers.
+pub(super) fn redrawn(text: &str) -> String {
+    let (to_top, clear_line, clear_below) = ("\x1b[H", "\x1b[K\n", "\x1b[J");
+    format!("{to_top}{}{clear_below}", text.replace('\n', clear_line))
+}

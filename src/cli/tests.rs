@@ -47,6 +47,7 @@ fn commands_of_the_contract_parse() {
         "token create ada --rights admin --certificate ada",
         "token list --json",
         "token revoke 00000000000000ab",
+        "top --limit 20 --once",
         "log",
         "log info,starling=debug --json",
         "log --reset",

@@ -31,8 +31,9 @@ use super::shedding::Refusals;
 use super::shown::Shown;
 use super::{audit, headers, preconditions, target, trace};
 use crate::api::log::LogView;
+use crate::api::top::TopView;
 use crate::node::memory::{PATIENCE, SMALL_BYTES, Share};
-use crate::node::operation::{Caller, OperationError, Scope, Service};
+use crate::node::operation::{Caller, KeyUse, OperationError, Scope, Service};
 use crate::node::view::NodeRole;
 use crate::tls::Credentials;
 use crate::types::{Bucket, KeyPath, ReplicationFactor, RequestId};
@@ -70,6 +71,14 @@ pub trait Observer: Send + Sync + 'static {
 
     /// All metrics of the node, in Prometheus's text format.
     fn metrics_text(&self) -> String;
+
+    /// A key was read or written, or a page of a list was read.
+    fn key_used(&self, _: &KeyUse<'_>) {}
+
+    /// The busiest buckets and keys.
+    fn top(&self) -> TopView {
+        TopView::default()
+    }
 
     /// Whether the process will stop after `shutdown_delay`.
     fn is_draining(&self) -> bool {

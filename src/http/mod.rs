@@ -54,6 +54,7 @@ mod tokens;
 mod trace;
 mod ui;
 mod unread;
+mod usage;
 mod wire;
 
 pub use admission::Load;

@@ -79,6 +79,15 @@ pub async fn change_log(
     Ok(answer::json(&app.observer.log()))
 }
 
+/// `GET /v1/top`.
+///
+/// # Errors
+/// `invalid-parameter`.
+pub async fn top(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    Ok(answer::json(&app.observer.top()))
+}
+
 /// `DELETE /v1/alarms`.
 ///
 /// # Errors

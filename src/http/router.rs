@@ -122,7 +122,7 @@ const TOKENS: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 34] = [
+pub static ROUTES: [Route; 35] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -188,6 +188,11 @@ pub static ROUTES: [Route; 34] = [
         "/v1/alarms",
         Group::Cluster,
         &[(DELETE, TO_RULE, |app, call, _| Box::pin(ops::acknowledge(app, call)))],
+    ),
+    route(
+        "/v1/top",
+        Group::Cluster,
+        &[(READ, TO_RULE, |app, call, _| Box::pin(ops::top(app, call)))],
     ),
     route("/v1/log", Group::Cluster, LOG),
     route("/v1/tokens", Group::Access, TOKENS),

@@ -29,6 +29,7 @@ pub use crate::protocol::operation::{
     Seen, WriteAnswer,
 };
 pub use crate::storage::BoxFuture;
+pub use crate::telemetry::usage::{KeyUse, UseKind};
 pub use crate::telemetry::{Scope, Span, Tracer};
 use crate::types::{
     AuthMode, Bucket, Epoch, InvitationId, KeyPath, Level, Lifespan, NodeId, RequestId, Serial,

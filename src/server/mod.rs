@@ -1,6 +1,7 @@
 //! A node on a real machine: its files, its sockets, its signals.
 
 mod admin_token;
+mod census;
 mod controls;
 mod data_directory;
 mod freed_memory;
@@ -22,6 +23,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admin_token::AdminTokenFile;
+use self::census::register_census;
 pub use self::controls::Controls;
 use self::data_directory::{empty, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
@@ -318,6 +320,7 @@ impl Running {
         let background = Background::start().context("can't start threads")?;
         let metrics = Arc::new(Metrics::new());
         register_samples(&metrics, store, &transport);
+        register_census(&metrics, Arc::clone(store) as Arc<dyn Store>, background.handle());
         if let Some(credentials) = credentials {
             register_certificate_samples(&metrics, credentials);
         }

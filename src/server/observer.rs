@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use super::Controls;
 use crate::api::log::LogView;
+use crate::api::top::{ManySiblingsView, RatesView, TopView};
 use crate::http::{Load, Observer};
 use crate::node::Node;
 use crate::telemetry::Metrics;
-use crate::types::NodeId;
+use crate::telemetry::usage::{KeyUse, Top, Traffic, Usage};
+use crate::types::{Bucket, Key, NodeId};
 
 /// Records what the HTTP API reports, and gives it access to the process's controls.
 pub(super) struct ProcessObserver {
@@ -16,6 +18,7 @@ pub(super) struct ProcessObserver {
     metrics: Arc<Metrics>,
     node: Arc<Node>,
     controls: Arc<Controls>,
+    usage: Arc<Usage>,
 }
 
 impl ProcessObserver {
@@ -25,7 +28,11 @@ impl ProcessObserver {
         node: &Arc<Node>,
         controls: &Arc<Controls>,
     ) -> Self {
+        let usage = Arc::new(Usage::default());
+        let counted = Arc::clone(&usage);
+        metrics.register_samples(move || counted.samples());
         Self {
+            usage,
             id: id.clone(),
             metrics: Arc::clone(metrics),
             node: Arc::clone(node),
@@ -68,6 +75,38 @@ impl Observer for ProcessObserver {
 
     fn metrics_text(&self) -> String {
         self.metrics.encode()
+    }
+
+    fn key_used(&self, used: &KeyUse<'_>) {
+        self.usage.count(used);
+    }
+
+    fn top(&self) -> TopView {
+        let Top { covers, buckets, keys, siblings } = self.usage.top();
+        let rates = |bucket: &Bucket, key: Option<&Key>, traffic: &Traffic| {
+            let rate = |count: u64| count as f64 / covers.as_secs_f64();
+            RatesView {
+                bucket: bucket.to_string(),
+                key: key.map(Key::to_string),
+                reads_per_second: rate(traffic.reads),
+                writes_per_second: rate(traffic.writes),
+                read_bytes_per_second: rate(traffic.read_bytes),
+                written_bytes_per_second: rate(traffic.written_bytes),
+            }
+        };
+        let many_siblings = siblings.iter().map(|(path, count)| ManySiblingsView {
+            bucket: path.bucket.to_string(),
+            key: path.key.to_string(),
+            siblings: *count as u64,
+        });
+        TopView {
+            buckets: buckets.iter().map(|(bucket, traffic)| rates(bucket, None, traffic)).collect(),
+            keys: keys
+                .iter()
+                .map(|(path, traffic)| rates(&path.bucket, Some(&path.key), traffic))
+                .collect(),
+            many_siblings: many_siblings.collect(),
+        }
     }
 
     fn is_draining(&self) -> bool {

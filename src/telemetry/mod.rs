@@ -10,6 +10,7 @@ mod scope;
 mod timed;
 mod traces;
 pub mod tracing;
+pub mod usage;
 
 pub use metrics::Metrics;
 pub use samples::{Sample, SampleKind};

@@ -66,6 +66,26 @@ impl fmt::Debug for Key {
     }
 }
 
+/// Shows a key on one line and as one word, also within JSON strings. Spaces, control characters, quotes, backslashes,
+/// `%` and bytes that are no UTF-8 are percent-encoded, as in a URL.
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_special =
+            |c: char| c.is_control() || c.is_whitespace() || matches!(c, '%' | '"' | '\\');
+        for chunk in self.0.utf8_chunks() {
+            let mut rest = chunk.valid();
+            while let Some((at, special)) = rest.match_indices(is_special).next() {
+                f.write_str(&rest[..at])?;
+                special.bytes().try_for_each(|byte| write!(f, "%{byte:02X}"))?;
+                rest = &rest[at + special.len()..];
+            }
+            f.write_str(rest)?;
+            chunk.invalid().iter().try_for_each(|byte| write!(f, "%{byte:02X}"))?;
+        }
+        Ok(())
+    }
+}
+
 /// The full name of a value: its bucket and its key there.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyPath {
@@ -111,6 +131,13 @@ mod tests {
         assert_eq!(Key::new(Bytes::new()), Err(KeyError::Empty));
         assert!(Key::new(vec![0; MAX_KEY_BYTES]).is_ok());
         assert_eq!(Key::new(vec![0; MAX_KEY_BYTES + 1]), Err(KeyError::TooLong(MAX_KEY_BYTES + 1)));
+    }
+
+    #[test]
+    fn a_key_is_shown_as_one_word() {
+        let shown = |bytes: &[u8]| Key::new(bytes.to_vec()).expect("valid").to_string();
+        assert_eq!(shown("users/zoë".as_bytes()), "users/zoë");
+        assert_eq!(shown(b"a b\n\"\\%\xffz"), "a%20b%0A%22%5C%25%FFz");
     }
 
     #[test]

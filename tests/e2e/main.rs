@@ -42,6 +42,7 @@ mod siblings;
 mod signals;
 mod tls;
 mod tokens;
+mod top;
 mod touch;
 mod tracing;
 mod whole_cluster;

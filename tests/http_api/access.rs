@@ -73,6 +73,8 @@ fn needed(method: &Method, template: &str) -> &'static str {
             "read"
         }
         "/v1/batch" => "a token",
+        // It shows keys of all buckets.
+        "/v1/top" => "admin",
         _ if is_read => "a token",
         _ => "admin",
     }

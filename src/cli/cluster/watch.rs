@@ -25,7 +25,7 @@ pub(super) async fn run(client: &Client, as_json: bool) -> anyhow::Result<Outcom
     let mut shown = None;
     loop {
         let text = match (is_redrawn, shown.as_ref() != Some(&page.sentence)) {
-            (true, _) => redrawn(&page.text),
+            (true, _) => output::redrawn(&page.text),
             (false, true) if as_json => format!("{}\n", page.answer),
             (false, true) => format!("{}\n", page.sentence),
             (false, false) => String::new(),
@@ -46,10 +46,4 @@ pub(super) async fn run(client: &Client, as_json: bool) -> anyhow::Result<Outcom
             next = next => next.unwrap_or_else(|error| Page::unknown(&error)),
         };
     }
-}
-
-/// Writes over what stands on the terminal, line by line, so that nothing flickers.
-fn redrawn(text: &str) -> String {
-    let (to_top, clear_line, clear_below) = ("\x1b[H", "\x1b[K\n", "\x1b[J");
-    format!("{to_top}{}{clear_below}", text.replace('\n', clear_line))
 }

@@ -10,6 +10,7 @@ use crate::http::app::{App, Call};
 use crate::http::error::{Code, Failure};
 use crate::http::parameters::{Asked, Kind};
 use crate::http::preconditions::{self, Both};
+use crate::http::usage::{self, BegunWrite};
 use crate::http::{body, kv, parameters};
 use crate::node::operation::{Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer};
 use crate::protocol::causality::{Content, Value};
@@ -131,10 +132,15 @@ impl<'a> Requested<'a> {
         reads: Vec<Get>,
         writes: Vec<Write>,
     ) -> Vec<Result<Outcome, OperationError>> {
+        let paths: Vec<KeyPath> = reads.iter().map(|read| read.path.clone()).collect();
+        let begun: Vec<BegunWrite<'_>> =
+            writes.iter().map(|write| BegunWrite::new(self.app, write)).collect();
         let (read, written) = match writes.is_empty() {
             true => (self.app.service.get_all(reads).await, Vec::new()),
             false => (Vec::new(), self.app.service.write_all(writes).await),
         };
+        paths.iter().zip(&read).for_each(|(path, read)| usage::note_read(self.app, path, read));
+        begun.into_iter().zip(&written).for_each(|(begun, wrote)| begun.end(wrote));
         let read = read.into_iter().map(|answer| answer.map(Outcome::Read));
         read.chain(written.into_iter().map(|answer| answer.map(Outcome::Wrote))).collect()
     }

@@ -10,6 +10,7 @@ use crate::http::error::{Code, Failure};
 use crate::http::headers;
 use crate::http::parameters::{Asked, Kind};
 use crate::http::preconditions::{self, Both};
+use crate::http::usage;
 use crate::node::operation::{EtagSet, Get, GetAnswer, OperationError};
 use crate::protocol::causality::{Content, Shown, Text, Value, Version};
 
@@ -29,7 +30,7 @@ pub async fn get(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let version = asked.version().map(str::to_owned);
     let is_version = version.is_some();
     let with_bodies = !call.is_head();
-    let mut got = app.service.get(Get { path, version, with_bodies, terms }).await?;
+    let mut got = usage::read(app, Get { path, version, with_bodies, terms }).await?;
     let shown = std::mem::replace(&mut got.shown, Shown::Nothing { deleted: false });
     let mut answer = match shown {
         Shown::Nothing { deleted } => return Err(not_found(deleted, got)),

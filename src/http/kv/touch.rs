@@ -16,7 +16,7 @@ use crate::http::body::RequestBody;
 use crate::http::error::{Code, Failure};
 use crate::http::json::MAX_JSON_BYTES;
 use crate::http::parameters::Asked;
-use crate::http::preconditions;
+use crate::http::{preconditions, usage};
 use crate::node::operation::{Condition, GetAnswer, OperationError, Seen, Write, WriteAnswer};
 use crate::protocol::causality::{Content, Shown};
 use crate::types::KeyPath;
@@ -84,7 +84,7 @@ async fn write_again(
     mutation.conditions.push(Condition::SetIsOneOf(vec![found.set]));
     mutation.content = value;
     mutation.seen = seen_with(app, &mutation.seen, &found, &mutation.path)?;
-    match app.service.write(write).await {
+    match usage::write(app, write).await {
         Err(OperationError::PreconditionFailed { set, .. }) if set != Some(found.set) => Ok(None),
         wrote => Ok(Some(wrote?)),
     }

@@ -18,8 +18,9 @@ use crate::api::keys::EndOfKeys;
 use crate::http::access::Reader;
 use crate::http::admission::Admission;
 use crate::http::answer::{Answer, Payload};
-use crate::http::app::App;
+use crate::http::app::{App, Observer};
 use crate::http::error::{ErrorContext, Failure};
+use crate::http::usage;
 use crate::node::operation::{BoxFuture, List, ListAnswer, Scope, Service};
 
 /// How soon a page is tried again that was not admitted.
@@ -31,6 +32,7 @@ const HELD_BYTES: usize = 256 << 10;
 /// The rest of a list.
 struct Lines {
     service: Arc<dyn Service>,
+    observer: Arc<dyn Observer>,
     admission: Arc<Admission>,
     /// `None`: anybody may have the list.
     reader: Option<Arc<Reader>>,
@@ -64,6 +66,7 @@ pub async fn stream(
     let held = app.make_room(HELD_BYTES).await?;
     let lines = Lines {
         service: Arc::clone(&app.service),
+        observer: Arc::clone(&app.observer),
         admission: Arc::clone(&app.admission),
         reader: reader.map(Arc::new),
         list,
@@ -109,6 +112,10 @@ impl Lines {
 
     /// The keys of a page. Has the next one read, or ends the list.
     fn lines_of(&mut self, page: ListAnswer) -> Payload {
+        // The empty page that ends a list was not read from anywhere.
+        if !page.keys.is_empty() {
+            usage::note_page(&*self.observer, &self.list.selection.bucket, &page);
+        }
         let lines = render::lines(&page, self.list.with_values);
         self.list.cursor = page.next;
         drop(page.shares);

@@ -14,7 +14,7 @@ use super::answer::Answer;
 use super::app::{App, Call};
 use super::error::Failure;
 use super::parameters::{self, Kind};
-use super::{kv, target};
+use super::{kv, target, usage};
 use crate::node::operation::List;
 
 /// What a list can be sent as.
@@ -40,6 +40,7 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
         let reader = Reader::of(app, call, &list.selection.bucket);
         return lines::stream(app, (list, timeout), reader, first).await;
     }
+    usage::note_page(&*app.observer, &list.selection.bucket, &first);
     let mut answer = Answer::new(render::page(&first, with_values));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(answer)

@@ -10,7 +10,18 @@ pub fn operators() -> Paths {
     let summary = "Stop reporting the alarms that this node has raised so far";
     let alarms =
         call("deleteAlarms", summary, reply("Their kinds", "Acknowledged"), &[400, 405, 429]);
-    vec![("/v1/alarms".into(), json!({"delete": alarms})), ("/v1/log".into(), log())]
+    let summary = "The busiest buckets and keys of the last minute, and keys with many siblings";
+    let top = call(
+        "getTop",
+        summary,
+        reply("What clients use through this node", "Top"),
+        &[400, 405, 429],
+    );
+    vec![
+        ("/v1/top".into(), reading(top).into()),
+        ("/v1/alarms".into(), json!({"delete": alarms})),
+        ("/v1/log".into(), log()),
+    ]
 }
 
 fn call(id: &str, summary: &str, response: Value, errors: &[u16]) -> Value {

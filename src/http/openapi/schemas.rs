@@ -21,6 +21,7 @@ use crate::api::siblings::Siblings;
 use crate::api::status::Acknowledged;
 use crate::api::tasks::TasksView;
 use crate::api::tokens::{MadeToken, TokenRequest, TokensView};
+use crate::api::top::TopView;
 
 /// Adds the schemas of these types to a generator's.
 macro_rules! define {
@@ -40,7 +41,7 @@ pub fn schemas() -> Value {
     define!(answers:
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
-        Acknowledged, LogView, Siblings, Status, TasksView, TokensView, Upgraded,
+        Acknowledged, LogView, Siblings, Status, TasksView, TokensView, TopView, Upgraded,
     );
     let mut all = requests.take_definitions(true);
     all.extend(answers.take_definitions(true));

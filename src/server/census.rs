@@ -1,0 +1,139 @@
+//! Counts the keys and bytes that this node stores of each bucket, for the metrics.
+//!
+//! Counting at each write would slow writes down. Instead a scrape starts a slow pass over all records, and later
+//! scrapes show its result. A node that nobody scrapes counts nothing.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use crate::node::{Clock, SystemClock};
+use crate::protocol::causality::{Liveness, Record};
+use crate::storage::schema::parse_record_key;
+use crate::storage::{KeyRange, ReadError, ScanLimit, Space, Store};
+use crate::telemetry::usage::{MOST_BUCKETS, OTHER_BUCKETS};
+use crate::telemetry::{Metrics, Sample};
+
+const PAGE: ScanLimit = ScanLimit { entries: 1_024, bytes: 1 << 20 };
+
+/// After each page, the pass rests this many times as long as the page took.
+const RESTS_TIMES: u32 = 49;
+
+/// The shortest time between two passes.
+const BETWEEN_PASSES: Duration = Duration::from_secs(30);
+
+/// How many buckets are told apart during a pass.
+const MOST_COUNTED: usize = 10_000;
+
+/// What is stored of a bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct BucketSize {
+    keys: u64,
+    bytes: u64,
+}
+
+/// The sizes of buckets, by their names.
+#[derive(Debug, Default)]
+struct Census(BTreeMap<String, BucketSize>);
+
+/// Adds the sizes of the buckets to the metrics. The counting ends with the background's threads.
+pub(super) fn register_census(metrics: &Metrics, store: Arc<dyn Store>, background: &Handle) {
+    let (samples, scraped) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
+    let (published, wanted) = (Arc::clone(&samples), Arc::clone(&scraped));
+    background.spawn(async move {
+        loop {
+            wanted.notified().await;
+            match Census::of(&*store).await {
+                Ok(census) => {
+                    *published.lock().unwrap_or_else(PoisonError::into_inner) = census.samples()
+                }
+                Err(error) => tracing::debug!(%error, "the keys of the buckets were not counted"),
+            }
+            sleep(BETWEEN_PASSES).await;
+        }
+    });
+    metrics.register_samples(move || {
+        scraped.notify_one();
+        samples.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    });
+}
+
+impl Census {
+    async fn of(store: &dyn Store) -> Result<Self, ReadError> {
+        let (mut census, mut range) = (Self::default(), KeyRange::all());
+        loop {
+            let begun = Instant::now();
+            let page = store.scan(Space::Records, range.clone(), PAGE).await?;
+            let now_ms = SystemClock.wall_ms();
+            page.entries.into_iter().for_each(|(key, record)| census.add(&key, record, now_ms));
+            let Some(next) = page.next else { return Ok(census) };
+            range = range.resume_at(next);
+            sleep(begun.elapsed() * RESTS_TIMES).await;
+        }
+    }
+
+    /// Counts a record, unless it is deleted, expired or damaged.
+    fn add(&mut self, key: &[u8], record: Bytes, now_ms: u64) {
+        let (Ok((_, path)), Ok(record)) =
+            (parse_record_key(key), Record::from_stored_bytes(record))
+        else {
+            return;
+        };
+        let record = record.at(now_ms);
+        if record.has_live_value() {
+            let bucket = path.bucket.as_str();
+            let is_counted = self.0.len() < MOST_COUNTED || self.0.contains_key(bucket);
+            let size = BucketSize { keys: 1, bytes: record.value_bytes() as u64 };
+            self.grow(if is_counted { bucket } else { OTHER_BUCKETS }, size);
+        }
+    }
+
+    fn grow(&mut self, bucket: &str, by: BucketSize) {
+        let size = self.0.entry(bucket.to_owned()).or_default();
+        size.keys += by.keys;
+        size.bytes += by.bytes;
+    }
+
+    /// The buckets with the most keys, and all others together.
+    fn samples(self) -> Vec<Sample> {
+        let mut all: Vec<(String, BucketSize)> = self.0.into_iter().collect();
+        all.sort_by_key(|(_, size)| std::cmp::Reverse(size.keys));
+        let mut shown = Self::default();
+        for (rank, (bucket, size)) in all.into_iter().enumerate() {
+            shown.grow(if rank < MOST_BUCKETS { &bucket } else { OTHER_BUCKETS }, size);
+        }
+        let samples = shown.0.iter().flat_map(|(bucket, size)| {
+            let keys = Sample::gauge(
+                "bucket_keys",
+                "Keys with a value that this node stores",
+                size.keys as f64,
+            );
+            let bytes =
+                Sample::gauge("bucket_stored_bytes", "Size of their values", size.bytes as f64);
+            [keys, bytes].map(|sample| sample.with_label("bucket", bucket))
+        });
+        samples.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_buckets_share_a_series() {
+        let mut census = Census::default();
+        for keys in 1..=MOST_BUCKETS as u64 + 3 {
+            census.grow(&format!("b{keys}"), BucketSize { keys, bytes: 0 });
+        }
+        let samples = census.samples();
+        let keys: Vec<&Sample> = samples.iter().filter(|it| it.name == "bucket_keys").collect();
+        assert_eq!(keys.len(), MOST_BUCKETS + 1);
+        assert_eq!((&*keys[0].labels[0].1, keys[0].value), (OTHER_BUCKETS, 6.0));
+    }
+}

@@ -1,0 +1,74 @@
+//! Counts the most used of any number of names, in bounded memory.
+
+use std::collections::HashMap;
+use std::ops::AddAssign;
+
+/// How many names are counted at once.
+pub(super) const MOST_NAMES: usize = 512;
+
+/// How much a bucket or a key was used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Reads, and pages of lists.
+    pub reads: u64,
+    /// Writes and deletions.
+    pub writes: u64,
+    /// Bytes of values that were read.
+    pub read_bytes: u64,
+    /// Bytes of values that were written.
+    pub written_bytes: u64,
+}
+
+impl Traffic {
+    fn requests(&self) -> u64 {
+        self.reads + self.writes
+    }
+}
+
+impl AddAssign for Traffic {
+    fn add_assign(&mut self, more: Self) {
+        self.reads += more.reads;
+        self.writes += more.writes;
+        self.read_bytes += more.read_bytes;
+        self.written_bytes += more.written_bytes;
+    }
+}
+
+/// Names by their hashes. When the table is full, its less used half is dropped. So counts are never too high, and
+/// names that are used often are counted exactly.
+#[derive(Debug)]
+pub(super) struct Busiest<Name>(HashMap<u64, (Name, Traffic), foldhash::fast::RandomState>);
+
+impl<Name> Default for Busiest<Name> {
+    fn default() -> Self {
+        Self(HashMap::default())
+    }
+}
+
+impl<Name: Clone + Ord> Busiest<Name> {
+    pub(super) fn add(&mut self, hash: u64, name: impl FnOnce() -> Name, traffic: Traffic) {
+        if self.0.len() >= MOST_NAMES && !self.0.contains_key(&hash) {
+            let mut counts: Vec<u64> = self.0.values().map(|(_, it)| it.requests()).collect();
+            let median = *counts.select_nth_unstable(MOST_NAMES / 2).1;
+            self.0.retain(|_, (_, it)| it.requests() > median);
+        }
+        self.0.entry(hash).or_insert_with(|| (name(), Traffic::default())).1 += traffic;
+    }
+
+    /// The most used names of several tables together, the busiest first.
+    pub(super) fn top<'a>(
+        tables: impl Iterator<Item = &'a Self>,
+        most: usize,
+    ) -> Vec<(Name, Traffic)>
+    where
+        Name: 'a,
+    {
+        let mut sums: HashMap<u64, (&Name, Traffic)> = HashMap::new();
+        for (hash, (name, traffic)) in tables.flat_map(|table| &table.0) {
+            sums.entry(*hash).or_insert((name, Traffic::default())).1 += *traffic;
+        }
+        let mut sums: Vec<(&Name, Traffic)> = sums.into_values().collect();
+        sums.sort_unstable_by_key(|(name, traffic)| (std::cmp::Reverse(traffic.requests()), *name));
+        sums.into_iter().take(most).map(|(name, traffic)| (name.clone(), traffic)).collect()
+    }
+}
