@@ -7,7 +7,7 @@ use super::value::{Sourced, Table, Value};
 
 /// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
 /// the name of a bucket does not fit into the name of a variable.
-pub(super) const KEYS: [&str; 61] = [
+pub(super) const KEYS: [&str; 62] = [
     "id",
     "http",
     "peer",
@@ -56,6 +56,7 @@ pub(super) const KEYS: [&str; 61] = [
     "membership.suspicion",
     "log.format",
     "log.filter",
+    "log.slow_requests",
     "traces.endpoint",
     "traces.share",
     "traces.service_name",

@@ -263,6 +263,7 @@ fn log(mut section: Section<'_>) -> LogSettings {
     let log = LogSettings {
         format: section.take("format").unwrap_or_default(),
         filter: section.take_or("filter", "info".into()),
+        slow_requests: section.take_or("slow_requests", DurationOrZero(Duration::from_secs(1))).0,
     };
     section.finish();
     log

@@ -240,6 +240,8 @@ pub struct LogSettings {
     pub format: LogFormat,
     /// `log.filter`: what is logged, as in `info` or `info,starling=debug`. Default `info`.
     pub filter: String,
+    /// `log.slow_requests`: requests for keys that take this long are logged; 0: none are. Default 1 s.
+    pub slow_requests: Duration,
 }
 
 /// How log lines look.

@@ -1,15 +1,14 @@
 //! Judges requests: who calls, and may they? What each call needs stands in the table of routes.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
-use tokio::time::Instant;
 
 use super::app::{App, Call};
 use super::error::{Code, Failure};
+use super::line_limit::LineLimit;
 use super::router::Group;
 use super::shown::Shown;
 use super::target;
@@ -247,43 +246,13 @@ fn agent(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers.get(USER_AGENT).filter(|agent| agent.len() <= 200)
 }
 
-/// So many refused requests are logged in a row.
-const MOST_LINES: u32 = 20;
-
-/// After so long others are.
-const LINES_WITHIN: Duration = Duration::from_secs(10);
-
 /// Logs refused requests, but never so many that they fill the disk.
 #[derive(Debug, Default)]
-pub(super) struct Strangers(Mutex<Lines>);
-
-#[derive(Debug, Default)]
-struct Lines {
-    begun: Option<Instant>,
-    written: u32,
-    left_out: u64,
-}
-
-impl Lines {
-    /// How many lines were left out before this one; `None`: it is left out, too.
-    fn next(&mut self, now: Instant) -> Option<u64> {
-        if self.begun.is_none_or(|begun| now - begun >= LINES_WITHIN) {
-            (self.begun, self.written) = (Some(now), 0);
-        }
-        if self.written == MOST_LINES {
-            self.left_out += 1;
-            return None;
-        }
-        self.written += 1;
-        Some(std::mem::take(&mut self.left_out))
-    }
-}
+pub(super) struct Strangers(LineLimit);
 
 impl Strangers {
     fn note(&self, asked: &Asked<'_>, failure: &Failure, is_served: bool) {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(left_out) = lines.next(Instant::now()) else { return };
-        drop(lines);
+        let Some(left_out) = self.0.admit() else { return };
         let Asked { request_id, who, what, agent } = asked;
         let who = who.map_or_else(|| "nobody".to_owned(), ToString::to_string);
         let why = failure.detail();
@@ -298,16 +267,6 @@ impl Strangers {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn refused_requests_can_not_fill_the_log() {
-        let mut lines = Lines::default();
-        let now = Instant::now();
-        let written = (0..100).filter(|_| lines.next(now).is_some()).count();
-        assert_eq!(written, MOST_LINES as usize);
-        assert_eq!(lines.next(now + LINES_WITHIN), Some(100 - u64::from(MOST_LINES)));
-        assert_eq!(lines.next(now + LINES_WITHIN), Some(0));
-    }
 
     #[test]
     fn only_bearer_tokens_are_read() {

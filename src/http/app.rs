@@ -24,12 +24,13 @@ use super::body::RequestBody;
 use super::error::{Code, ErrorContext, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::limits::HttpLimits;
+use super::line_limit::LineLimit;
 use super::origin::Origins;
 use super::refusal::{Signature, refusal};
 use super::router::{self, Group, Route};
 use super::shedding::Refusals;
 use super::shown::Shown;
-use super::{audit, headers, preconditions, target, trace};
+use super::{audit, headers, preconditions, slow, target, trace};
 use crate::api::log::LogView;
 use crate::api::top::TopView;
 use crate::node::memory::{PATIENCE, SMALL_BYTES, Share};
@@ -110,6 +111,7 @@ pub struct App {
     pub(super) admission: Arc<Admission>,
     pub(super) refusals: Refusals,
     pub(super) strangers: Strangers,
+    pub(super) slow_lines: LineLimit,
     /// The port is closed: each response ends its connection.
     pub(super) is_closing: AtomicBool,
 }
@@ -160,6 +162,17 @@ pub struct Call<'a> {
     pub caller: Option<Caller>,
     /// What it changes, for the log.
     pub subject: Option<String>,
+    /// Set for a batch, once its body is read.
+    pub batch: Option<Box<BatchSummary>>,
+}
+
+/// What the log says of a batch.
+#[derive(Debug)]
+pub struct BatchSummary {
+    /// How many operations it has.
+    pub operations: usize,
+    /// The key of the first one, if that is valid.
+    pub first: Option<KeyPath>,
 }
 
 impl<'a> Call<'a> {
@@ -179,6 +192,7 @@ impl<'a> Call<'a> {
             others: 0,
             caller: None,
             subject: None,
+            batch: None,
         }
     }
 
@@ -224,6 +238,7 @@ impl App {
             admission,
             refusals: Refusals::default(),
             strangers: Strangers::default(),
+            slow_lines: LineLimit::default(),
             is_closing: AtomicBool::new(false),
         }
     }
@@ -241,7 +256,9 @@ impl App {
         let mut body = RequestBody::new(incoming, &head.headers, self, started);
         let mut call = Call::new(&head, route, (request_id, started));
         let span = trace::begin(self, &call);
-        let scope = Scope::new(Some(call.request_id.clone()), span.as_ref());
+        let timeline = slow::timeline(self, &call);
+        let scope =
+            Scope::new(Some(call.request_id.clone()), span.as_ref()).timed_by(timeline.clone());
         let done = AssertUnwindSafe(scope.run(self.dispatch(&mut call, &mut body, shown)));
         let done = done.catch_unwind().await.unwrap_or_else(|panic| {
             let panic = panic_text(panic.as_ref());
@@ -266,8 +283,12 @@ impl App {
         audit::note(&call, outcome);
         let mut answer = self.finish(&call, done);
         trace::end(&call, span, &answer, outcome);
+        let operation = operation(call.group(), &head.method);
+        if let Some(timeline) = timeline {
+            slow::note(self, &call, &timeline, operation, outcome);
+        }
         self.observer.request_finished(
-            operation(call.group(), &head.method),
+            operation,
             call.level,
             outcome,
             started.elapsed().as_secs_f64(),

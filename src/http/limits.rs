@@ -21,6 +21,8 @@ pub struct HttpLimits {
     pub least_bytes_per_second: u32,
     /// How long open connections can still send a request when the server stops.
     pub last_requests: Duration,
+    /// A request for keys that takes this long is logged. Zero: none is.
+    pub slow_request: Duration,
 }
 
 impl Default for HttpLimits {
@@ -34,6 +36,7 @@ impl Default for HttpLimits {
             idle_timeout: Duration::from_secs(75),
             least_bytes_per_second: 256 << 10,
             last_requests: Duration::ZERO,
+            slow_request: Duration::ZERO,
         }
     }
 }

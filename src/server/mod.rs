@@ -459,6 +459,7 @@ impl Running {
             body_timeout: self.settings.body_timeout,
             idle_timeout: self.settings.idle_timeout,
             last_requests: LAST_REQUESTS.min(self.settings.shutdown_delay),
+            slow_request: self.settings.log.slow_requests,
             ..HttpLimits::default()
         }
     }

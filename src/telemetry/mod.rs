@@ -8,6 +8,7 @@ mod process;
 mod samples;
 mod scope;
 mod timed;
+mod timeline;
 mod traces;
 pub mod tracing;
 pub mod usage;
@@ -15,6 +16,7 @@ pub mod usage;
 pub use metrics::Metrics;
 pub use samples::{Sample, SampleKind};
 pub use scope::Scope;
+pub use timeline::{RunningStep, StepTime, Timeline};
 pub use traces::{Branch, Outbox, OutboxError, Span, Tracer, parent_in};
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ impl io::Write for Log {
 async fn lines(format: LogFormat) -> Vec<String> {
     let log = Log::default();
     let writer = log.clone();
-    let settings = LogSettings { format, filter: "info".into() };
+    let settings = LogSettings { format, filter: "info".into(), slow_requests: Default::default() };
     let (subscriber, _) =
         subscriber(&settings, move || writer.clone(), false).expect("a right filter");
     let _logging = ::tracing::dispatcher::set_default(&subscriber);
@@ -184,7 +184,11 @@ async fn each_line_about_a_request_has_its_id_once() {
 fn the_filter_changes_while_the_process_runs_and_a_misspelt_level_changes_nothing() {
     let log = Log::default();
     let writer = log.clone();
-    let settings = LogSettings { format: LogFormat::Text, filter: "info".into() };
+    let settings = LogSettings {
+        format: LogFormat::Text,
+        filter: "info".into(),
+        slow_requests: Default::default(),
+    };
     let (subscriber, filter) =
         subscriber(&settings, move || writer.clone(), false).expect("a right filter");
     let _logging = ::tracing::dispatcher::set_default(&subscriber);

@@ -61,3 +61,22 @@ async fn a_command_changes_the_level_of_a_running_node() {
     assert_eq!(log("--reset").await.stdout, b"node-1 logs info\n");
     assert!(!is_logged("after-reset").await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_request_is_logged_with_its_key_and_the_slow_replica() {
+    // The paused node must still count as up when the request comes.
+    let settings =
+        "log.format = \"json\"\nlog.slow_requests = \"500ms\"\nmembership.suspicion = \"5m\"\n";
+    let cluster = Cluster::with(3, settings).await;
+    cluster.ask(0, Request::put("/v1/kv/orders/17?w=3", "v")).await.expect(204);
+    cluster.pause(2);
+    let put = Request::put("/v1/kv/orders/17?w=3&timeout=2s", "v").context("none");
+    assert!(cluster.ask(0, put.header("Starling-Request-Id", "slow-1")).await.status >= 500);
+    let lines = json_lines(&cluster.nodes[0].log());
+    let line =
+        lines.iter().find(|it| it["target"] == "starling::slow" && it["request_id"] == "slow-1");
+    let line = line.expect("it is logged before the response");
+    assert_eq!([&line["operation"], &line["bucket"], &line["key"]], ["put", "orders", "17"]);
+    let has = |field: &str, text: &str| line[field].as_str().is_some_and(|it| it.contains(text));
+    assert!(has("phases", "receive ") && has("slow_replicas", "node-3 ("), "{line}");
+}

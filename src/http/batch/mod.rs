@@ -21,7 +21,7 @@ use self::request::{Form, Operation};
 use self::results::Results;
 pub use self::results::Trouble;
 use super::answer::Answer;
-use super::app::{App, Call};
+use super::app::{App, BatchSummary, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::parameters::{Asked, Kind};
@@ -52,6 +52,8 @@ pub async fn run(
     let body = body.read(MAX_BYTES).await?;
     call.complete = Instant::now();
     let operations = request::read(&body, form, &app.service.memory().clients)?;
+    let first = operations.first().and_then(|first| operation::path(first).ok());
+    call.batch = Some(Box::new(BatchSummary { operations: operations.len(), first }));
     let requested = Requested::of(app, call, &asked, &operations)?;
     Ok(carry_out(&requested, &operations, Results::new(app, call, operations.len())).await)
 }

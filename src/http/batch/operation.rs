@@ -215,7 +215,7 @@ fn lifespan(said: &BatchOperation<'_>) -> Result<Lifespan, Failure> {
     }
 }
 
-fn path(operation: &Operation<'_>) -> Result<KeyPath, Failure> {
+pub(super) fn path(operation: &Operation<'_>) -> Result<KeyPath, Failure> {
     let bucket = Bucket::new(&operation.said.bucket);
     let bucket = bucket.map_err(|error| Failure::new(Code::InvalidBucket, error.to_string()))?;
     let key = Key::new(operation.key.clone());

@@ -236,6 +236,7 @@ impl Peers {
         let begun = Instant::now();
         let to = Some(peer.incarnation);
         let may_repeat = request.forwarded().is_none() && !matches!(request, Request::Batch(_));
+        let _step = Scope::begin_step(name, Some(&peer.id));
         let span = Scope::begin_span(|branch| branch.call(name, &peer.id));
         let (speaks_for, trace) = (None, span.as_ref().and_then(Span::parent));
         let outgoing = Outgoing { to, speaks_for, lane, request, deadline, request_id, trace };

@@ -238,6 +238,7 @@ impl Replica {
         let Changing { mut batch, changes, is_minted, mut hints, guard } = changing;
         batch.append(std::mem::take(&mut hints.batch));
         let mut span = Scope::begin_span(|branch| branch.part("commit"));
+        let step = Scope::begin_step("commit", None);
         let mut queued = self.disk.queue(batch, syncing);
         let at_once = (&mut queued).now_or_never();
         if let Some(Err(error @ CommitError::NotApplied { .. })) = &at_once {
@@ -253,7 +254,7 @@ impl Replica {
             if let (Some(span), Err(_)) = (&mut span, &outcome) {
                 span.fail("failed-batch");
             }
-            drop(span);
+            drop((span, step));
             replica.finish(&changes, is_minted, &outcome).await;
             drop((hints, guard, tracked));
             outcome

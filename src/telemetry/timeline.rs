@@ -1,0 +1,83 @@
+//! Where the time of one request goes: calls to peers, and commits on this node.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use crate::types::NodeId;
+
+/// The steps of one request. Steps of one kind with one peer share an entry, which bounds their number.
+#[derive(Debug, Default)]
+pub struct Timeline(Mutex<SmallVec<[StepTime; 6]>>);
+
+/// The time that a request spent on one kind of step with one node.
+#[derive(Clone, Debug)]
+pub struct StepTime {
+    /// The name of the message, or `commit`.
+    pub name: &'static str,
+    /// `None`: this node.
+    pub peer: Option<NodeId>,
+    /// For how long at least one such step was running.
+    pub took: Duration,
+    /// How many are still running.
+    pub running: u32,
+    /// Since when `took` has not been updated.
+    since: Instant,
+}
+
+/// A running step. It ends when it is dropped.
+#[derive(Debug)]
+pub struct RunningStep {
+    timeline: Arc<Timeline>,
+    index: usize,
+}
+
+impl StepTime {
+    fn update(&mut self) {
+        let now = Instant::now();
+        if self.running > 0 {
+            self.took += now - self.since;
+        }
+        self.since = now;
+    }
+}
+
+impl Timeline {
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        name: &'static str,
+        peer: Option<&NodeId>,
+    ) -> RunningStep {
+        let mut steps = self.lock();
+        let index = steps.iter().position(|step| step.name == name && step.peer.as_ref() == peer);
+        if let Some(index) = index {
+            steps[index].update();
+            steps[index].running += 1;
+        } else {
+            let (peer, since) = (peer.cloned(), Instant::now());
+            steps.push(StepTime { name, peer, took: Duration::ZERO, running: 1, since });
+        }
+        RunningStep { timeline: Arc::clone(self), index: index.unwrap_or(steps.len() - 1) }
+    }
+
+    /// The steps so far, in the order in which they began.
+    pub fn steps(&self) -> Vec<StepTime> {
+        let mut steps = self.lock();
+        steps.iter_mut().for_each(StepTime::update);
+        steps.to_vec()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SmallVec<[StepTime; 6]>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for RunningStep {
+    fn drop(&mut self) {
+        let step = &mut self.timeline.lock()[self.index];
+        step.update();
+        step.running -= 1;
+    }
+}
