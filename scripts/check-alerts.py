@@ -24,6 +24,7 @@ BOARD = ROOT / "deploy/grafana/starling.json"
 METRICS_IN = (
     "src/server/census.rs",
     "src/server/samples.rs",
+    "src/telemetry/audit/mod.rs",
     "src/telemetry/metrics.rs",
     "src/telemetry/traces/outbox.rs",
     "src/telemetry/usage/mod.rs",

@@ -1,4 +1,6 @@
-"""Compares what requests cost two clusters in processor time: of two binaries, or without and with TLS.
+"""Compares what requests cost two clusters in processor time.
+
+The clusters differ in their binaries, in TLS, or in the audit log.
 
 Both clusters have three nodes. They get the same load at the same time, as a machine may be faster in one
 second than in the next, through one node and on connections that are kept. The time is that of all nodes'
@@ -37,6 +39,7 @@ class Cluster:
     folder: Path
     base_port: int
     is_secure: bool = False
+    is_audited: bool = False
 
     def script(self, *arguments: str) -> None:
         """Runs scripts/cluster.sh for this cluster."""
@@ -45,6 +48,8 @@ class Cluster:
             "CLUSTER_DIR": str(self.folder),
             "CLUSTER_BASE_PORT": str(self.base_port),
         }
+        if self.is_audited:
+            environment["STARLING_AUDIT_FILE"] = f"{self.folder}.audit.log"
         command: list[str | Path] = [ROOT / "scripts/cluster.sh", *arguments]
         subprocess.run(command, env=os.environ | environment, check=True, stdout=subprocess.DEVNULL)
 
@@ -142,6 +147,9 @@ def compare_fresh(options: argparse.Namespace) -> dict[str, float]:
         if options.before:
             one = Cluster("before", options.before.resolve(), place / "one", port)
             other = Cluster("after", binary, place / "other", port + 60)
+        elif options.audit:
+            one = Cluster("plain", binary, place / "one", port)
+            other = Cluster("audited", binary, place / "other", port + 60, is_audited=True)
         else:
             one = Cluster("plain", binary, place / "one", port)
             other = Cluster("secure", binary, place / "other", port + 60, is_secure=True)
@@ -162,6 +170,7 @@ def main() -> None:
     )
     parser.add_argument("binary", type=Path, help="a binary of starling; it sends the requests too")
     parser.add_argument("--before", type=Path, help="compare with this binary, and not with TLS and tokens")
+    parser.add_argument("--audit", action="store_true", help="compare without and with the audit log")
     parser.add_argument("--starts", type=int, default=1, help="how often both clusters are started (1)")
     parser.add_argument("--rounds", type=int, default=5, help="how often each is measured after a start (5)")
     parser.add_argument("--count", type=int, default=100_000, help="requests of a round (100000)")

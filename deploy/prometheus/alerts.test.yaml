@@ -614,3 +614,20 @@ tests:
               summary: A key in the bucket carts has 31 siblings
               description: "`starling top` lists the keys. Their clients have to merge siblings, and write with a context."
               runbook_url: docs/alerts.md#starlingmanysiblings
+
+  - name: The disk of an audit log is full for a moment
+    interval: 1m
+    input_series:
+      - {series: 'starling_audit_lines_total{job="starling",instance="node-1:7070",outcome="written"}', values: 0+600x30}
+      - {series: 'starling_audit_lines_total{job="starling",instance="node-1:7070",outcome="lost"}', values: 0x5 40x25}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: StarlingAuditLinesLost, exp_alerts: []}
+      - eval_time: 7m
+        alertname: StarlingAuditLinesLost
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, instance: "node-1:7070", outcome: lost}
+            exp_annotations:
+              summary: node-1:7070 loses lines of its audit log
+              description: Check the disk of `audit.file`. Writes go on, and are not recorded.
+              runbook_url: docs/alerts.md#starlingauditlineslost
+      - {eval_time: 20m, alertname: StarlingAuditLinesLost, exp_alerts: []}

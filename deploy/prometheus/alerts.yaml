@@ -384,3 +384,12 @@ groups:
           summary: "A key in the bucket {{ $labels.bucket }} has {{ $value }} siblings"
           description: "`starling top` lists the keys. Their clients have to merge siblings, and write with a context."
           runbook_url: docs/alerts.md#starlingmanysiblings
+
+      - alert: StarlingAuditLinesLost
+        expr: increase(starling_audit_lines_total{outcome="lost"}[10m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} loses lines of its audit log"
+          description: Check the disk of `audit.file`. Writes go on, and are not recorded.
+          runbook_url: docs/alerts.md#starlingauditlineslost

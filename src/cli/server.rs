@@ -15,12 +15,12 @@ use super::node_signals::NodeSignals;
 use super::output::tell;
 use crate::config::{Loaded, LogFormat, MemoryLimit, Overrides, Settings};
 use crate::server::{Controls, NewCluster, Start, invited, return_freed_memory};
-use crate::telemetry;
+use crate::telemetry::{self, AuditLog};
 use crate::tls::invitation::Invitation;
 use crate::types::NodeId;
 
 /// Runs a node until SIGTERM. Settings come from the file, then from the environment
-/// (STARLING_HTTP, ...), then from these flags; the later wins. SIGHUP reloads log.filter.
+/// (STARLING_HTTP, ...), then from these flags; the later wins. SIGHUP reloads log.filter and reopens audit.file.
 #[derive(Args, Debug)]
 pub(super) struct ServerArgs {
     /// The settings file
@@ -127,7 +127,9 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
     }
     raise_file_limit();
     let signals = NodeSignals::catch().context("can't catch signals")?;
-    let controls = Arc::new(Controls::new(log));
+    let audit = AuditLog::open(&settings)
+        .context("audit.file must be in a folder that this user can write")?;
+    let controls = Arc::new(Controls::new(log, audit));
     let (signalled, delay) = (Arc::clone(&controls), settings.shutdown_delay);
     let stop =
         async move { signals.until_stop(&signalled, delay, || args.reload(&signalled)).await };

@@ -7,7 +7,7 @@ use super::value::{Sourced, Table, Value};
 
 /// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
 /// the name of a bucket does not fit into the name of a variable.
-pub(super) const KEYS: [&str; 62] = [
+pub(super) const KEYS: [&str; 65] = [
     "id",
     "http",
     "peer",
@@ -57,6 +57,8 @@ pub(super) const KEYS: [&str; 62] = [
     "log.format",
     "log.filter",
     "log.slow_requests",
+    "audit.buckets",
+    "audit.file",
     "traces.endpoint",
     "traces.share",
     "traces.service_name",

@@ -12,15 +12,15 @@ use super::file;
 use super::invitation;
 use super::section::{Findings, Section};
 use super::settings::{
-    BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings, MembershipSettings,
-    RepairSettings, Secret, Settings, StorageSettings, StreamingSettings, TlsSettings,
-    TraceSettings,
+    AuditSettings, BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings,
+    MembershipSettings, RepairSettings, Secret, Settings, StorageSettings, StreamingSettings,
+    TlsSettings, TraceSettings,
 };
 use super::value::{
     Count, DurationOrZero, FromValue, SecretOrNone, ServiceName, Share, Size, Sourced, Table, Value,
 };
 use crate::peer::PeerAddress;
-use crate::types::{Bucket, NodeId, WebOrigin};
+use crate::types::{Bucket, BucketPattern, NodeId, WebOrigin};
 
 const MIB: u64 = 1 << 20;
 
@@ -172,6 +172,7 @@ fn read(mut root: Section<'_>) -> Settings {
         storage: storage(root.take_section("storage")),
         membership: membership(root.take_section("membership")),
         log: log(root.take_section("log")),
+        audit: audit(root.take_section("audit")),
         traces: traces(root.take_section("traces")),
         tls: tls(root.take_section("tls")),
         default_bucket,
@@ -267,6 +268,20 @@ fn log(mut section: Section<'_>) -> LogSettings {
     };
     section.finish();
     log
+}
+
+fn audit(mut section: Section<'_>) -> AuditSettings {
+    let file: Option<PathBuf> = section.take("file");
+    let mut buckets = list(
+        &mut section,
+        "buckets",
+        "must be a list such as [\"orders\", \"logs-*\"], or [\"*\"]",
+    );
+    if buckets.is_empty() && file.is_some() {
+        buckets.push(BucketPattern::all());
+    }
+    section.finish();
+    AuditSettings { buckets, file }
 }
 
 fn traces(mut section: Section<'_>) -> TraceSettings {

@@ -25,9 +25,9 @@ pub use load::{Loaded, Overrides};
 pub use memory_limit::{MemoryLimit, SetBy};
 pub use memory_plan::MemoryPlan;
 pub use settings::{
-    BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings, MembershipSettings,
-    ReadRepair, RepairSettings, Secret, Settings, StorageSettings, StreamingSettings, TlsSettings,
-    TraceSettings,
+    AuditSettings, BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings,
+    MembershipSettings, ReadRepair, RepairSettings, Secret, Settings, StorageSettings,
+    StreamingSettings, TlsSettings, TraceSettings,
 };
 
 #[cfg(test)]

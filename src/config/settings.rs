@@ -14,7 +14,8 @@ use crate::protocol::causality::Resolve;
 use crate::storage::Durability;
 use crate::tls::{Files, PairFiles};
 use crate::types::{
-    AuthMode, Bucket, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin, Weight, Zone,
+    AuthMode, Bucket, BucketPattern, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin,
+    Weight, Zone,
 };
 
 /// All settings of a node. They come from the file, then the environment, then flags.
@@ -110,6 +111,8 @@ pub struct Settings {
     pub membership: MembershipSettings,
     /// `log.*`.
     pub log: LogSettings,
+    /// `audit.*`.
+    pub audit: AuditSettings,
     /// `traces.*`.
     pub traces: TraceSettings,
     /// `tls.*`.
@@ -242,6 +245,15 @@ pub struct LogSettings {
     pub filter: String,
     /// `log.slow_requests`: requests for keys that take this long are logged; 0: none are. Default 1 s.
     pub slow_requests: Duration,
+}
+
+/// `audit.*`: the log of writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditSettings {
+    /// `audit.buckets`: the buckets whose writes are logged. Default: all if `audit.file` is set, otherwise none.
+    pub buckets: Vec<BucketPattern>,
+    /// `audit.file`: the file that the lines are appended to. Default: stderr.
+    pub file: Option<PathBuf>,
 }
 
 /// How log lines look.

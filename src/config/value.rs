@@ -13,7 +13,8 @@ use crate::peer::PeerAddress;
 use crate::protocol::causality::Resolve;
 use crate::storage::Durability;
 use crate::types::{
-    AuthMode, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin, Weight, Zone,
+    AuthMode, BucketPattern, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin, Weight,
+    Zone,
 };
 
 /// A value whose setting, and so whose type, is not known yet.
@@ -105,6 +106,7 @@ macro_rules! from_text {
 from_text! {
     NodeId: "must be a text of 1 to 128 of A-Z a-z 0-9 . _ -, the first a letter or digit",
     Zone: "must be a text of 1 to 128 of A-Z a-z 0-9 . _ -, the first a letter or digit",
+    BucketPattern: "must be a bucket's name, the beginning of one such as \"logs-*\", or \"*\" for all",
     SocketAddr: "must be a text \"ADDRESS:PORT\" with an IP address, such as \"127.0.0.1:7070\"",
     PeerAddress: "must be a text \"HOST:PORT\" with a name or IP address, such as \"node-1:7071\"",
     CollectorUrl: "must be a URL such as \"http://127.0.0.1:4318\", without TLS, user and query",

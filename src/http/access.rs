@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
+use tracing::field::display;
 
 use super::app::{App, Call};
 use super::error::{Code, Failure};
@@ -14,7 +15,7 @@ use super::shown::Shown;
 use super::target;
 use crate::node::operation::{Caller, CallerError, Proof, Service};
 use crate::protocol::bearer::BearerToken;
-use crate::types::{AuthMode, Bucket, RequestId, Right};
+use crate::types::{AuthMode, Bucket, Right};
 
 /// What a caller is asked for that has sent nothing.
 const CHALLENGE: &str = "Bearer realm=\"starling\"";
@@ -50,7 +51,13 @@ impl App {
         need: Need,
     ) -> Result<(), Failure> {
         let auth = self.service.auth();
-        if need == Need::Nothing || (auth == AuthMode::Off && !need.is_noted()) {
+        // Even where nobody needs a token, logs name the token that was sent.
+        let is_logged = || {
+            let has_proof =
+                || call.head.headers.contains_key(AUTHORIZATION) || shown.certificate().is_some();
+            need.is_noted() || (self.observer.audit_log().is_some() && has_proof())
+        };
+        if need == Need::Nothing || (auth == AuthMode::Off && !is_logged()) {
             return Ok(());
         }
         let is_bound = auth == AuthMode::Enforce || need == Need::AdminAlways;
@@ -137,32 +144,21 @@ impl Reader {
     }
 }
 
-/// Judges the operations of a batch, one by one.
-pub(super) struct Gate {
-    auth: AuthMode,
-    caller: Option<Caller>,
-    request_id: RequestId,
-}
-
-impl Gate {
-    /// For what a request has in its body.
-    pub(super) fn of(app: &App, call: &Call<'_>) -> Self {
-        let (caller, request_id) = (call.caller.clone(), call.request_id.clone());
-        Self { auth: app.service.auth(), caller, request_id }
-    }
-
-    /// Refuses an operation that its caller may not do.
-    pub(super) fn pass(&self, app: &App, right: Right, bucket: &Bucket) -> Result<(), Failure> {
+impl App {
+    /// Refuses an operation of a batch that its caller may not do.
+    pub(super) fn judge_operation(
+        &self,
+        call: &Call<'_>,
+        right: Right,
+        bucket: &Bucket,
+    ) -> Result<(), Failure> {
+        let auth = self.service.auth();
         // Without a caller, the whole request was judged already.
-        let Some(caller) = self.caller.as_ref().filter(|_| self.auth != AuthMode::Off) else {
+        let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
             return Ok(());
         };
-        app.enforce(allow(caller, right, || Some(bucket.clone())), self.auth, || Asked {
-            request_id: &self.request_id,
-            who: Some(caller),
-            what: format!("{right} in a batch"),
-            agent: None,
-        })
+        let asked = || Asked { call, what: format!("{right} in a batch") };
+        self.enforce(allow(caller, right, || Some(bucket.clone())), auth, asked)
     }
 }
 
@@ -221,23 +217,16 @@ impl From<CallerError> for Failure {
 
 /// What was refused.
 struct Asked<'a> {
-    request_id: &'a RequestId,
-    who: Option<&'a Caller>,
-    /// Method and route. Keys don't belong in a log.
+    call: &'a Call<'a>,
+    /// Method and route, without the key.
     what: String,
-    agent: Option<&'a HeaderValue>,
 }
 
 impl<'a> Asked<'a> {
     fn of(call: &'a Call<'_>) -> Self {
         let route = call.route.map_or("", |route| route.template);
         let bucket = bucket_of(call).map(|bucket| format!(" ({bucket})"));
-        Self {
-            request_id: &call.request_id,
-            who: call.caller.as_ref(),
-            what: format!("{} {route}{}", call.head.method, bucket.unwrap_or_default()),
-            agent: agent(&call.head.headers),
-        }
+        Self { call, what: format!("{} {route}{}", call.head.method, bucket.unwrap_or_default()) }
     }
 }
 
@@ -253,13 +242,15 @@ pub(super) struct Strangers(LineLimit);
 impl Strangers {
     fn note(&self, asked: &Asked<'_>, failure: &Failure, is_served: bool) {
         let Some(left_out) = self.0.admit() else { return };
-        let Asked { request_id, who, what, agent } = asked;
-        let who = who.map_or_else(|| "nobody".to_owned(), ToString::to_string);
+        let Asked { call, what } = asked;
+        let (request_id, agent) = (&call.request_id, agent(&call.head.headers));
+        let (client, forwarded_for) = (call.client.map(display), call.forwarded_for());
+        let who = call.caller.as_ref().map_or_else(|| "nobody".to_owned(), ToString::to_string);
         let why = failure.detail();
         if is_served {
-            tracing::warn!(%request_id, who, what, ?agent, why, left_out, "would be refused with auth = \"enforce\"");
+            tracing::warn!(%request_id, who, client, forwarded_for, what, ?agent, why, left_out, "would be refused with auth = \"enforce\"");
         } else {
-            tracing::warn!(%request_id, who, what, ?agent, why, left_out, "a caller was refused");
+            tracing::warn!(%request_id, who, client, forwarded_for, what, ?agent, why, left_out, "a caller was refused");
         }
     }
 }

@@ -2,6 +2,7 @@
 //! flight is here, and what every answer has in common.
 
 use std::any::Any;
+use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,7 @@ use super::{audit, headers, preconditions, slow, target, trace};
 use crate::api::log::LogView;
 use crate::api::top::TopView;
 use crate::node::memory::{PATIENCE, SMALL_BYTES, Share};
-use crate::node::operation::{Caller, KeyUse, OperationError, Scope, Service};
+use crate::node::operation::{AuditLog, Caller, KeyUse, OperationError, Scope, Service};
 use crate::node::view::NodeRole;
 use crate::tls::Credentials;
 use crate::types::{Bucket, KeyPath, ReplicationFactor, RequestId};
@@ -75,6 +76,11 @@ pub trait Observer: Send + Sync + 'static {
 
     /// A key was read or written, or a page of a list was read.
     fn key_used(&self, _: &KeyUse<'_>) {}
+
+    /// Where writes are logged; `None`: nowhere.
+    fn audit_log(&self) -> Option<&AuditLog> {
+        None
+    }
 
     /// The busiest buckets and keys.
     fn top(&self) -> TopView {
@@ -158,6 +164,8 @@ pub struct Call<'a> {
     pub complete: Instant,
     /// How many requests were in flight when it was admitted.
     pub others: usize,
+    /// The other end of its connection.
+    pub client: Option<SocketAddr>,
     /// Who sends it, if that was asked and is known.
     pub caller: Option<Caller>,
     /// What it changes, for the log.
@@ -190,6 +198,7 @@ impl<'a> Call<'a> {
             level: "",
             complete: started,
             others: 0,
+            client: None,
             caller: None,
             subject: None,
             batch: None,
@@ -213,6 +222,12 @@ impl<'a> Call<'a> {
     pub fn key_path(&self) -> Result<KeyPath, Failure> {
         let form = self.route.and_then(|route| route.key_form);
         target::key_path(self.rest(), form.expect("its handler belongs to a route with a key"))
+    }
+
+    /// The last `X-Forwarded-For`, if it is short. It can be trusted only if `client` is a proxy that sets it.
+    pub fn forwarded_for(&self) -> Option<&'a str> {
+        let last = self.head.headers.get_all("x-forwarded-for").iter().next_back()?;
+        last.to_str().ok().filter(|text| text.len() <= 200)
     }
 
     fn group(&self) -> Option<Group> {
@@ -254,7 +269,8 @@ impl App {
         let (head, incoming) = request.into_parts();
         let request_id = self.request_id(&head.headers);
         let mut body = RequestBody::new(incoming, &head.headers, self, started);
-        let mut call = Call::new(&head, route, (request_id, started));
+        let mut call =
+            Call { client: shown.address, ..Call::new(&head, route, (request_id, started)) };
         let span = trace::begin(self, &call);
         let timeline = slow::timeline(self, &call);
         let scope =

@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
@@ -71,6 +72,8 @@ pub fn protocol() -> http1::Builder {
 /// What is known of the client before its first request.
 #[derive(Debug, Default)]
 pub struct Guest {
+    /// The other end of its connection.
+    pub address: Option<SocketAddr>,
     /// There if it has said nothing yet.
     pub newcomer: Option<Newcomer>,
     /// There if it has shown a certificate that counts.
@@ -86,11 +89,11 @@ pub async fn drive(
     mut stop: watch::Receiver<bool>,
 ) {
     let app = &api.app;
-    let Guest { newcomer, visitor } = guest;
+    let Guest { address, newcomer, visitor } = guest;
     let exchanges = Arc::new(Exchanges::new(app.limits, newcomer));
     let room = &*app.service.memory().clients;
     let wire = Wire::new(stream, Arc::clone(&exchanges), Arc::clone(app));
-    let shown = Arc::new(Shown::new(visitor));
+    let shown = Arc::new(Shown::new(address, visitor));
     let service = service_fn(|request| exchange(&api, &exchanges, &shown, request));
     let mut connection = protocol.serve_connection(wire, service);
     let mut timer = pin!(sleep_until(exchanges.phase(room).1.expect("a new connection is idle")));

@@ -149,7 +149,7 @@ impl Server {
         let mut last_logged: Option<Instant> = None;
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => self.take(stream),
+                Ok((stream, address)) => self.take(stream, address),
                 // The client gave up before it was its turn.
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
@@ -172,11 +172,12 @@ impl Server {
         app.is_closing.store(true, Ordering::Relaxed);
         // Closing the port resets the connections that still wait to be accepted.
         if let Ok(listener) = listener.into_std() {
-            for (stream, _) in std::iter::from_fn(|| listener.accept().ok()).take(BACKLOG as usize)
+            for (stream, address) in
+                std::iter::from_fn(|| listener.accept().ok()).take(BACKLOG as usize)
             {
                 let stream =
                     stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-                stream.into_iter().for_each(|stream| self.take(stream));
+                stream.into_iter().for_each(|stream| self.take(stream, address));
             }
         }
         let end = Instant::now() + app.limits.last_requests;
@@ -186,7 +187,7 @@ impl Server {
     }
 
     /// What is special to TCP is done here. [`connection`] serves whatever can carry bytes.
-    fn take(&self, stream: TcpStream) {
+    fn take(&self, stream: TcpStream, address: SocketAddr) {
         // If this fails, the client is gone, and the first read will fail too.
         let _ = stream.set_nodelay(true);
         let app = &self.api.app;
@@ -205,12 +206,13 @@ impl Server {
         let task = match self.credentials.clone() {
             None => tokio::spawn(async move {
                 let _held = held;
-                let guest = Guest { newcomer: Some(newcomer), visitor: None };
+                let guest =
+                    Guest { address: Some(address), newcomer: Some(newcomer), visitor: None };
                 connection::drive(api, protocol, (stream, guest), stopping).await;
             }),
             Some(credentials) => tokio::spawn(async move {
                 let _held = held;
-                let client = Client { stream, newcomer, credentials };
+                let client = Client { stream, address, newcomer, credentials };
                 client.drive(api, protocol, stopping).await;
             }),
         };
@@ -254,6 +256,7 @@ impl Server {
 /// A client of a port that speaks TLS.
 struct Client {
     stream: TcpStream,
+    address: SocketAddr,
     newcomer: Newcomer,
     credentials: Arc<Credentials>,
 }
@@ -265,18 +268,18 @@ impl Client {
         protocol: hyper::server::conn::http1::Builder,
         mut stopping: watch::Receiver<bool>,
     ) {
-        let patience = api.app.limits.header_timeout;
+        let (address, patience) = (Some(self.address), api.app.limits.header_timeout);
         let opened = tokio::select! {
             opened = port::open(self.stream, Some(self.newcomer), &self.credentials, patience) => opened,
             _ = stopping.wait_for(|stopping| *stopping) => None,
         };
         match opened {
             Some(Opened::Plain(stream, newcomer)) => {
-                let guest = Guest { newcomer, visitor: None };
+                let guest = Guest { address, newcomer, visitor: None };
                 Box::pin(connection::drive(api, protocol, (stream, guest), stopping)).await;
             }
             Some(Opened::Secured(stream, visitor)) => {
-                let guest = Guest { newcomer: None, visitor };
+                let guest = Guest { address, newcomer: None, visitor };
                 Box::pin(connection::drive(api, protocol, (stream, guest), stopping)).await;
             }
             None => {}
@@ -293,7 +296,7 @@ async fn part_with(
 ) {
     let mut stream = BufReader::new(stream);
     if connection::is_for_operations(&mut stream, GOODBYE_LINGER).await {
-        let guest = Guest { newcomer: None, visitor };
+        let guest = Guest { address: None, newcomer: None, visitor };
         let watch = connection::drive(api, protocol, (stream, guest), stopping);
         // A longer one is cut off, to free its place.
         let _ = timeout(MAX_WATCH, watch).await;

@@ -1,6 +1,7 @@
 //! What a client has shown on its connection to prove who it is.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use constant_time_eq::constant_time_eq;
@@ -14,6 +15,8 @@ use crate::types::ClientCertificate;
 /// Its certificate, and the last token. Most clients send the same one with each request: it is read and hashed once.
 #[derive(Default)]
 pub struct Shown {
+    /// The other end of the connection.
+    pub(super) address: Option<SocketAddr>,
     visitor: Option<Visitor>,
     last: Mutex<Option<Last>>,
 }
@@ -33,8 +36,8 @@ impl fmt::Debug for Shown {
 
 impl Shown {
     /// On a new connection, whose client may have a certificate.
-    pub fn new(visitor: Option<Visitor>) -> Self {
-        Self { visitor, last: Mutex::default() }
+    pub fn new(address: Option<SocketAddr>, visitor: Option<Visitor>) -> Self {
+        Self { address, visitor, last: Mutex::default() }
     }
 
     /// The certificate, if there is one that counts now.

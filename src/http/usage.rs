@@ -1,8 +1,12 @@
-//! Reports reads and writes of keys to the observer. Single requests and operations of batches are reported alike.
+//! Reports reads and writes of keys to the observer and the audit log. Single requests and operations of batches are reported alike.
 
-use super::app::{App, Observer};
+use http::Method;
+
+use super::answer;
+use super::app::{App, Call, Observer};
+use super::error::Failure;
 use crate::node::operation::{
-    Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
+    AuditEntry, Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
 };
 use crate::protocol::causality::{Content, Shown, Version};
 use crate::types::{Bucket, KeyPath};
@@ -43,31 +47,43 @@ fn value_bytes(shown: &Shown) -> u64 {
 }
 
 /// Writes a key, and reports it.
-pub(super) async fn write(app: &App, write: Write) -> Result<WriteAnswer, OperationError> {
-    let begun = BegunWrite::new(app, &write);
+pub(super) async fn write(
+    app: &App,
+    call: &Call<'_>,
+    write: Write,
+) -> Result<WriteAnswer, OperationError> {
+    let begun = BegunWrite::new(app, call, &write);
     let wrote = app.service.write(write).await;
     begun.end(&wrote);
     wrote
 }
 
-/// A write whose outcome is still to be reported.
+/// A write whose outcome is still to be reported. Dropping it writes the line of the audit log: a write goes on
+/// when its connection breaks, and must not go unlogged then.
 pub(super) struct BegunWrite<'a> {
     app: &'a App,
+    call: &'a Call<'a>,
+    outcome: &'static str,
     path: KeyPath,
     /// `None` for a deletion.
     value_bytes: Option<u64>,
 }
 
 impl<'a> BegunWrite<'a> {
-    pub(super) fn new(app: &'a App, write: &Write) -> Self {
+    pub(super) fn new(app: &'a App, call: &'a Call<'a>, write: &Write) -> Self {
         let value_bytes = match &write.mutation.content {
             Content::Value(value) => Some(value.body.len() as u64),
             Content::Tombstone => None,
         };
-        Self { app, path: write.mutation.path.clone(), value_bytes }
+        Self { app, call, outcome: "unknown", path: write.mutation.path.clone(), value_bytes }
     }
 
-    pub(super) fn end(self, wrote: &Result<WriteAnswer, OperationError>) {
+    pub(super) fn end(mut self, wrote: &Result<WriteAnswer, OperationError>) {
+        self.outcome = match wrote {
+            Ok(wrote) if wrote.is_replay => "replayed",
+            Ok(_) => "ok",
+            Err(error) => Failure::from(error.clone()).code().name(),
+        };
         self.app.observer.key_used(&KeyUse {
             kind: if self.value_bytes.is_some() { UseKind::Write } else { UseKind::Delete },
             bucket: &self.path.bucket,
@@ -78,6 +94,30 @@ impl<'a> BegunWrite<'a> {
                 Err(OperationError::TooManySiblings { count, .. }) => Some(*count),
                 Err(_) => None,
             },
+        });
+    }
+}
+
+impl Drop for BegunWrite<'_> {
+    fn drop(&mut self) {
+        let Some(log) = self.app.observer.audit_log().filter(|log| log.covers(&self.path.bucket))
+        else {
+            return;
+        };
+        let token = self.call.caller.as_ref().map(|caller| (caller.entry.name(), caller.id));
+        log.record(&AuditEntry {
+            time: &answer::rfc3339(self.app.service.wall_ms()),
+            operation: match self.value_bytes {
+                None => "delete",
+                Some(_) if self.call.head.method == Method::PATCH => "patch",
+                Some(_) => "put",
+            },
+            path: &self.path,
+            outcome: self.outcome,
+            token: token.as_ref().map(|(name, id)| (name.as_str(), *id)),
+            client: self.call.client,
+            forwarded_for: self.call.forwarded_for(),
+            request_id: &self.call.request_id,
         });
     }
 }

@@ -30,7 +30,7 @@ pub use crate::protocol::operation::{
 };
 pub use crate::storage::BoxFuture;
 pub use crate::telemetry::usage::{KeyUse, UseKind};
-pub use crate::telemetry::{Scope, Span, StepTime, Timeline, Tracer};
+pub use crate::telemetry::{AuditEntry, AuditLog, Scope, Span, StepTime, Timeline, Tracer};
 use crate::types::{
     AuthMode, Bucket, Epoch, InvitationId, KeyPath, Level, Lifespan, NodeId, RequestId, Serial,
     TokenId, Ttl,

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::config::Settings;
+use crate::telemetry::AuditLog;
 use crate::telemetry::tracing::LogFilter;
 
 /// See the module.
@@ -11,12 +12,14 @@ pub struct Controls {
     is_draining: AtomicBool,
     /// `None` in a process that has no log.
     pub(super) log: Option<LogFilter>,
+    /// `None`: writes are not logged.
+    pub(super) audit: Option<AuditLog>,
 }
 
 impl Controls {
-    /// The controls of a process with this log.
-    pub fn new(log: LogFilter) -> Self {
-        Self { log: Some(log), ..Self::default() }
+    /// The controls of a process with these logs.
+    pub fn new(log: LogFilter, audit: Option<AuditLog>) -> Self {
+        Self { log: Some(log), audit, ..Self::default() }
     }
 
     /// From now on `/readyz` returns 503. Requests are still served.
@@ -28,8 +31,9 @@ impl Controls {
         self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// Applies the settings that can change without a restart. `None`: the settings could not be read.
+    /// Reopens the audit log, and applies `log.filter`. `None`: the settings could not be read.
     pub fn reload(&self, settings: Option<&Settings>) {
+        self.audit.iter().for_each(AuditLog::reopen);
         let Some((log, settings)) = self.log.as_ref().zip(settings) else { return };
         let filter = &settings.log.filter;
         match log.configure(filter) {

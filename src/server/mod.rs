@@ -56,6 +56,9 @@ const REQUESTS_DRAIN: Duration = Duration::from_secs(3);
 /// How long open connections can still send a request at the end of `shutdown_delay`. Part of [`REQUESTS_DRAIN`].
 const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
+/// How long a stop waits for the disk of the audit log.
+const LAST_AUDIT_LINES: Duration = Duration::from_millis(250);
+
 /// What is left for answers to peers once the node has stopped.
 const PEERS_DRAIN: Duration = Duration::from_millis(500);
 
@@ -91,6 +94,9 @@ pub async fn run(
     let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let credentials = credentials.as_ref();
     let ended = run_listening(&settings, credentials, listeners, start, &controls, stop).await;
+    if let Some(audit) = &controls.audit {
+        audit.close(LAST_AUDIT_LINES).await;
+    }
     if let (Err(error), Some(file)) = (&ended, pid_file)
         && matches!(error.downcast_ref(), Some(OpenError::Locked { .. }))
     {

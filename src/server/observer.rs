@@ -8,8 +8,8 @@ use crate::api::log::LogView;
 use crate::api::top::{ManySiblingsView, RatesView, TopView};
 use crate::http::{Load, Observer};
 use crate::node::Node;
-use crate::telemetry::Metrics;
 use crate::telemetry::usage::{KeyUse, Top, Traffic, Usage};
+use crate::telemetry::{AuditLog, Metrics};
 use crate::types::{Bucket, Key, NodeId};
 
 /// Records what the HTTP API reports, and gives it access to the process's controls.
@@ -31,6 +31,8 @@ impl ProcessObserver {
         let usage = Arc::new(Usage::default());
         let counted = Arc::clone(&usage);
         metrics.register_samples(move || counted.samples());
+        let logs = Arc::clone(controls);
+        metrics.register_samples(move || logs.audit.iter().flat_map(AuditLog::samples).collect());
         Self {
             usage,
             id: id.clone(),
@@ -79,6 +81,10 @@ impl Observer for ProcessObserver {
 
     fn key_used(&self, used: &KeyUse<'_>) {
         self.usage.count(used);
+    }
+
+    fn audit_log(&self) -> Option<&AuditLog> {
+        self.controls.audit.as_ref()
     }
 
     fn top(&self) -> TopView {

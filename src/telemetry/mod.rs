@@ -1,5 +1,6 @@
 //! What a node tells its operator: metrics, logs and traces.
 
+mod audit;
 mod exposition;
 mod labels;
 mod lines;
@@ -13,6 +14,7 @@ mod traces;
 pub mod tracing;
 pub mod usage;
 
+pub use audit::{AuditEntry, AuditLog};
 pub use metrics::Metrics;
 pub use samples::{Sample, SampleKind};
 pub use scope::Scope;

@@ -12,6 +12,7 @@ mod process;
 
 mod access;
 mod addresses;
+mod audit;
 mod bench;
 mod bodies;
 mod bucket_keys;

@@ -5,7 +5,6 @@ use tokio::time::Instant;
 
 use super::request::Operation;
 use crate::api::batch::{BatchMethod, BatchOperation};
-use crate::http::access::Gate;
 use crate::http::app::{App, Call};
 use crate::http::error::{Code, Failure};
 use crate::http::parameters::{Asked, Kind};
@@ -24,8 +23,7 @@ pub struct Requested<'a> {
     app: &'a App,
     /// For reads, and for writes; `None` where the batch has none.
     terms: [Option<Terms>; 2],
-    /// Judges each of them.
-    gate: Gate,
+    call: &'a Call<'a>,
 }
 
 /// An operation that has ended.
@@ -65,7 +63,7 @@ impl<'a> Requested<'a> {
     /// `invalid-parameter`.
     pub fn of(
         app: &'a App,
-        call: &Call<'_>,
+        call: &'a Call<'a>,
         asked: &Asked<'_>,
         operations: &[Operation<'_>],
     ) -> Result<Self, Failure> {
@@ -83,7 +81,7 @@ impl<'a> Requested<'a> {
             }))
         };
         let terms = [terms(Kind::Read)?, terms(Kind::Write)?];
-        Ok(Self { app, terms, gate: Gate::of(app, call) })
+        Ok(Self { app, terms, call })
     }
 
     /// Does operations together: all of them reads, or all writes, and no two on one key.
@@ -134,7 +132,7 @@ impl<'a> Requested<'a> {
     ) -> Vec<Result<Outcome, OperationError>> {
         let paths: Vec<KeyPath> = reads.iter().map(|read| read.path.clone()).collect();
         let begun: Vec<BegunWrite<'_>> =
-            writes.iter().map(|write| BegunWrite::new(self.app, write)).collect();
+            writes.iter().map(|write| BegunWrite::new(self.app, self.call, write)).collect();
         let (read, written) = match writes.is_empty() {
             true => (self.app.service.get_all(reads).await, Vec::new()),
             false => (Vec::new(), self.app.service.write_all(writes).await),
@@ -155,7 +153,7 @@ impl<'a> Requested<'a> {
         }
         let path = path(operation)?;
         let right = if operation.is_read() { Right::Read } else { Right::Write };
-        self.gate.pass(self.app, right, &path.bucket)?;
+        self.app.judge_operation(self.call, right, &path.bucket)?;
         let [reading, writing] = &self.terms;
         let terms = if operation.is_read() { reading } else { writing };
         let terms = terms.clone().expect("there are terms for each kind of operation in the batch");

@@ -50,7 +50,7 @@ pub async fn touch(
     for tries in 1.. {
         let wanted = if tries > TRIES_AT_LEVEL { Wanted::ValueOfAll } else { Wanted::Value };
         let found = before::read(app, &write, wanted).await?;
-        if let Some(wrote) = write_again(app, write.clone(), date_s, found).await? {
+        if let Some(wrote) = write_again(app, call, write.clone(), date_s, found).await? {
             return Ok(done(wrote));
         }
         if Instant::now() + tries * PAUSE >= write.terms.deadline {
@@ -65,6 +65,7 @@ pub async fn touch(
 /// Writes what was found with its new expiry. `None`: another write came first.
 async fn write_again(
     app: &App,
+    call: &Call<'_>,
     mut write: Write,
     date_s: Option<u64>,
     mut found: GetAnswer,
@@ -84,7 +85,7 @@ async fn write_again(
     mutation.conditions.push(Condition::SetIsOneOf(vec![found.set]));
     mutation.content = value;
     mutation.seen = seen_with(app, &mutation.seen, &found, &mutation.path)?;
-    match usage::write(app, write).await {
+    match usage::write(app, call, write).await {
         Err(OperationError::PreconditionFailed { set, .. }) if set != Some(found.set) => Ok(None),
         wrote => Ok(Some(wrote?)),
     }

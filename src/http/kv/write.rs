@@ -49,7 +49,7 @@ pub async fn put(
     write.terms.deadline += call.complete - call.started;
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
     heed_date(app, &head.headers, &mut write).await?;
-    Ok(done(usage::write(app, write).await?))
+    Ok(done(usage::write(app, call, write).await?))
 }
 
 /// Deletes a value. A body means nothing and is dropped.
@@ -63,7 +63,7 @@ pub async fn delete(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let (head, content) = (call.head, &write.mutation.content);
     write.intent = intent(&head.headers, &head.method, content, write.lifespan)?;
     heed_date(app, &head.headers, &mut write).await?;
-    Ok(done(usage::write(app, write).await?))
+    Ok(done(usage::write(app, call, write).await?))
 }
 
 pub(super) fn prepare(
