@@ -65,6 +65,22 @@ ensure_promtool() {
     ln -sf "$TOOLS_DIR/prometheus/usr/bin/promtool" "$TOOLS_DIR/bin/promtool"
 }
 
+# Finds a server such as nginx, or unpacks it from Debian's package of that name: installing the package would start it.
+ensure_server_program() {
+    command -v "$1" >/dev/null && return
+    say "fetching $1 into $TOOLS_DIR"
+    local folder libraries
+    folder="$(mktemp -d)"
+    mkdir -p "$TOOLS_DIR/bin"
+    as_root apt-get update -q >/dev/null
+    (cd "$folder" && apt-get download -q -o APT::Sandbox::User=root "$1" >/dev/null)
+    mapfile -t libraries < <(dpkg-deb --field "$folder"/*.deb Depends | tr ',' '\n' | awk '$1 ~ /^z?lib/ { print $1 }')
+    ensure_packages "${libraries[@]}"
+    dpkg-deb --extract "$folder"/*.deb "$TOOLS_DIR/$1"
+    rm -r "$folder"
+    ln -sf "$TOOLS_DIR/$1/usr/sbin/$1" "$TOOLS_DIR/bin/$1"
+}
+
 # Whether the first version is at least the second.
 version_at_least() {
     [[ "$(printf '%s\n%s\n' "$2" "$1" | sort -V | head -n1)" == "$2" ]]

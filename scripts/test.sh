@@ -104,6 +104,13 @@ tests() {
     fi
 }
 
+# The configurations of docs/proxies.md, with the real programs.
+proxies() {
+    ensure_server_program nginx
+    ensure_server_program haproxy
+    cargo test "${BUILT[@]}" --test e2e -- --ignored --test-threads 1 proxies::
+}
+
 # Determinism, and that planted bugs are found.
 simulator_tests() {
     if command -v cargo-nextest >/dev/null; then
@@ -270,6 +277,7 @@ else
     skip "TypeScript client" "Node.js 20.12 or newer is not installed"
 fi
 step "tests" tests
+step_in_time "nginx and HAProxy" proxies
 step "simulator's tests" simulator_tests
 step "simulator" simulator_seeds
 step_in_time "Rust client" rust_client

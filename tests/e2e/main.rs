@@ -35,6 +35,7 @@ mod meeting;
 mod mending;
 mod overview;
 mod parameters;
+mod proxies;
 mod releases;
 mod routes;
 mod secured;
