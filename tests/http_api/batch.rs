@@ -284,3 +284,17 @@ async fn requests_and_answers_have_at_most_16_mib() {
     }
     panic!("memory is still held");
 }
+
+#[tokio::test]
+async fn a_node_that_is_not_ready_for_any_operation_refuses_the_whole_batch() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    let unready = || Step::Fails(OperationError::NotReady("it starts".into()));
+    for step in [unready(), unready(), wrote(), unready()] {
+        server.script.then(step);
+    }
+    let operations = json!([put("a"), put("b")]);
+    let refused = ask(&mut client, "", &operations).await;
+    assert_eq!((refused.status, refused.problem().as_str()), (503, "not-ready"));
+    assert_eq!(statuses(&ask(&mut client, "", &operations).await), [204, 503]);
+}

@@ -36,7 +36,7 @@ const READS_AT_ONCE: usize = 128;
 ///
 /// # Errors
 /// `unsupported-media-type`, `invalid-parameter`, all of [`RequestBody::read`], and `invalid-request`, which names the
-/// operation that can't be read. Nothing of the batch was done then.
+/// operation that can't be read. `not-ready` if all operations get it. Nothing of the batch was done then.
 pub async fn run(
     app: &App,
     call: &mut Call<'_>,
@@ -55,14 +55,14 @@ pub async fn run(
     let first = operations.first().and_then(|first| operation::path(first).ok());
     call.batch = Some(Box::new(BatchSummary { operations: operations.len(), first }));
     let requested = Requested::of(app, call, &asked, &operations)?;
-    Ok(carry_out(&requested, &operations, Results::new(app, call, operations.len())).await)
+    carry_out(&requested, &operations, Results::new(app, call, operations.len())).await
 }
 
 async fn carry_out(
     requested: &Requested<'_>,
     operations: &[Operation<'_>],
     mut results: Results<'_>,
-) -> Answer {
+) -> Result<Answer, Failure> {
     let mut waiting = runs(operations).into_iter().peekable();
     let mut running = FuturesOrdered::new();
     let mut reads = 0;

@@ -38,6 +38,8 @@ pub struct Results<'a> {
     failed: usize,
     /// What has kept the first operation from being done that failed for a reason of the nodes' own.
     trouble: Option<Trouble>,
+    /// The operations that were not begun because the node is not ready.
+    unready: Vec<Failure>,
     /// How many there will be, and how many are still to come.
     count: usize,
     left: usize,
@@ -55,6 +57,7 @@ impl<'a> Results<'a> {
             json,
             failed: 0,
             trouble: None,
+            unready: Vec::new(),
             count,
             left: count,
             share: None,
@@ -86,6 +89,9 @@ impl<'a> Results<'a> {
                 self.trouble.get_or_insert(Trouble(failure.code()));
             }
             self.json.put(&result);
+            if failure.code() == Code::NotReady && !result.maybe_applied {
+                self.unready.push(failure);
+            }
         }
     }
 
@@ -166,7 +172,15 @@ impl<'a> Results<'a> {
     }
 
     /// The answer, once all operations have ended.
-    pub fn into_answer(self) -> Answer {
+    ///
+    /// # Errors
+    /// `not-ready` if all operations got it. Proxies see only the status, and then try another node.
+    pub fn into_answer(mut self) -> Result<Answer, Failure> {
+        if self.unready.len() == self.count
+            && let Some(failure) = self.unready.pop()
+        {
+            return Err(failure);
+        }
         let mut json = LateJson::default();
         let head = BatchResults { failed: self.failed, results: Vec::new() };
         json.put_with_list(&head, once(self.json), LateJson::append);
@@ -178,7 +192,7 @@ impl<'a> Results<'a> {
         if let Some(share) = self.share {
             answer.body_mut().keep(Arc::new(share));
         }
-        answer
+        Ok(answer)
     }
 }
 

@@ -34,7 +34,7 @@ fn batch() -> Value {
         ]),
         with_errors(
             reply("What became of each operation", "BatchResults"),
-            &[400, 405, 408, 413, 415, 429, 500],
+            &[400, 405, 408, 413, 415, 429, 500, 503],
         ),
     );
     // Generators of clients know no application/x-ndjson in requests.
