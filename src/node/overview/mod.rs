@@ -72,6 +72,14 @@ struct Said {
     clock_ahead_ms: Option<i64>,
 }
 
+impl Said {
+    /// Whether the node served when it said this, and has not been replaced by another one of its name since.
+    fn still_counts(&self, id: &NodeId, layout: &Layout) -> bool {
+        self.status.starting.is_none()
+            && layout.peer(id).is_some_and(|peer| peer.incarnation == self.incarnation)
+    }
+}
+
 impl Overview {
     pub fn new(
         below: &Below,
@@ -120,11 +128,8 @@ impl Overview {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let answers = join_all(layout.others().map(|peer| self.ask(layout, peer, deadline))).await;
         let mut said = self.said();
-        said.retain(|id, said| {
-            // A node that was starting may have died since.
-            said.status.starting.is_none()
-                && layout.peer(id).is_some_and(|peer| peer.incarnation == said.incarnation)
-        });
+        // A node that was starting may have died since.
+        said.retain(|id, said| said.still_counts(id, layout));
         said.extend(answers.into_iter().flatten());
         drop(said);
         *asked = Some(Instant::now());
@@ -151,7 +156,7 @@ impl Overview {
     /// What all nodes said last while they served, this one included.
     fn all_said(&self, layout: &Layout) -> BTreeMap<NodeId, Said> {
         let mut all = self.said().clone();
-        all.retain(|_, said| said.status.starting.is_none());
+        all.retain(|id, said| said.still_counts(id, layout));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
             let (incarnation, at) = (me.incarnation, Instant::now());

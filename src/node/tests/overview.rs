@@ -195,6 +195,23 @@ async fn a_node_that_has_lost_its_disk_is_filled_while_no_other_may_stop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_a_replaced_node_said_is_not_told_of_its_successor() {
+    let mut world = World::new(3).started().await;
+    world.settle().await;
+    write_all(&world, 1, &keys(50), "v").await;
+    world.member(3).store.leave_free(Some(0));
+    says(&world, 1, "All data is safe. node-3 refuses writes: free its disk.").await;
+    world.stop(3).await;
+    world.wipe(3);
+    world.start_candidate(3, true).await;
+    for _ in 0..300 {
+        let said = look(&world, 1).await.verdict.expect("a node always says it");
+        assert!(!format!("{said:?}").contains("refuses writes"), "{said:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_whose_copies_are_all_damaged_is_never_called_safe() {
     let world = World::new(3).started().await;
     world.settle().await;
