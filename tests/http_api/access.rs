@@ -61,7 +61,7 @@ pub fn identify(proof: Proof<'_>) -> Result<Caller, CallerError> {
 fn needed(method: &Method, template: &str) -> &'static str {
     let is_read = [Method::GET, Method::HEAD].contains(method);
     match template {
-        "/healthz" | "/readyz" | "/" | "/ui" | "/ui/{file}" | "/openapi.json"
+        "/healthz" | "/readyz" | "/" | "/ui" | "/ui/" | "/ui/{file}" | "/openapi.json"
         | "/errors/{code}" => "nothing",
         // The invitation itself is the proof.
         "/v1/invitations/{id}" => "nothing",
