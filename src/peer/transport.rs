@@ -117,7 +117,7 @@ pub enum Caller {
     Proven(NodeId),
 }
 
-/// What a node gives to a transport to answer incoming messages.
+/// Handles incoming messages. The node implements it, the transport calls it.
 pub trait Handler: Send + Sync + 'static {
     /// Answers a request of this caller. The future runs to its end even if the caller went away.
     ///
@@ -131,7 +131,7 @@ pub trait Handler: Send + Sync + 'static {
     fn receive(self: Arc<Self>, caller: &Caller, message: Bytes);
 }
 
-/// Why a call brought no answer, and whether the peer may have begun it.
+/// Why a call failed, and whether the peer may still have executed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// Provably nothing of the request reached the connection: it was not applied, and it is safe
@@ -212,7 +212,7 @@ pub enum BreakReason {
 /// that is the failure detector's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Condition {
-    /// Nothing speaks against it. Also said of a peer never talked to.
+    /// No known problem. Also the state of a peer that was never contacted.
     #[default]
     Good,
     /// Requests are outstanding and nothing at all was heard for half a second on that lane: the

@@ -10,12 +10,11 @@
 //!               ──▶ a peer ──▶ this node's places  the same, as the peer reaches them
 //! ```
 //!
-//! The question is a greeting that speaks for no data directory, so no peer stores it, and that
-//! names the directory in question. A process with that directory answers for itself, and says
-//! whether it is still asking too. Of two processes that ask, the one with the earlier start waits
-//! until the other ends, which that one does once it has seen the earlier one. A peer passes on the
-//! answer that it gets. A node that does not know such questions answers for itself, which says
-//! nothing.
+//! The question is a greeting with a reserved directory id (`NO_DIRECTORY`), so that no peer stores it. It also carries the
+//! id of the directory in question. A process with that directory answers for itself, and says whether it is still asking
+//! too. If two processes are asking, the later one ends as soon as it sees the earlier one, and the earlier one waits for
+//! that. A peer passes on the answer that it gets. An older release does not know this question and answers for itself. That
+//! answer is ignored.
 //!
 //! A process that can't answer, because it is suspended or cut off from all nodes, is not found.
 
@@ -142,8 +141,8 @@ impl Greetings {
         Ok(counted?)
     }
 
-    /// Waits until it is known whether this start goes on. A peer that heard of it earlier would
-    /// take it for the node.
+    /// Waits until this start is stored or rejected. If peers heard of it before that, they would treat this process as the
+    /// node.
     pub async fn wait_for_claim(&self, deadline: Instant) -> Result<(), Refusal> {
         let decided = self.claim.0.wait_for(|is| matches!(is, Standing::Kept | Standing::Lost));
         let is_decided = timeout_at(deadline, decided).await.is_ok();
@@ -186,7 +185,7 @@ impl Greetings {
         stored.chain(named).filter(|place| !is_here(place)).collect()
     }
 
-    /// Asks at an address, and again while a later start there is asking too.
+    /// Asks the process at an address. Asks again as long as a later start answers that it is still asking.
     async fn ask_for_duplicate(&self, place: &PeerAddress) -> Found {
         let hello = self.peers.hello();
         let question =

@@ -63,7 +63,7 @@ pub(super) enum GreetingEnd {
     Answered { node: NodeId, confirms: bool, is_ahead: bool },
     /// A node of another cluster answered.
     Foreign { node: NodeId, cluster: ClusterId },
-    /// No node answered, or one that can't tell.
+    /// No node answered, or its answer says nothing about this node.
     Silent,
 }
 
@@ -336,10 +336,10 @@ impl Greetings {
         self.greeted().contains_key(node)
     }
 
-    /// Whether a majority of the voters, this node among them, knows this start. Without that, this
-    /// directory may be a copy from before it promised something: each other node that knows the
-    /// start would have told. Majorities of which any two share another node would be too much to
-    /// ask for: with one node of three down, a restarted node could not vote for replacing it.
+    /// Whether a majority of the voters, this node among them, knows this start. Without a majority, this directory may be
+    /// an old copy that has forgotten a promise; a node that knows this start would have said so. This node counts as one of
+    /// the majority. A stricter rule would block recovery: with one node of three down, a restarted node could not vote for
+    /// replacing it.
     pub(super) fn is_known_to_a_majority(&self, layout: &Layout) -> bool {
         let mine = &self.runtime.opened.identity.node;
         let knowing =

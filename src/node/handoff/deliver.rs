@@ -110,9 +110,9 @@ impl Handoff {
         true
     }
 
-    /// Delivers several hints for which this node holds the records itself, in one message. Returns how many
-    /// of them, from the first on, are done. Returns `None` if they have to go one by one: the target is not
-    /// the only replica to deliver to, a record can't be read, or the target refuses one.
+    /// Delivers several hints for which this node holds the records itself, in one message. Returns how many hints were
+    /// delivered, counted from the first. `None`: deliver them one by one, because the target is not the only replica to
+    /// deliver to, a record can't be read, or the target refuses one.
     pub async fn deliver_together(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> Option<usize> {
         let layout = self.layout.get().expect("hints are of a layout");
         let (first, _) = group.first()?;
@@ -154,8 +154,8 @@ impl Handoff {
         };
         let mut receivers = receivers_of(&set, &others, id);
         if receivers.is_empty() {
-            // The target no longer holds this key. Send the hint to the current replicas; those of the next
-            // set alone would not do.
+            // The target no longer holds this key. Send the hint to the current replicas. A replica that is only in the next
+            // set is not enough: it is dropped if the transition is aborted.
             receivers = others.into_iter().chain(set.local).collect();
             if receivers.iter().all(|replica| replica.0 >= set.n()) {
                 return Delivery::Failed;
@@ -226,8 +226,8 @@ impl Handoff {
         self.deliver(to, kept, RecordSource::Hint, record).await.map(|_| Unchanged::Hint)
     }
 
-    /// Delivers this node's own record too, if the record in the hint was stored before this node became a
-    /// replica: both are under one hint.
+    /// One hint can stand for two records: the one stored in it, and this node's own, written after it became a replica.
+    /// Delivers the second one too.
     async fn deliver_beside(
         self: &Arc<Self>,
         to: (&ReplicaSet, ReplicaIndex),

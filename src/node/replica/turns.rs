@@ -1,9 +1,8 @@
-//! The turns in which the writes of a key are done that replace whatever is there.
+//! Puts the writes of a key that replace its current value in order.
 //!
-//! All of them ask the key's first live replica for their turn, and get with it what that replica holds. So of two
-//! such writes at once the second one sees the first, though each is minted where it was taken. A turn ends when the
-//! write has arrived. It holds nobody up for long: one whose writer is lost is over after a second, and then siblings
-//! are possible.
+//! All of them ask the key's first live replica for their turn, and get with it what that replica holds. So of two such
+//! writes at once the second one sees the first, though each is minted where it was taken. A turn ends when the write has
+//! arrived. If the writer is lost, its turn ends after one second. Siblings are possible then.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +17,7 @@ use crate::types::{KeyPath, RequestId};
 /// How long a turn lasts at most while others wait.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// Above this number of keys, turns that have lasted too long are looked for.
+/// With more keys than this, `begin` first removes turns that have expired.
 const MANY: usize = 1_024;
 
 /// See the module's head.
@@ -133,11 +132,11 @@ impl Keys {
         self.turns.insert(path.clone(), turn);
     }
 
-    /// Ends a key's present turn if it is the one that is meant, and begins the next one.
+    /// Ends the key's current turn if `is_meant` returns true for it, and starts the next one.
     fn end_if(&mut self, path: &KeyPath, is_meant: impl FnOnce(&Turn) -> bool) {
         let Some(turn) = self.turns.get_mut(path).filter(|turn| is_meant(turn)) else { return };
         while let Some((writer, grant)) = turn.waiting.pop_front() {
-            // Whoever waits no more is passed over.
+            // Skip writers that no longer wait.
             if grant.send(()).is_ok() {
                 turn.writer = writer;
                 turn.until = Instant::now() + LONGEST;

@@ -66,8 +66,8 @@ impl Release {
         if self.is_slow_to_release() {
             return Some(next());
         }
-        // Drop these at once: the other nodes may lose their copies from now on, and comparing the rest takes
-        // long.
+        // Drop these vnodes now. The roots only prove that the others have the data at this moment, and comparing the rest
+        // takes long.
         let everywhere = self.held_by_all(&layout, &former).await;
         for group in everywhere.chunks(DROPPED_TOGETHER) {
             if !self.drop_in_foreground(&layout, group.to_vec()).await {
@@ -103,7 +103,7 @@ impl Release {
         open
     }
 
-    /// Drops vnodes for good; whether that was done.
+    /// Drops vnodes permanently. Returns whether it succeeded.
     async fn drop_in_foreground(self: &Arc<Self>, layout: &Layout, vnodes: Vec<VnodeId>) -> bool {
         let (release, at) = (Arc::clone(self), layout.stamp);
         let dropping = async move { release.drop_for_good(&at, &vnodes).await };
@@ -137,8 +137,8 @@ impl Release {
         is_hidden && !self.runtime.random.u64().is_multiple_of(40)
     }
 
-    /// The vnodes of which this node still holds something and every present replica has all of that, by
-    /// their roots. A node that can't be asked counts as one without it.
+    /// The vnodes that can be dropped without further comparison: this node still has data of them, and every current
+    /// replica has the same hash-tree root. A node that does not answer counts as different.
     async fn held_by_all(
         self: &Arc<Self>,
         layout: &Arc<Layout>,

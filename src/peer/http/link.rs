@@ -52,7 +52,7 @@ impl Link {
         }
     }
 
-    /// The connection, if it stands.
+    /// The open connection, if there is one.
     pub(super) fn standing(&self) -> Option<Arc<Connection>> {
         match &*self.state.borrow() {
             LinkState::Up(connection) if !connection.has_ended() => Some(Arc::clone(connection)),
@@ -264,7 +264,7 @@ impl Link {
         }
     }
 
-    /// Attends a connection from its beginning to its end.
+    /// Watches a connection until it ends, and records the result in the breaker.
     async fn attend(
         &self,
         peer: &Peer,
@@ -350,12 +350,12 @@ impl LinkState {
 enum Attended {
     Broken,
     Silent,
-    /// The peer is somewhere else, or nobody to talk to any more.
+    /// The peer has another address now, or its certificate was revoked.
     Moved,
     Unused,
 }
 
-/// What may end a connection that works.
+/// Reasons to close a working connection.
 struct Worries {
     /// The peer may have moved.
     doubt: Option<Doubt>,
@@ -363,7 +363,7 @@ struct Worries {
     standing: Option<Standing>,
 }
 
-/// Resolves once the peer is found to have moved; never without a doubt.
+/// Resolves when the peer has moved to another address. Never resolves if `doubt` is `None`.
 async fn is_elsewhere(doubt: Option<Doubt>) {
     match doubt {
         Some(mut doubt) => doubt.is_confirmed().await,

@@ -29,7 +29,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// A look-up that takes longer is worth a line in the log.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// How soon a name that was not found is looked up again, for a connection to where it led before.
+/// How soon a failed look-up is repeated while a connection to the old address is open.
 const SEEK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Finds the addresses of a host. Blocks.
@@ -41,7 +41,7 @@ pub(super) struct Names(Arc<Shared>);
 
 struct Shared {
     resolve: Box<Resolve>,
-    /// Forgotten once no peer has the name and no look-up of it runs.
+    /// An entry ends when no peer uses the name and no look-up is running.
     known: Mutex<HashMap<String, Weak<Name>>>,
     queue: Mutex<Queue>,
 }
@@ -216,8 +216,8 @@ impl Lookup {
         }
     }
 
-    /// Resolves once addresses are found of which none is known; never if the name leads to a known one. A name that is
-    /// not found is looked up again: another peer may have its last address by now.
+    /// Resolves when the name leads only to addresses that are not in `known`. Never resolves if it still leads to one of
+    /// them. A failed look-up is repeated, because another peer may have the old address by now.
     pub(super) async fn leads_away_from(&mut self, known: &[SocketAddr]) -> Vec<SocketAddr> {
         loop {
             match self.outcome().await {
