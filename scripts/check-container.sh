@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the image from the tarball of a binary, and runs deploy/compose.yaml with it. Uses Podman, with its own storage, its own
-# network and a base image from debootstrap. Needs root or sudo.
+# Builds the image from the tarball of a binary, and runs deploy/compose.yaml and the settings of deploy/kubernetes with it. Uses
+# Podman, with its own storage, its own network and a base image from debootstrap. Needs root or sudo.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -10,9 +10,7 @@ readonly KEY=/v1/kv/users/ada
 compose() { podman-compose --file "$ROOT/deploy/compose.yaml" --project-name starling "$@" >>"$WORK/log" 2>&1; }
 ask() { fetch --retry 30 --retry-delay 1 --retry-all-errors "$@" 2>>"$WORK/log"; }
 
-# Runs as root, in the new namespaces.
-run_nodes() {
-    ip link set lo up
+run_compose() {
     trap 'podman logs --names --tail 20 starling_node-1_1 >>"$WORK/log" 2>&1 || true; compose down --volumes' EXIT
     compose up --detach
     ask -X PUT --data-binary Ada "http://127.0.0.1:7070$KEY?consistency=all"
@@ -26,8 +24,33 @@ run_nodes() {
     say "new containers have the data"
 }
 
+# start_pod NUMBER: a container like a pod of the StatefulSet. The name of the peer service has the addresses of all.
+start_pod() {
+    local name="starling-$1"
+    podman run --detach --name "$name" --network pods --network-alias starling-peers --publish "127.0.0.1:$((7070 + 10 * $1)):7070" \
+        --read-only --read-only-tmpfs=false --cap-drop ALL --no-healthcheck --volume "$name:/var/lib/starling" \
+        --volume "$ROOT/deploy/kubernetes:/etc/starling:ro" --env STARLING_ID="$name" \
+        --env STARLING_ADVERTISE_HTTP="$name:7070" --env STARLING_ADVERTISE_PEER="$name:7071" \
+        starling server --config /etc/starling/starling.toml >>"$WORK/log" 2>&1
+}
+
+run_pods() {
+    local number
+    trap 'podman logs --tail 20 starling-0 >>"$WORK/log" 2>&1 || true; podman rm --all --force --time 0 >/dev/null' EXIT
+    podman network create pods >/dev/null
+    for number in 0 1 2; do start_pod "$number"; done
+    ask -X PUT --data-binary Ada "http://127.0.0.1:7070$KEY?consistency=all"
+    say "three pods form a cluster"
+    start_pod 3
+    [[ "$(ask "http://127.0.0.1:7100$KEY")" == Ada ]]
+    say "a fourth pod joins it"
+}
+
+# As root, in the new namespaces.
 if [[ "${1:-}" == --inside ]]; then
-    run_nodes
+    ip link set lo up
+    (run_compose)
+    (run_pods)
     exit
 fi
 if [[ $# -ne 1 || ! -x "$1" ]]; then
@@ -68,5 +91,5 @@ as_root "${ISOLATED[@]}" podman build --format docker --network host --pull-neve
     --target from-tarball --tag starling --file "$ROOT/Dockerfile" "$WORK/context"
 as_root "${ISOLATED[@]}" --net "$ROOT/scripts/check-container.sh" --inside || {
     cat "$WORK/log"
-    die "the nodes of deploy/compose.yaml failed a check"
+    die "the containers failed a check"
 }

@@ -39,6 +39,30 @@ fn every_example_loads_without_a_warning() {
 }
 
 #[test]
+fn the_settings_of_the_package_load_with_and_without_their_comments() {
+    let file = examples().join("../deploy/systemd/starling.toml");
+    let alone = load(file.to_str().expect("UTF-8"));
+    assert!(alone.initial_nodes.is_empty() && alone.http.ip().is_loopback());
+
+    // Settings that are switched off have no space after the `#`, except inside a list.
+    let text = std::fs::read_to_string(file).expect("readable");
+    let lines = text.lines().filter(|line| !line.starts_with("# ") || line.starts_with("#  {"));
+    let lines: Vec<_> = lines.map(|line| line.trim_start_matches('#')).collect();
+    let edited = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&edited, lines.join("\n")).expect("written");
+    let in_a_cluster = load(edited.path().to_str().expect("UTF-8"));
+    assert_eq!(in_a_cluster.initial_nodes.len(), 3);
+    assert_eq!(in_a_cluster.initial_nodes[0].peer, in_a_cluster.advertise_peer);
+    assert_eq!(in_a_cluster.auth, AuthMode::Enforce);
+}
+
+#[test]
+fn the_pods_share_one_file_that_names_no_node() {
+    let settings = load("../deploy/kubernetes/starling.toml");
+    assert!(settings.initial_nodes.is_empty() && !settings.join.is_empty() && settings.auto_join);
+}
+
+#[test]
 fn the_page_on_limits_has_the_defaults() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/limits.md");
     let page = std::fs::read_to_string(page).expect("readable").replace(',', "");

@@ -32,9 +32,14 @@ ask -X PUT --data-binary Ada "$KEY"
 has_the_value
 [[ "$(stat -c %U "/proc/$(process)")" == starling ]]
 
+echo "== a reload keeps the node running"
+before="$(process)"
+systemctl reload starling
+has_the_value
+[[ "$(process)" == "$before" ]]
+
 echo "== an upgrade keeps the settings and the running node"
 sed -i '1i max_siblings = 50' "$SETTINGS"
-before="$(process)"
 dpkg-deb --raw-extract starling_*.deb /tmp/next
 sed -i 's/^Version: .*/&+next/' /tmp/next/DEBIAN/control
 dpkg-deb --build -Znone /tmp/next /tmp/next.deb

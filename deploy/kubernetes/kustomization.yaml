@@ -1,0 +1,16 @@
+# Three nodes. docs/install.md says how to start, grow and shrink them.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - services.yaml
+  - statefulset.yaml
+  - disruption-budget.yaml
+# The name has a hash of the file, so a change of the settings restarts the pods, one at a time.
+configMapGenerator:
+  - name: starling
+    files: [starling.toml]
+# Name the image that you have built and pushed.
+images:
+  - name: starling
+    newName: registry.example/starling
+    newTag: 0.3.0

@@ -1,0 +1,112 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: starling
+spec:
+  serviceName: starling-peers
+  replicas: 3
+  # The first pod can't become ready without the others.
+  podManagementPolicy: Parallel
+  # Time for a restarted node to receive the writes that it missed, before the next one restarts.
+  minReadySeconds: 30
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: starling
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: starling
+    spec:
+      # Otherwise Kubernetes sets variables such as STARLING_PORT, which a node would read as settings.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # Otherwise each start would make the admin token and private keys readable for the group.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      # One pod for each machine, if there are enough machines.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: starling
+          nodeTaintsPolicy: Honor
+      containers:
+        - name: starling
+          image: starling
+          args: [server, --config, /etc/starling/starling.toml]
+          env:
+            - name: STARLING_ID
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: STARLING_ADVERTISE_HTTP
+              value: $(STARLING_ID).starling-peers.$(NAMESPACE).svc:7070
+            - name: STARLING_ADVERTISE_PEER
+              value: $(STARLING_ID).starling-peers.$(NAMESPACE).svc:7071
+          # Secret settings, such as STARLING_CLUSTER_SECRET.
+          envFrom:
+            - secretRef:
+                name: starling
+                optional: true
+          ports:
+            - name: http
+              containerPort: 7070
+            - name: peer
+              containerPort: 7071
+          # With TLS, add `scheme: HTTPS` to both probes.
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: http
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # /healthz also responds while a node opens its data or waits for others.
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: http
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # A node sizes its caches by the memory limit.
+          resources:
+            requests:
+              cpu: "1"
+              memory: 2Gi
+            limits:
+              memory: 2Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: data
+              mountPath: /var/lib/starling
+            - name: settings
+              mountPath: /etc/starling
+              readOnly: true
+      volumes:
+        - name: settings
+          configMap:
+            name: starling
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 10Gi
