@@ -368,7 +368,7 @@ impl Running {
         mut stop: Pin<&mut impl Future<Output = ()>>,
         rest: Duration,
     ) -> anyhow::Result<Ended> {
-        tokio::spawn(service_manager::report(self.node.phase()));
+        tokio::spawn(service_manager::report(Arc::downgrade(&self.node)));
         let peers = listeners.peers.hand_to(&self.node);
         let (stopping, stopped) = tokio::sync::watch::channel(false);
         let wait = |mut stopped: tokio::sync::watch::Receiver<bool>| async move {

@@ -1,38 +1,48 @@
-//! Tells systemd (`Type=notify`) when the node has started, and why it does not serve. Without `NOTIFY_SOCKET`, nothing is
-//! sent.
+//! Tells systemd (`Type=notify`) when the node has started, and why it does not serve.
 
+use std::env;
+use std::sync::Weak;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
 
-use crate::node::{Phase, Watched};
+use crate::node::Node;
+use crate::node::operation::Service as _;
+use crate::node::view::Readiness;
 
 /// A node that still waits for other nodes after this time counts as started. Otherwise `systemctl start` on the first node
 /// of a cluster would block until somebody has started the others.
 const LONGEST_WAIT_FOR_PEERS: Duration = Duration::from_secs(10);
 
-/// Reports each phase until the node stops. It never sends `STOPPING`: a node also stops to reopen its store, and systemd would
-/// then end the process.
-pub(super) async fn report(phase: Watched<Phase>) {
-    let has_started = phase.wait_for(|phase| !matches!(phase, Phase::Starting(_)));
-    // An error only means that the node still waits.
-    drop(timeout(LONGEST_WAIT_FOR_PEERS, has_started).await);
-    loop {
-        let reported = phase.borrow().clone();
-        match &reported {
-            Phase::Serving => notify_ready("serving"),
-            Phase::Starting(why) | Phase::Refusing(why) => {
-                notify_ready(&format!("not serving: {}", why.replace('\n', " ")));
-            }
-            Phase::Stopping => return,
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Reports each change of what `/readyz` says, until the node is dropped. It never sends `STOPPING`: a node also stops to
+/// reopen its store, and systemd would then end the process.
+pub(super) async fn report(node: Weak<Node>) {
+    if env::var_os("NOTIFY_SOCKET").is_none() {
+        return;
+    }
+    let began = Instant::now();
+    let mut reported = None;
+    while let Some(readiness) = node.upgrade().map(|node| node.readiness()) {
+        let has_started = reported.is_some()
+            || readiness == Readiness::Ready
+            || began.elapsed() >= LONGEST_WAIT_FOR_PEERS;
+        if has_started && reported.as_ref() != Some(&readiness) {
+            notify(&readiness);
+            reported = Some(readiness);
         }
-        phase.wait_for(|phase| *phase != reported).await;
+        sleep(LOOK_EVERY).await;
     }
 }
 
-fn notify_ready(status: &str) {
-    if let Err(error) = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(status)]) {
+fn notify(readiness: &Readiness) {
+    let status = match readiness {
+        Readiness::Ready => "serving".into(),
+        Readiness::NotReady(why) => format!("not serving: {}", why.replace('\n', " ")),
+    };
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready, NotifyState::Status(&status)]) {
         tracing::warn!(%error, "can't notify systemd: check NOTIFY_SOCKET");
     }
 }

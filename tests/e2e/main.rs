@@ -28,6 +28,7 @@ mod failures;
 mod garbage;
 mod growing;
 mod hang_ups;
+mod installed;
 mod invited;
 mod local_cluster;
 mod logs;
