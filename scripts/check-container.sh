@@ -8,13 +8,14 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 readonly KEY=/v1/kv/users/ada
 
 compose() { podman-compose --file "$ROOT/deploy/compose.yaml" --project-name starling "$@" >>"$WORK/log" 2>&1; }
-ask() { fetch --retry 30 --retry-delay 1 --retry-all-errors "$@" 2>>"$WORK/log"; }
+ask() { fetch --retry 60 --retry-delay 1 --retry-all-errors "$@" 2>>"$WORK/log"; }
 
 run_compose() {
     trap 'podman logs --names --tail 20 starling_node-1_1 >>"$WORK/log" 2>&1 || true; compose down --volumes' EXIT
     compose up --detach
     ask -X PUT --data-binary Ada "http://127.0.0.1:7070$KEY?consistency=all"
     [[ "$(ask "http://127.0.0.1:7080$KEY")" == Ada ]]
+    ask http://127.0.0.1:7090/readyz >/dev/null
     podman healthcheck run starling_node-3_1
     say "three nodes serve"
     # New containers get other addresses.
