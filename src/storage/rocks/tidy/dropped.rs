@@ -6,8 +6,7 @@
 //! which takes neither time nor free space. Files that reach beyond the range are compacted.
 
 use bytes::Bytes;
-use rocksdb::LiveFile;
-use rocksdb::properties::NUM_SNAPSHOTS;
+use rocksdb::{LiveFile, Range};
 
 use crate::storage::schema::begin_with_vnode;
 use crate::storage::{KeyRange, Space};
@@ -22,6 +21,9 @@ const SPACES: [Space; 3] = [Space::Records, Space::Trees, Space::Deletes];
 
 /// Lies behind the keys of all vnodes.
 const END: &[u8] = &[0xff];
+
+/// Gaps are compacted if they hold at least one in so many bytes of the data files.
+const BYTES_FOR_EACH_DROPPED: u64 = 50;
 
 /// The first and the last key of some data files.
 type Part = (Vec<u8>, Vec<u8>);
@@ -44,15 +46,28 @@ pub(super) fn clear(
         return Ok(());
     }
     for space in SPACES {
-        for KeyRange { start, end } in gaps(database, space)? {
+        for KeyRange { start, end } in gaps_to_compact(database, space)? {
             if stop.is_stopped() {
                 return Ok(());
             }
-            // If nothing is there, this costs a look.
             compactions::compact(database, space, Some(start), end);
         }
     }
     Ok(())
+}
+
+/// The gaps that take space, if together they take enough of it. There is a gap between any two vnodes, and compacting
+/// one rewrites the files around it.
+fn gaps_to_compact(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Error> {
+    let (gaps, family) = (gaps(database, space)?, database.family(space));
+    let ranges = gaps.iter().map(|gap| Range::new(&gap.start, gap.end.as_deref().unwrap_or(END)));
+    let ranges: Vec<Range<'_>> = ranges.chain([Range::new(&[], END)]).collect();
+    let mut sizes = database.db().get_approximate_sizes_cf(family, &ranges);
+    let all_bytes = sizes.pop().unwrap_or_default();
+    if sizes.iter().sum::<u64>() * BYTES_FOR_EACH_DROPPED < all_bytes {
+        return Ok(Vec::new());
+    }
+    Ok(gaps.into_iter().zip(sizes).filter(|(_, bytes)| *bytes > 0).map(|(gap, _)| gap).collect())
 }
 
 fn has_files_to_delete(database: &Database) -> Result<bool, rocksdb::Error> {
@@ -66,9 +81,7 @@ fn has_files_to_delete(database: &Database) -> Result<bool, rocksdb::Error> {
 
 /// Deletes the files of dropped vnodes. RocksDB must start no compactions: see [`part_to_delete`].
 fn delete_files(database: &Database, stop: &Stop) -> Result<(), rocksdb::Error> {
-    // A snapshot from before the drop still shows the data.
-    let snapshots = database.db().property_int_value(NUM_SNAPSHOTS)?;
-    if snapshots != Some(0) || !compactions::have_ended(database, stop) {
+    if !compactions::have_ended(database, stop) {
         return Ok(());
     }
     for space in SPACES {

@@ -120,6 +120,28 @@ fn the_space_of_dropped_vnodes_is_free_and_their_neighbours_keep_all() {
     assert_eq!([1, 2, 3, 4].map(|vnode| count(&database, vnode)), [400, 0, 0, 400]);
 }
 
+/// Every start looks for dropped vnodes.
+#[test]
+fn no_file_is_rewritten_if_no_vnode_was_dropped() {
+    let (_dir, database) = written();
+    for vnode in 1..=4 {
+        database
+            .db()
+            .put_cf(database.family(Space::Records), key(vnode, 0), "new")
+            .expect("stored");
+    }
+    database.db().flush_cf(database.family(Space::Records)).expect("it is flushed");
+    let options = rocksdb::WaitForCompactOptions::default();
+    database.db().wait_for_compact(&options).expect("compactions succeed");
+    let names = || -> BTreeSet<String> {
+        let files = database.db().live_files().expect("they are known");
+        files.into_iter().map(|file| file.name).collect()
+    };
+    let before = names();
+    clear(&database, &mut Cramped::new(0), &Stop::default()).expect("it succeeds");
+    assert_eq!(names(), before);
+}
+
 /// A full disk has no room for compactions.
 #[test]
 fn whole_files_are_deleted_without_a_compaction() {
