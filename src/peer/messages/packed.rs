@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::wording::append;
 use super::{Refusal, Versioned};
 
 /// A message that is decoded only when it is opened. So no message can hold others to any depth, which would take a
@@ -31,8 +32,7 @@ impl<T> Packed<T> {
 impl<T: Serialize + DeserializeOwned + Versioned> Packed<T> {
     /// Encodes a message.
     pub fn of(message: &T) -> Self {
-        let bytes = postcard::to_extend(message, Vec::with_capacity(message.length()));
-        let bytes = bytes.expect("plain data always encodes");
+        let bytes = append(message, Vec::with_capacity(message.length()));
         Self { bytes: bytes.into(), kind: PhantomData }
     }
 

@@ -1,6 +1,7 @@
 //! How messages are written and read in each version of the peer protocol.
 
 use bytes::Bytes;
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -220,11 +221,37 @@ pub fn encode_with<T: Serialize + Versioned>(
     }
     let mut buffer = Vec::with_capacity(message.length() + USUAL_BYTES);
     buffer.push(version);
-    let mut bytes = postcard::to_extend(message, buffer).expect("plain data always encodes");
+    let mut bytes = append(message, buffer);
     if version > FIRST_MESSAGE_VERSION {
         aside.write(version, &mut bytes);
     }
     Ok(Bytes::from(bytes))
+}
+
+/// Appends an encoded value to a buffer.
+pub(super) fn append<T: Serialize>(value: &T, buffer: Vec<u8>) -> Vec<u8> {
+    postcard::serialize_with_flavor(value, Appending(buffer)).expect("plain data always encodes")
+}
+
+/// Copies slices whole. `postcard::to_extend` appends them byte by byte.
+struct Appending(Vec<u8>);
+
+impl Flavor for Appending {
+    type Output = Vec<u8>;
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Vec<u8>> {
+        Ok(self.0)
+    }
 }
 
 /// Reads a message in any version that this node speaks; never panics, whatever the bytes.
