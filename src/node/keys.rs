@@ -177,11 +177,12 @@ impl Node {
         replies
     }
 
-    /// Sends as many records as fit into one answer.
+    /// Sends as many records as fit into one answer. The coordinator checks them, and asks again for a damaged one.
     async fn answer_records(&self, places: &[Place], terms: &CallTerms) -> Vec<Reply> {
         let numbers = places.iter().map(|place| self.replica.vnodes.purge_number(place.vnode));
         let numbers: Vec<_> = numbers.collect();
-        let read = self.replica.read_many(&terms.at, places, MOST_RECORD_BYTES, checked).await;
+        let read =
+            self.replica.read_many(&terms.at, places, MOST_RECORD_BYTES, |it| Ok(Some(it))).await;
         let reply = |(record, purge): (Option<_>, _)| {
             Ok(Answer::Record(record.ok_or(Refusal::TooLate)?, purge))
         };

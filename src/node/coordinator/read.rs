@@ -317,18 +317,19 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
             (Purpose::Ask(Want::Digest), Ok(Answer::Digest(digest))) => {
                 self.count(index, replica, Ok(ReplicaAnswer::Digest(digest)));
             }
-            // The record did not fit into the answer to a batch.
-            (Purpose::Ask(Want::Full), Err(PeerFailure::Refused(Refusal::TooLate)))
-                if is_packed =>
-            {
-                self.ask(index, replica, Purpose::AskAlone);
-            }
             (_, answer) => {
                 let parsed = answer.and_then(|answer| D::parse(reading.subject, answer));
                 let room = &self.coordinator.runtime.memory.clients;
                 match parsed {
                     Ok(read) if !reading.share.has_room(room, read.value_bytes()) => {
                         self.end(index, Err(OperationError::Overloaded));
+                    }
+                    // The record did not fit into the answer to a batch, or is damaged. Asked for it alone, the replica
+                    // notices the damage too.
+                    Err(PeerFailure::Refused(Refusal::TooLate) | PeerFailure::WrongAnswer)
+                        if is_packed && purpose == Purpose::Ask(Want::Full) =>
+                    {
+                        self.ask(index, replica, Purpose::AskAlone);
                     }
                     Err(PeerFailure::Transport(_)) if self.ask_spare(index, replica) => {}
                     parsed => self.count(index, replica, parsed.map(ReplicaAnswer::Full)),

@@ -253,3 +253,16 @@ async fn a_batch_reads_more_bytes_than_fit_into_one_message() {
     }
     assert_all_have(&world, 2, &keys, &value).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_shows_no_damaged_record_and_has_it_replaced() {
+    let world = World::new(3).started().await;
+    let keys = keys(10);
+    write_if((&world, 1), (&keys, "v"), &[], Level::All).await;
+    let (vnode, _) = world.member(1).node.place_of(&keys[3]).expect("it serves");
+    let (store, damaged) = (&world.member(1).store, Bytes::from_static(b"no record"));
+    store.damage(Space::Records, record_key(vnode, &keys[3]), damaged);
+    assert_all_have(&world, 1, &keys, "v").await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(world.is_everywhere(&keys[3]));
+}
