@@ -10,6 +10,7 @@ use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use smallvec::SmallVec;
 
 use crate::storage::{Batch, BatchEntry, Space};
@@ -59,7 +60,7 @@ struct State {
     /// Where the last run was dropped for lack of room.
     dropped_at: Bytes,
     /// The keys that are being written, and by how many batches each.
-    under_way: BTreeMap<Bytes, u32>,
+    under_way: HashMap<Bytes, u32>,
     /// How many batches are under way that delete ranges.
     ranges_under_way: u32,
     /// The keys that were written last, the latest at the end.
@@ -203,7 +204,7 @@ impl State {
         let Ok(ended) = usize::try_from(self.count - since.0) else { return false };
         let is_in_run = |key: &Bytes| lower <= key && key < upper;
         self.ranges_under_way == 0
-            && self.under_way.range(lower.clone()..upper.clone()).next().is_none()
+            && !self.under_way.keys().any(is_in_run)
             && ended <= self.ended.len()
             && !self.ended.iter().rev().take(ended).any(is_in_run)
     }

@@ -15,7 +15,6 @@ use crate::protocol::causality::TokenKey;
 use crate::protocol::cluster::{BucketProperties, StateStamp};
 use crate::protocol::merkle::Shape;
 use crate::protocol::operation::OperationError;
-use crate::protocol::quorum::ReplicaIndex;
 use crate::types::{Bucket, KeyPath, ReplicationFactor, Ttl, VnodeId};
 
 /// See the module's head.
@@ -176,10 +175,14 @@ impl CurrentLayout {
     /// The place of a key on this node in a table's vnode, now or after the running transition.
     pub fn place(&self, path: KeyPath, table: ReplicationFactor) -> Result<Place, Refusal> {
         let layout = self.get().ok_or(Refusal::NotServing)?;
-        let set = layout.replica_set(&path);
-        let is_it =
-            |replica: &ReplicaIndex| set.is_here(*replica) && set.vnode_at(*replica).table == table;
-        let found = set.indices().find(is_it);
-        found.map(|at| Place::new(set.vnode_at(at), path)).ok_or(Refusal::NoReplica)
+        let vnode = layout.state.vnode_of(&path);
+        let is_next = || {
+            table == layout.state.next_factor_of(&path.bucket)
+                && layout.is_next(VnodeId { table, ..vnode })
+        };
+        match (table == vnode.table && layout.is_present(vnode)) || is_next() {
+            true => Ok(Place::new(VnodeId { table, ..vnode }, path)),
+            false => Err(Refusal::NoReplica),
+        }
     }
 }

@@ -318,7 +318,10 @@ impl Layout {
     /// Whether a table assigns a vnode to this node. The table's ring may have fewer partitions.
     fn is_in(&self, table: Option<&Table>, vnode: VnodeId, peers: &[Arc<Peer>]) -> bool {
         let table = table.filter(|_| vnode.partition.get() < self.state.partitions.get());
-        table.is_some_and(|it| row(it, vnode, peers).any(|peer| Arc::ptr_eq(peer, self.this())))
+        let this = self.this();
+        // A node that takes its own place again is listed under one name with two data directories.
+        table.is_some_and(|table| table.contains(vnode.partition, &this.id))
+            && find(peers, &this.id).is_some_and(|peer| Arc::ptr_eq(peer, this))
     }
 
     /// Whether the keys of this bucket go to another table in the running transition.

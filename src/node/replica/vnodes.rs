@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 
 use crate::node::disk::Disk;
@@ -90,7 +91,7 @@ impl Retirement {
 pub struct Vnodes {
     disk: Arc<Disk>,
     boot: BootNumber,
-    metas: Mutex<BTreeMap<VnodeId, Meta>>,
+    metas: Mutex<HashMap<VnodeId, Meta>>,
     /// The purge numbers of the vnodes when this run began.
     purges_before: BTreeMap<VnodeId, PurgeNumber>,
     /// Counts how often data was found missing. A repair that began before the last finding proves
@@ -107,7 +108,7 @@ impl Vnodes {
         boot: BootNumber,
         era: BootNumber,
     ) -> Result<Self, DirectoryError> {
-        let mut metas = BTreeMap::new();
+        let mut metas = HashMap::default();
         for (key, value) in disk.directory().all(Space::Vnodes).await? {
             let vnode = parse_vnode_key(&key).ok_or(frame::FrameError::Malformed)?;
             let mut meta = Meta::decode(&value)?;
@@ -200,11 +201,13 @@ impl Vnodes {
         self.meta(vnode).is_incomplete
     }
 
-    /// The vnodes where acknowledged data may be missing.
+    /// The vnodes where acknowledged data may be missing, in their order.
     pub fn incomplete(&self) -> Vec<VnodeId> {
         self.with(|metas| {
             let incomplete = metas.iter().filter(|(_, meta)| meta.is_incomplete);
-            incomplete.map(|(vnode, _)| *vnode).collect()
+            let mut incomplete: Vec<VnodeId> = incomplete.map(|(vnode, _)| *vnode).collect();
+            incomplete.sort_unstable();
+            incomplete
         })
     }
 
@@ -399,7 +402,7 @@ impl Vnodes {
         self.with(|metas| metas.get(&vnode).copied().unwrap_or_default())
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<VnodeId, Meta>) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut HashMap<VnodeId, Meta>) -> T) -> T {
         work(&mut self.metas.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
