@@ -157,9 +157,9 @@ pub struct Wrote {
 ///
 /// It holds the locks of the batch's keys until then, so await it soon. If it is dropped first, a task takes it over.
 #[derive(Default)]
-pub struct Committing(
-    pub(super) Option<(Arc<Runtime>, BoxFuture<'static, Result<(), CommitError>>)>,
-);
+pub struct Committing(pub(super) Option<(Arc<Runtime>, Commit)>);
+
+type Commit = BoxFuture<'static, Result<(), CommitError>>;
 
 impl Future for Committing {
     type Output = Result<(), CommitError>;
