@@ -13,7 +13,6 @@ use crate::node::below::Below;
 use crate::node::layout::{CurrentLayout, Layout, Peer};
 use crate::node::operation::TopologyError;
 use crate::node::peers::Peers;
-use crate::node::replica::Replica;
 use crate::node::runtime::Runtime;
 use crate::node::runtime::runner::{Recurring, Report, Stand};
 use crate::node::view::rfc3339;
@@ -36,7 +35,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 pub struct Groups {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
-    replica: Arc<Replica>,
     peers: Arc<Peers>,
     register: Arc<Register>,
 }
@@ -74,8 +72,8 @@ impl Recurring for Rounds {
 
 impl Groups {
     pub fn new(below: &Below, register: &Arc<Register>) -> Self {
-        let Below { runtime, layout, replica, peers, .. } = below.clone();
-        Self { runtime, layout, replica, peers, register: Arc::clone(register) }
+        let Below { runtime, layout, peers, .. } = below.clone();
+        Self { runtime, layout, peers, register: Arc::clone(register) }
     }
 
     /// Looks after closed buckets until the node stops.
@@ -203,9 +201,6 @@ impl Groups {
         peer: &Arc<Peer>,
         bucket: &Bucket,
     ) -> Result<Option<Holdings>, ()> {
-        if Arc::ptr_eq(peer, layout.this()) {
-            return self.replica.holdings(&layout.stamp, bucket).await.map_err(drop);
-        }
         let request = Request::Holdings { bucket: bucket.clone() };
         let deadline = Instant::now() + ASK_TIMEOUT;
         match self.peers.call(&layout.stamp, peer, request, deadline, None).await {

@@ -152,7 +152,7 @@ impl Cluster {
             peers: Arc::clone(peers),
             epochs: Arc::clone(&epochs),
         });
-        let transitions = Arc::new(Transitions::new(below, transfer, &register));
+        let transitions = Arc::new(Transitions::new(below, &register));
         let upgrades = Arc::new(Upgrades::new(below, &register));
         let groups = Arc::new(Groups::new(below, &register));
         let access = Arc::new(Access::new(below, &register));

@@ -183,17 +183,10 @@ impl Register {
         ask: &Ask,
     ) -> Result<Vote, PeerFailure> {
         let node = layout.state.node(voter).expect("voters are nodes of the state");
-        let mine = &self.runtime.opened.identity;
-        let answer = if node.id == mine.node && node.incarnation == mine.incarnation {
-            let answered = self.answer_vote(&layout.stamp, ask.clone()).await;
-            answered.map_err(PeerFailure::Refused)?
-        } else {
-            let deadline = Instant::now() + ASK_TIMEOUT;
-            let peer = Self::voting_peer(layout, node)?;
-            let request = Request::Vote(Box::new(ask.clone()));
-            self.peers.call(&layout.stamp, &peer, request, deadline, None).await?
-        };
-        match answer {
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let peer = Self::voting_peer(layout, node)?;
+        let request = Request::Vote(Box::new(ask.clone()));
+        match self.peers.call(&layout.stamp, &peer, request, deadline, None).await? {
             Answer::Vote(vote) => Ok(*vote),
             _ => Err(PeerFailure::WrongAnswer),
         }

@@ -22,7 +22,6 @@ use crate::node::peers::calls::Outgoing;
 use crate::node::replica::Replica;
 use crate::node::runtime::Runtime;
 use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::node::transfer::Transfer;
 use crate::peer::PeerAddress;
 use crate::peer::messages::{
     Answer, Candidate, Progress, Refusal, Reply, Request, UpgradeAsk, VnodeSet,
@@ -53,21 +52,19 @@ pub struct Transitions {
     layout: Arc<CurrentLayout>,
     replica: Arc<Replica>,
     peers: Arc<Peers>,
-    transfer: Arc<Transfer>,
     register: Arc<Register>,
     progress: Mutex<BTreeMap<NodeId, Option<Progress>>>,
     candidates: Mutex<BTreeMap<NodeId, (Candidate, Instant)>>,
 }
 
 impl Transitions {
-    pub fn new(below: &Below, transfer: &Arc<Transfer>, register: &Arc<Register>) -> Self {
+    pub fn new(below: &Below, register: &Arc<Register>) -> Self {
         let Below { runtime, layout, replica, peers, .. } = below.clone();
         Self {
             runtime,
             layout,
             replica,
             peers,
-            transfer: Arc::clone(transfer),
             register: Arc::clone(register),
             progress: Mutex::default(),
             candidates: Mutex::default(),
@@ -197,18 +194,12 @@ impl Transitions {
     ) -> BTreeMap<NodeId, Option<Progress>> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let asked = layout.peers.iter().map(|peer| async {
-            let progress = if Arc::ptr_eq(peer, layout.this()) {
-                Some(self.transfer.progress().await)
-            } else if peer.is_up() {
-                match self.peers.call(&layout.stamp, peer, Request::Progress, deadline, None).await
-                {
-                    Ok(Answer::Progress(progress)) => Some(*progress),
-                    _ => None,
-                }
-            } else {
-                None
-            };
-            (peer.id.clone(), progress)
+            let asking = self.peers.call(&layout.stamp, peer, Request::Progress, deadline, None);
+            let answer = if layout.is_up(peer) { asking.await.ok() } else { None };
+            match answer {
+                Some(Answer::Progress(progress)) => (peer.id.clone(), Some(*progress)),
+                _ => (peer.id.clone(), None),
+            }
         });
         join_all(asked).await.into_iter().collect()
     }

@@ -326,15 +326,8 @@ impl Upgrades {
         ask: UpgradeAsk,
     ) -> Option<Abilities> {
         let deadline = Instant::now() + ASK_TIMEOUT;
-        let answer = match Arc::ptr_eq(peer, layout.this()) {
-            true => self.answer(ask).await.ok(),
-            false => {
-                let request = Request::Upgrade(ask);
-                self.peers.call(&layout.stamp, peer, request, deadline, None).await.ok()
-            }
-        };
-        match answer {
-            Some(Answer::Upgrade(abilities)) => Some(*abilities),
+        match self.peers.call(&layout.stamp, peer, Request::Upgrade(ask), deadline, None).await {
+            Ok(Answer::Upgrade(abilities)) => Some(*abilities),
             _ => None,
         }
     }

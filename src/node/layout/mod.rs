@@ -216,6 +216,11 @@ impl Layout {
         &self.peers[self.me]
     }
 
+    /// Whether requests are sent to a node; this node itself always counts as up.
+    pub fn is_up(&self, peer: &Arc<Peer>) -> bool {
+        Arc::ptr_eq(peer, self.this()) || peer.is_up()
+    }
+
     /// All nodes but this one.
     pub fn others(&self) -> impl Iterator<Item = &Arc<Peer>> {
         let me = self.me;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::verdict::CopiesLeft;
-use crate::node::layout::{Layout, Peer, ReplicaSet};
+use crate::node::layout::{Layout, ReplicaSet};
 use crate::node::view::CopiesView;
 use crate::peer::messages::VnodeSet;
 use crate::protocol::cluster::StateStamp;
@@ -42,7 +42,7 @@ pub struct Counted(Mutex<Option<(Cause, Arc<Copies>)>>);
 impl Counted {
     /// The copies in a layout, as it is now.
     pub fn of(&self, layout: &Layout, lacking: Lacking) -> Arc<Copies> {
-        let up = layout.peers.iter().map(|peer| is_up(layout, peer)).collect();
+        let up = layout.peers.iter().map(|peer| layout.is_up(peer)).collect();
         let cause = (layout.stamp, up, lacking);
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, copies)) = last.as_ref().filter(|(before, _)| *before == cause) {
@@ -52,10 +52,6 @@ impl Counted {
         *last = Some((cause, Arc::clone(&copies)));
         copies
     }
-}
-
-fn is_up(layout: &Layout, peer: &Arc<Peer>) -> bool {
-    Arc::ptr_eq(peer, layout.this()) || peer.is_up()
 }
 
 /// What is found on the way through all partitions.

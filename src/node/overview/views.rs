@@ -1,12 +1,10 @@
 //! Fills in what the API shows of all nodes.
 
-use std::sync::Arc;
-
 use super::copies::Lacking;
 use super::facts::Look;
 use super::verdict::verdict;
 use super::{Overview, Said};
-use crate::node::layout::{Layout, Peer};
+use crate::node::layout::Layout;
 use crate::node::view::{
     ClusterView, HintsView, LatencyView, NodeRepairView, NodeRole, NodeView, PairView, RepairView,
     RequestsView, StatusView, TaskState, TaskView, TasksView, rfc3339,
@@ -84,8 +82,7 @@ impl Overview {
     ) -> Result<Option<TasksView<String>>, OperationError> {
         let layout = self.layout.serving()?;
         self.ask_all(&layout).await;
-        let is_up = |peer: &Arc<Peer>| Arc::ptr_eq(peer, layout.this()) || peer.is_up();
-        if !layout.peer(node).is_some_and(is_up) {
+        if !layout.peer(node).is_some_and(|peer| layout.is_up(peer)) {
             return Ok(None);
         }
         let all = self.all_said(&layout);

@@ -216,10 +216,11 @@ impl Peers {
         }
     }
 
-    /// Calls a node of the layout, which may be this one. Counts and times calls to others. The request belongs to the epoch
-    /// `at`. A peer that does not know that epoch is told the state and asked again, except for
-    /// forwarded writes. If the peer is ahead, this node adopts its state before it returns
-    /// [`Refusal::StaleEpoch`], if that is possible in time.
+    /// Calls a node of the layout, which may be this one. Counts and times calls to others.
+    ///
+    /// The request belongs to the epoch `at`. A peer that does not know that epoch is told the state
+    /// and asked again, except for forwarded writes. If the peer is ahead, this node adopts its state
+    /// before it returns [`Refusal::StaleEpoch`], if that is possible in time.
     pub async fn call(
         self: &Arc<Self>,
         at: &StateStamp,
