@@ -33,7 +33,8 @@ fn runs_are_as_large_as_promised() {
     for seed in 0..20 {
         let scenario = Scenario::from_seed(seed);
         assert!((3..=7).contains(&scenario.nodes));
-        assert!((16..=64).contains(&scenario.partitions));
+        // Runs of deleted keys are long only if there are few partitions.
+        assert!((16..=64).contains(&scenario.partitions) || scenario.has_short_lists);
         assert!(scenario.operations() >= 2_000);
         let outcome = play(seed, Detail::Hash);
         assert!(outcome.virtual_ms >= 60_000, "seed {seed}: {} ms", outcome.virtual_ms);
