@@ -70,7 +70,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         }
         Some(path) => {
             let reading = || format!("can't go on with {}", path.display());
-            let Found { file, next, end } = open(path, args.fresh).with_context(reading)?;
+            let ExportFile { file, next, end } = open(path, args.fresh).with_context(reading)?;
             if next == Some(None) {
                 let path = path.display();
                 let why = format!("{path} has a whole export already; --fresh writes it anew");
@@ -204,7 +204,7 @@ impl Line {
 }
 
 /// A file to go on with, as it was found.
-struct Found {
+struct ExportFile {
     file: File,
     /// What its last mark says, if it has one.
     next: Option<Option<String>>,
@@ -213,11 +213,11 @@ struct Found {
 }
 
 /// Opens a file, and leaves it as it is.
-fn open(path: &Path, is_fresh: bool) -> anyhow::Result<Found> {
+fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
     let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
     let (mut next, mut end) = (None, 0);
     if is_fresh {
-        return Ok(Found { file, next, end });
+        return Ok(ExportFile { file, next, end });
     }
     let (mut reader, mut at, mut line) = (BufReader::new(&file), 0, Vec::new());
     loop {
@@ -236,7 +236,7 @@ fn open(path: &Path, is_fresh: bool) -> anyhow::Result<Found> {
             Line::Exported | Line::Foreign => {}
         }
     }
-    Ok(Found { file, next, end })
+    Ok(ExportFile { file, next, end })
 }
 
 #[cfg(test)]

@@ -9,13 +9,13 @@ use http::header::ACCESS_CONTROL_ALLOW_HEADERS;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use httparse::Status;
 
-use super::{Reading, Shape, Target, kind, magnitude, samples, shape, text};
+use super::{ParsedShape, Shape, Target, kind, magnitude, samples, shape, text};
 use crate::api::batch::{BatchMethod, MOST_OPERATIONS};
 use crate::http::Origins;
 use crate::http::batch::request::{self, Form, Operation};
 use crate::http::error::Failure;
 use crate::http::framing::{Framing, RequestLine};
-use crate::http::parameters::{Asked, Kind};
+use crate::http::parameters::{Kind, RawParameters};
 use crate::http::preconditions::{self, Tags};
 use crate::http::shedding::simple_kind;
 use crate::http::target::{KeyForm, key_path};
@@ -104,7 +104,7 @@ fn of_failure(failure: Failure) -> Shape {
 }
 
 /// A request as hyper parses it, and what else looks at its bytes.
-fn read_head(bytes: &[u8]) -> Reading {
+fn read_head(bytes: &[u8]) -> ParsedShape {
     let mut room = [httparse::EMPTY_HEADER; 100];
     let mut request = httparse::Request::new(&mut room);
     let parsed = request.parse(bytes);
@@ -157,8 +157,8 @@ fn check_origin(bytes: &[u8], headers: &HeaderMap) {
     assert!(begins_late || answers[0] == answers[1], "{answers:?}");
 }
 
-fn read_parameters(query: Option<&str>, headers: &HeaderMap, kind: Kind) -> Reading {
-    let asked = Asked::collect(query, headers, kind).map_err(of_failure)?;
+fn read_parameters(query: Option<&str>, headers: &HeaderMap, kind: Kind) -> ParsedShape {
+    let asked = RawParameters::collect(query, headers, kind).map_err(of_failure)?;
     let lifespan = asked.lifespan().map_err(of_failure)?;
     let terms = asked.terms(kind, || 3).map_err(of_failure)?;
     let count = if matches!(kind, Kind::Read | Kind::List) { "r" } else { "w" };
@@ -171,7 +171,8 @@ fn read_parameters(query: Option<&str>, headers: &HeaderMap, kind: Kind) -> Read
     let again: Vec<String> = once(timeout).chain(level).chain(sloppy).collect();
     let nothing = HeaderMap::new();
     let again = again.join("&");
-    let same = Asked::collect(Some(&again), &nothing, kind).and_then(|it| it.terms(kind, || 3));
+    let same =
+        RawParameters::collect(Some(&again), &nothing, kind).and_then(|it| it.terms(kind, || 3));
     assert_eq!(same.as_ref().ok(), Some(&terms), "{again}");
     let context = asked.context().map(|text| magnitude(text.len()));
     Ok(shape((
@@ -182,14 +183,14 @@ fn read_parameters(query: Option<&str>, headers: &HeaderMap, kind: Kind) -> Read
     )))
 }
 
-fn read_path(bytes: &[u8]) -> Reading {
+fn read_path(bytes: &[u8]) -> ParsedShape {
     let text = text(bytes)?;
     let read = [KeyForm::Raw, KeyForm::Base64].map(|form| read_key(text, form));
     let how = shape(read);
     if read.iter().any(Result::is_ok) { Ok(how) } else { Err(how) }
 }
 
-fn read_key(text: &str, form: KeyForm) -> Reading {
+fn read_key(text: &str, form: KeyForm) -> ParsedShape {
     let path = key_path(text, form).map_err(of_failure)?;
     let key = path.key.as_bytes();
     assert!(key.len() < text.len(), "it became longer");
@@ -201,7 +202,7 @@ fn read_key(text: &str, form: KeyForm) -> Reading {
     Ok(shape(magnitude(key.len())))
 }
 
-fn read_conditions(bytes: &[u8]) -> Reading {
+fn read_conditions(bytes: &[u8]) -> ParsedShape {
     let read = |text| preconditions::of_texts(Some(text), None).map(|(tags, _)| tags);
     let tags = read(text(bytes)?).map_err(of_failure)?;
     let again = match &tags {
@@ -217,9 +218,9 @@ fn read_conditions(bytes: &[u8]) -> Reading {
     Ok(shape(magnitude(again.len())))
 }
 
-fn read_batch(bytes: &[u8]) -> Reading {
+fn read_batch(bytes: &[u8]) -> ParsedShape {
     let body = Bytes::copy_from_slice(bytes);
-    let read = [Form::Whole, Form::Lines].map(|form| -> Reading {
+    let read = [Form::Whole, Form::Lines].map(|form| -> ParsedShape {
         let memory = Memory::new(64 << 20);
         let operations = request::read(&body, form, &memory.clients).map_err(of_failure)?;
         assert!(operations.len() <= MOST_OPERATIONS, "{} operations", operations.len());

@@ -23,7 +23,7 @@ pub use run::{Failure, Fuzzing, Measure, Round, parse_hex, play, read};
 pub struct Shape(u64);
 
 /// How an input was accepted, or refused.
-pub type Reading = Result<Shape, Shape>;
+pub type ParsedShape = Result<Shape, Shape>;
 
 /// A parser, or several that read the same.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub struct Target {
     /// Texts that mean something in such inputs.
     pub words: &'static [&'static str],
     /// Reads an input. Panics if what it accepts lacks something that must hold.
-    pub read: fn(&[u8]) -> Reading,
+    pub read: fn(&[u8]) -> ParsedShape,
 }
 
 /// All targets.

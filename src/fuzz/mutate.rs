@@ -6,7 +6,7 @@ use std::ops::Range;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Reading, Target};
+use super::{ParsedShape, Target};
 
 /// An input has at most so many bytes.
 const MOST_BYTES: usize = 16 << 10;
@@ -54,7 +54,7 @@ pub struct Corpus {
     random: StdRng,
     words: &'static [&'static str],
     kept: Vec<Vec<u8>>,
-    known: HashSet<Reading>,
+    known: HashSet<ParsedShape>,
 }
 
 impl Corpus {
@@ -75,7 +75,7 @@ impl Corpus {
     }
 
     /// Keeps an input if no other was read like it.
-    pub fn learn(&mut self, input: Vec<u8>, reading: Reading) {
+    pub fn learn(&mut self, input: Vec<u8>, reading: ParsedShape) {
         if !self.known.insert(reading) {
             return;
         }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Reading, Shape, Target, kind, magnitude, samples, shape};
+use super::{ParsedShape, Shape, Target, kind, magnitude, samples, shape};
 use crate::fuzz::run::parse_hex;
 use crate::peer::http::frame::{Frame, FrameKind, HEAD_BYTES, Parsed, parse};
 use crate::peer::http::upgrade::{self, Agreed};
@@ -136,7 +136,7 @@ fn read_message<T: Serialize + DeserializeOwned + Versioned>(bytes: &[u8]) -> Re
     Ok(message)
 }
 
-fn read_request(bytes: &[u8]) -> Reading {
+fn read_request(bytes: &[u8]) -> ParsedShape {
     let Envelope { request, .. } = read_message(bytes)?;
     let mut parts = Vec::new();
     if let Request::Batch(batch) = &request {
@@ -146,7 +146,7 @@ fn read_request(bytes: &[u8]) -> Reading {
     Ok(shape((discriminant(&request), request.asker() as u8, parts, magnitude(bytes.len()))))
 }
 
-fn read_answer(bytes: &[u8]) -> Reading {
+fn read_answer(bytes: &[u8]) -> ParsedShape {
     let how = match read_message::<Reply>(bytes)? {
         Ok(Answer::Batch(batch)) => shape(batch.iter().filter(|part| part.open().is_ok()).count()),
         Ok(answer) => kind(answer),
@@ -155,7 +155,7 @@ fn read_answer(bytes: &[u8]) -> Reading {
     Ok(shape((how, magnitude(bytes.len()))))
 }
 
-fn read_gossip(bytes: &[u8]) -> Reading {
+fn read_gossip(bytes: &[u8]) -> ParsedShape {
     let Gossip { address, data, .. } = read_message(bytes)?;
     Ok(shape([address.len(), data.len()].map(magnitude)))
 }
@@ -170,7 +170,7 @@ fn frames() -> Vec<Vec<u8>> {
     vec![frame(FrameKind::Request, b"abc"), frame(FrameKind::Ping, b"")]
 }
 
-fn read_frame(bytes: &[u8]) -> Reading {
+fn read_frame(bytes: &[u8]) -> ParsedShape {
     const MOST_BYTES: usize = 1 << 10;
     let mut buffer = BytesMut::from(bytes);
     match parse(&mut buffer, MOST_BYTES).map_err(kind)? {
@@ -198,7 +198,7 @@ fn records() -> Vec<Vec<u8>> {
     records.map(|record| record[..record.len() - 8].to_vec()).collect()
 }
 
-fn read_record(bytes: &[u8]) -> Reading {
+fn read_record(bytes: &[u8]) -> ParsedShape {
     let stored = Bytes::from([bytes, &xxh3_64(bytes).to_be_bytes()].concat());
     let (record, digest) = decode_with_digest(&stored).map_err(kind)?;
     assert_eq!(encode_with_digest(&record), (stored.clone(), digest), "a record has one form");
@@ -224,7 +224,7 @@ fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_stdvec(value).expect("plain data always encodes")
 }
 
-fn read_state(bytes: &[u8]) -> Reading {
+fn read_state(bytes: &[u8]) -> ParsedShape {
     let state: ClusterState = postcard::from_bytes(bytes).map_err(|_| shape("no state"))?;
     let again: ClusterState = postcard::from_bytes(&encoded(&state)).expect("its own words");
     assert_eq!((again.stamp(), &again), (state.stamp(), &state));
@@ -249,7 +249,7 @@ fn certificates_in_use() -> Vec<Vec<u8>> {
 }
 
 /// The request that a connection begins with. Frames follow only if both sides have agreed on how to read them.
-fn read_upgrade(bytes: &[u8]) -> Reading {
+fn read_upgrade(bytes: &[u8]) -> ParsedShape {
     let mut room = [httparse::EMPTY_HEADER; 20];
     let mut head = httparse::Request::new(&mut room);
     let Ok(Parse::Complete(_)) = head.parse(bytes) else { return Err(shape("no request")) };
@@ -267,7 +267,7 @@ fn read_upgrade(bytes: &[u8]) -> Reading {
     if has_frames { Ok(how) } else { Err(how) }
 }
 
-fn read_certificate(bytes: &[u8]) -> Reading {
+fn read_certificate(bytes: &[u8]) -> ParsedShape {
     let in_pem = certificates(&Source::Response, bytes).unwrap_or_default();
     let read = in_pem.iter().map(|one| &one[..]).chain([bytes]).map(|certificate| {
         let Subject { kind, name, serial, not_before, not_after } = Subject::of(certificate)?;

@@ -10,7 +10,7 @@ use clap::Args;
 use tokio::time::Instant;
 
 use super::mutate::Corpus;
-use super::{Reading, Target, targets};
+use super::{ParsedShape, Target, targets};
 
 /// How many inputs are made from one seed. Each seed begins anew with the samples.
 const INPUTS_OF_A_SEED: u64 = 200_000;
@@ -78,7 +78,7 @@ fn catch_panics() {
 ///
 /// # Errors
 /// What was wrong.
-pub fn read(target: &Target, input: &[u8], measure: Measure) -> Result<Reading, String> {
+pub fn read(target: &Target, input: &[u8], measure: Measure) -> Result<ParsedShape, String> {
     catch_panics();
     PANIC.set(Some(String::new()));
     let mut reading = None;

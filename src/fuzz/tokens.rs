@@ -14,7 +14,7 @@ use opentelemetry::trace::TraceContextExt as _;
 use opentelemetry_http::{HeaderExtractor, HeaderInjector};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 
-use super::{Reading, Target, kind, magnitude, samples, shape, text};
+use super::{ParsedShape, Target, kind, magnitude, samples, shape, text};
 use crate::http::access::bearer;
 use crate::protocol::bearer::BearerToken;
 use crate::protocol::causality::{Context, ContextToken, MAX_TOKEN_CHARS, TokenKey};
@@ -87,7 +87,7 @@ fn invitation() -> Vec<u8> {
     postcard::to_stdvec(&fields).expect("plain data always encodes")
 }
 
-fn read_authorization(bytes: &[u8]) -> Reading {
+fn read_authorization(bytes: &[u8]) -> ParsedShape {
     let value = HeaderValue::from_bytes(bytes).map_err(|_| shape("no header"))?;
     let token = bearer(&value).ok_or_else(|| shape("no token"))?;
     let text = token.reveal();
@@ -107,7 +107,7 @@ fn path() -> KeyPath {
     KeyPath { bucket: Bucket::new("b").expect("a bucket"), key }
 }
 
-fn read_context(bytes: &[u8]) -> Reading {
+fn read_context(bytes: &[u8]) -> ParsedShape {
     let (path, key) = (path(), key());
     if let Ok(text) = text(bytes)
         && let Ok(context) = ContextToken::open(text, &path, &key)
@@ -125,7 +125,7 @@ fn read_context(bytes: &[u8]) -> Reading {
     Ok(shape((context.actors().count(), magnitude(context.entries()))))
 }
 
-fn read_cursor(bytes: &[u8]) -> Reading {
+fn read_cursor(bytes: &[u8]) -> ParsedShape {
     let (bucket, prefix) = (path().bucket, Bytes::from_static(b"a/"));
     let selection =
         Selection { bucket, prefix, start: Bytes::new(), end: None, order: Order::Ascending };
@@ -138,7 +138,7 @@ fn read_cursor(bytes: &[u8]) -> Reading {
     Ok(shape(cursor.bound.map(|bound| magnitude(bound.len()))))
 }
 
-fn read_invitation(bytes: &[u8]) -> Reading {
+fn read_invitation(bytes: &[u8]) -> ParsedShape {
     let as_text = |bytes| format!("starling_invitation_{}", URL_SAFE_NO_PAD.encode(bytes));
     let invitation = Invitation::parse(&as_text(bytes)).map_err(|_| shape("no invitation"))?;
     assert_eq!(Invitation::parse(&invitation.to_text()).as_ref(), Ok(&invitation));
@@ -149,7 +149,7 @@ fn read_invitation(bytes: &[u8]) -> Reading {
 }
 
 /// The headers `traceparent` and `tracestate`, each on a line.
-fn read_traceparent(bytes: &[u8]) -> Reading {
+fn read_traceparent(bytes: &[u8]) -> ParsedShape {
     let mut headers = HeaderMap::new();
     for (name, line) in ["traceparent", "tracestate"].into_iter().zip(bytes.split(|b| *b == b'\n'))
     {
@@ -174,7 +174,7 @@ fn names<T: FromStr + Display + Debug + PartialEq>(text: &str) -> bool {
     true
 }
 
-fn read_names(bytes: &[u8]) -> Reading {
+fn read_names(bytes: &[u8]) -> ParsedShape {
     let text = text(bytes)?;
     let read = [
         names::<Bucket>(text),

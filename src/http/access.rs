@@ -71,7 +71,9 @@ impl App {
             call.caller = Some(caller);
             judged
         });
-        self.enforce(judged, if is_bound { AuthMode::Enforce } else { auth }, || Asked::of(call))
+        self.enforce(judged, if is_bound { AuthMode::Enforce } else { auth }, || {
+            RefusedCall::of(call)
+        })
     }
 
     /// Lets what was refused pass unless callers are bound, and notes it.
@@ -79,7 +81,7 @@ impl App {
         &self,
         judged: Result<(), Failure>,
         auth: AuthMode,
-        asked: impl FnOnce() -> Asked<'a>,
+        asked: impl FnOnce() -> RefusedCall<'a>,
     ) -> Result<(), Failure> {
         let Err(failure) = judged else { return Ok(()) };
         // Where there can be no tokens yet, nobody can be blamed for having none.
@@ -157,7 +159,7 @@ impl App {
         let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
             return Ok(());
         };
-        let asked = || Asked { call, what: format!("{right} in a batch") };
+        let asked = || RefusedCall { call, what: format!("{right} in a batch") };
         self.enforce(allow(caller, right, || Some(bucket.clone())), auth, asked)
     }
 }
@@ -216,13 +218,13 @@ impl From<CallerError> for Failure {
 }
 
 /// What was refused.
-struct Asked<'a> {
+struct RefusedCall<'a> {
     call: &'a Call<'a>,
     /// Method and route, without the key.
     what: String,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RefusedCall<'a> {
     fn of(call: &'a Call<'_>) -> Self {
         let route = call.route.map_or("", |route| route.template);
         let bucket = bucket_of(call).map(|bucket| format!(" ({bucket})"));
@@ -240,9 +242,9 @@ fn agent(headers: &HeaderMap) -> Option<&HeaderValue> {
 pub(super) struct Strangers(LineLimit);
 
 impl Strangers {
-    fn note(&self, asked: &Asked<'_>, failure: &Failure, is_served: bool) {
+    fn note(&self, asked: &RefusedCall<'_>, failure: &Failure, is_served: bool) {
         let Some(left_out) = self.0.admit() else { return };
-        let Asked { call, what } = asked;
+        let RefusedCall { call, what } = asked;
         let (request_id, agent) = (&call.request_id, agent(&call.head.headers));
         let (client, forwarded_for) = (call.client.map(display), call.forwarded_for());
         let who = call.caller.as_ref().map_or_else(|| "nobody".to_owned(), ToString::to_string);

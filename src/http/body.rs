@@ -42,7 +42,7 @@ pub struct RequestBody<'a> {
     limits: &'a HttpLimits,
     /// The client waits for `100 Continue`, which hyper sends when the body is first polled.
     awaits_continue: bool,
-    state: State,
+    state: BodyState,
     admission: &'a Admission,
     memory: &'a Memory,
     /// The place of its request among those in flight.
@@ -56,7 +56,7 @@ pub struct RequestBody<'a> {
 
 /// How far a body was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum BodyState {
     /// There may be more.
     Open,
     /// To its end.
@@ -76,7 +76,7 @@ impl<'a> RequestBody<'a> {
             read_bytes: 0,
             limits: &app.limits,
             awaits_continue,
-            state: State::Open,
+            state: BodyState::Open,
             admission: &app.admission,
             memory: app.service.memory(),
             permit: None,
@@ -183,11 +183,11 @@ impl<'a> RequestBody<'a> {
             let frame = match self.frame().await? {
                 Some(Ok(frame)) => frame,
                 None => {
-                    self.state = State::Whole;
+                    self.state = BodyState::Whole;
                     return Ok(None);
                 }
                 Some(Err(error)) => {
-                    self.state = State::Broken;
+                    self.state = BodyState::Broken;
                     let detail = format!("the body broke off or is malformed: {error}");
                     return Err(Failure::new(Code::InvalidRequest, detail).closing());
                 }
@@ -195,7 +195,7 @@ impl<'a> RequestBody<'a> {
             // Trailers are ignored.
             let Ok(data) = frame.into_data() else { continue };
             if data.len() > max_bytes.saturating_sub(self.read_bytes) {
-                self.state = State::Broken;
+                self.state = BodyState::Broken;
                 return Err(too_large(max_bytes));
             }
             self.read_bytes += data.len();
@@ -240,18 +240,18 @@ impl<'a> RequestBody<'a> {
     }
 
     fn timed_out(&mut self, detail: &str) -> Failure {
-        self.state = State::Broken;
+        self.state = BodyState::Broken;
         Failure::new(Code::BodyTimeout, detail).closing()
     }
 
     /// Reads and drops the rest of the body, so that the connection can take the next request.
     /// Returns false if that is too much: the connection must then close after the answer.
     pub async fn skip(&mut self) -> bool {
-        if self.incoming.is_end_stream() || self.state == State::Whole {
+        if self.incoming.is_end_stream() || self.state == BodyState::Whole {
             return true;
         }
         let announced = self.incoming.size_hint();
-        if self.state == State::Broken
+        if self.state == BodyState::Broken
             || self.awaits_continue
             || announced.lower() > MAX_SKIPPED_BYTES
         {

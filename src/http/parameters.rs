@@ -52,7 +52,7 @@ const TTL: [&str; 2] = ["ttl", "Starling-Ttl"];
 
 /// All options of a request, not parsed yet.
 #[derive(Debug, Default)]
-pub struct Asked<'a> {
+pub struct RawParameters<'a> {
     consistency: Option<Given<'a>>,
     r: Option<Given<'a>>,
     w: Option<Given<'a>>,
@@ -77,7 +77,7 @@ pub struct Terms {
     pub timeout: Duration,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RawParameters<'a> {
     /// Collects the parameters of a request.
     ///
     /// # Errors
@@ -90,7 +90,7 @@ impl<'a> Asked<'a> {
         Self::collect_beside(query, headers, kind, &mut |_, _, _| Ok(false))
     }
 
-    /// Like [`Asked::collect`], for a call that has options of its own.
+    /// Like [`RawParameters::collect`], for a call that has options of its own.
     ///
     /// # Errors
     /// Also those of `own`.

@@ -57,11 +57,11 @@ pub enum Phase {
 #[derive(Debug)]
 pub struct Exchanges {
     limits: HttpLimits,
-    state: Mutex<State>,
+    state: Mutex<WireState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct WireState {
     phase: Phase,
     /// When the phase has lasted too long.
     until: Instant,
@@ -81,7 +81,7 @@ impl Exchanges {
     /// The state of a new connection, which may be silent for as long as a head may take.
     pub fn new(limits: HttpLimits, newcomer: Option<Newcomer>) -> Self {
         let until = Instant::now() + limits.header_timeout;
-        let state = State {
+        let state = WireState {
             phase: Phase::Idle,
             until,
             announced: VecDeque::new(),
@@ -180,7 +180,7 @@ impl Exchanges {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, WireState> {
         self.state.lock().expect("nothing panics while it holds the lock")
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use super::session::{Failure, Outcome};
+use super::session::{Failure, RequestOutcome};
 use super::workload::Operation;
 
 /// Longer latencies are counted as this one.
@@ -93,8 +93,8 @@ impl Interval {
                 let tally = self.tallies.entry(noted.operation).or_default();
                 tally.latency.saturating_record(nanoseconds(noted.ended - noted.due));
                 tally.service.saturating_record(nanoseconds(noted.ended - noted.sent));
-                tally.siblings += u64::from(*outcome == Outcome::Siblings);
-                tally.missing += u64::from(*outcome == Outcome::Missing);
+                tally.siblings += u64::from(*outcome == RequestOutcome::Siblings);
+                tally.missing += u64::from(*outcome == RequestOutcome::Missing);
             }
             Err(failure) => *self.errors.entry(failure.to_string()).or_default() += 1,
         }
@@ -136,7 +136,7 @@ pub(super) struct Noted {
     pub due: Instant,
     pub sent: Instant,
     pub ended: Instant,
-    pub result: Result<Outcome, Failure>,
+    pub result: Result<RequestOutcome, Failure>,
 }
 
 fn nanoseconds(duration: Duration) -> u64 {

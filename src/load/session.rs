@@ -19,7 +19,7 @@ use super::workload::Operation;
 
 /// The result of an operation that was answered as it should be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum RequestOutcome {
     /// It was done.
     Done,
     /// It found several values.
@@ -106,7 +106,7 @@ impl Session {
         operation: Operation,
         key: u64,
         rng: &mut StdRng,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<RequestOutcome, Failure> {
         let done = timeout(self.purpose.patience, self.attempt(operation, key, rng)).await;
         let done = done.unwrap_or(Err(Failure::NoAnswer));
         let is_over = self.connection.as_ref().is_none_or(Connection::is_over);
@@ -144,7 +144,7 @@ impl Session {
         operation: Operation,
         key: u64,
         rng: &mut StdRng,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<RequestOutcome, Failure> {
         match operation {
             Operation::Read => self.read(key).await,
             Operation::Write | Operation::Insert => self.write(key, rng, false).await,
@@ -159,7 +159,7 @@ impl Session {
         }
     }
 
-    async fn read(&mut self, key: u64) -> Result<Outcome, Failure> {
+    async fn read(&mut self, key: u64) -> Result<RequestOutcome, Failure> {
         self.connect().await?;
         let connection = self.connection.as_mut().ok_or(Failure::Unreadable)?;
         let answer = connection.exchange(self.requests.read(key)).await?;
@@ -169,13 +169,13 @@ impl Session {
         match answer.status {
             200 => {
                 checker.map_or(Ok(()), |values| values.check(key, answer.body))?;
-                Ok(Outcome::Done)
+                Ok(RequestOutcome::Done)
             }
             300 => {
                 checker.map_or(Ok(()), |values| check_siblings(values, key, answer.body))?;
-                Ok(Outcome::Siblings)
+                Ok(RequestOutcome::Siblings)
             }
-            404 if answer.error == b"not-found" => Ok(Outcome::Missing),
+            404 if answer.error == b"not-found" => Ok(RequestOutcome::Missing),
             _ => Err(refusal(&answer)),
         }
     }
@@ -185,28 +185,32 @@ impl Session {
         key: u64,
         rng: &mut StdRng,
         has_read: bool,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<RequestOutcome, Failure> {
         self.connect().await?;
         let connection = self.connection.as_mut().ok_or(Failure::Unreadable)?;
         let context = has_read.then_some(self.context.as_slice());
         let request = self.requests.write(key, &self.purpose.values, rng, context);
         let answer = connection.exchange(request).await?;
         match answer.status {
-            200..300 => Ok(Outcome::Done),
+            200..300 => Ok(RequestOutcome::Done),
             _ => Err(refusal(&answer)),
         }
     }
 }
 
 impl Session {
-    async fn write_batch(&mut self, first: u64, rng: &mut StdRng) -> Result<Outcome, Failure> {
+    async fn write_batch(
+        &mut self,
+        first: u64,
+        rng: &mut StdRng,
+    ) -> Result<RequestOutcome, Failure> {
         self.connect().await?;
         let connection = self.connection.as_mut().ok_or(Failure::Unreadable)?;
         let request = self.requests.write_batch(first, &self.purpose.values, rng);
         outcome_of_batch(&connection.exchange(request).await?)
     }
 
-    async fn read_batch(&mut self, first: u64) -> Result<Outcome, Failure> {
+    async fn read_batch(&mut self, first: u64) -> Result<RequestOutcome, Failure> {
         self.connect().await?;
         let connection = self.connection.as_mut().ok_or(Failure::Unreadable)?;
         let answer = connection.exchange(self.requests.read_batch(first)).await?;
@@ -216,13 +220,13 @@ impl Session {
         outcome_of_batch(&answer)
     }
 
-    async fn list(&mut self, first: u64) -> Result<Outcome, Failure> {
+    async fn list(&mut self, first: u64) -> Result<RequestOutcome, Failure> {
         self.connect().await?;
         let connection = self.connection.as_mut().ok_or(Failure::Unreadable)?;
         let answer = connection.exchange(self.requests.list(first)).await?;
         match answer.status {
-            200 if answer.body.starts_with(b"{\"keys\":[{") => Ok(Outcome::Done),
-            200 => Ok(Outcome::Missing),
+            200 if answer.body.starts_with(b"{\"keys\":[{") => Ok(RequestOutcome::Done),
+            200 => Ok(RequestOutcome::Missing),
             _ => Err(refusal(&answer)),
         }
     }
@@ -230,12 +234,12 @@ impl Session {
 
 /// The outcome of a batch. Of operations that failed, it is that of the first for which no retry helps, or else of the
 /// first.
-fn outcome_of_batch(answer: &Response<'_>) -> Result<Outcome, Failure> {
+fn outcome_of_batch(answer: &Response<'_>) -> Result<RequestOutcome, Failure> {
     if answer.status != 200 {
         return Err(refusal(answer));
     }
     if answer.body.starts_with(b"{\"failed\":0,") {
-        return Ok(Outcome::Done);
+        return Ok(RequestOutcome::Done);
     }
     let found: Batch = serde_json::from_slice(answer.body).map_err(|_| Failure::Unreadable)?;
     let is_missing = |one: &OneOfBatch| one.status == 404 && one.code == "not-found";
@@ -245,7 +249,7 @@ fn outcome_of_batch(answer: &Response<'_>) -> Result<Outcome, Failure> {
         let is_worse = worst.is_for_now() && !next.is_for_now();
         if is_worse { next } else { worst }
     });
-    worst.map_or(Ok(Outcome::Missing), Err)
+    worst.map_or(Ok(RequestOutcome::Missing), Err)
 }
 
 /// The body of a batch's answer, as far as its values are concerned.
@@ -320,7 +324,7 @@ mod tests {
     use super::super::values::ValueSizes;
     use super::*;
 
-    fn outcome(body: &str) -> Result<Outcome, String> {
+    fn outcome(body: &str) -> Result<RequestOutcome, String> {
         let body = body.as_bytes();
         let answer = Response { status: 200, error: b"", context: b"", body };
         outcome_of_batch(&answer).map_err(|failure| failure.to_string())
@@ -355,8 +359,8 @@ mod tests {
         let missing = r#"{"status":404,"code":"not-found"}"#;
         let body =
             |results: &[&str]| format!(r#"{{"failed":1,"results":[{}]}}"#, results.join(","));
-        assert_eq!(outcome(r#"{"failed":0,"results":[]}"#), Ok(Outcome::Done));
-        assert_eq!(outcome(&body(&[done, missing])), Ok(Outcome::Missing));
+        assert_eq!(outcome(r#"{"failed":0,"results":[]}"#), Ok(RequestOutcome::Done));
+        assert_eq!(outcome(&body(&[done, missing])), Ok(RequestOutcome::Missing));
         assert_eq!(outcome(&body(&[done, busy, missing])), Err("503 unavailable".into()));
         assert_eq!(outcome(&body(&[busy, refused, busy])), Err("403 forbidden".into()));
     }

@@ -19,7 +19,7 @@ use super::pace::{Pacer, Schedule};
 use super::plan::{Length, Pace, Plan};
 use super::recorder::{Interval, Noted, Notes};
 use super::run::{Part, Period};
-use super::session::{Failure, Outcome, Purpose, Session};
+use super::session::{Failure, Purpose, RequestOutcome, Session};
 use super::workload::{Operation, Workload};
 
 /// How long a client waits before it tries to connect again.
@@ -298,7 +298,7 @@ impl Client {
     }
 
     /// Performs an operation. Retries it, as long as the plan says, if a node refuses it for now.
-    async fn perform(&mut self, operation: Operation, key: u64) -> Result<Outcome, Failure> {
+    async fn perform(&mut self, operation: Operation, key: u64) -> Result<RequestOutcome, Failure> {
         let begun = Instant::now();
         loop {
             let result = self.session.perform(operation, key, &mut self.rng).await;

@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::peer::address::PeerAddress;
-use crate::peer::loopback::state::{Breaks, Direction, Passage, Route, State};
+use crate::peer::loopback::state::{Breaks, Direction, NetworkState, Passage, Route};
 pub use crate::peer::loopback::state::{Happening, Link, Witness};
 use crate::peer::transport::{
     BreakReason, CallError, Caller, Condition, Handler, Lane, NotSentReason, PeerStatistics,
@@ -42,16 +42,16 @@ const LONG_DELAY: Duration = Duration::from_secs(1);
 /// The network that connects the nodes attached to it. Clones are the same network.
 #[derive(Clone)]
 pub struct LoopbackNetwork {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<NetworkState>>,
 }
 
 impl LoopbackNetwork {
     /// An empty network without faults. All its random numbers come from the seed.
     pub fn new(seed: u64) -> Self {
-        Self { state: Arc::new(Mutex::new(State::new(seed))) }
+        Self { state: Arc::new(Mutex::new(NetworkState::new(seed))) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.state.lock().expect("nothing panics while it holds the network")
     }
 

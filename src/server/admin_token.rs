@@ -20,9 +20,9 @@ const NAME: &str = "admin-token";
 const MODE: u32 = 0o600;
 
 /// See the module's head.
-pub(super) struct AdminTokenFile(Arc<Shared>);
+pub(super) struct AdminTokenFile(Arc<TokenFile>);
 
-struct Shared {
+struct TokenFile {
     dir: PathBuf,
     random: Randomness,
     present: Mutex<Present>,
@@ -48,11 +48,11 @@ impl AdminTokenFile {
             }
         };
         let present = Mutex::new(present);
-        Ok(Self(Arc::new(Shared { dir: dir.into(), random, present })))
+        Ok(Self(Arc::new(TokenFile { dir: dir.into(), random, present })))
     }
 }
 
-impl Shared {
+impl TokenFile {
     fn present(&self) -> MutexGuard<'_, Present> {
         self.present.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -140,8 +140,8 @@ async fn run_listening(
             }
         };
         let broken = match (ended, store.is_damaged()) {
-            (Ok(Ended::Stopped), _) => return Ok(()),
-            (Ok(Ended::StoreBroken(broken)), _) => Some(broken),
+            (Ok(NodeEnd::Stopped), _) => return Ok(()),
+            (Ok(NodeEnd::StoreBroken(broken)), _) => Some(broken),
             // A start reads all indexes, and RocksDB may meet a damaged file as soon as it is open.
             (Err(_), Some(broken)) => Some(broken),
             (Err(error), None)
@@ -306,7 +306,7 @@ struct Running {
 }
 
 /// Why a node no longer runs.
-enum Ended {
+enum NodeEnd {
     /// It was asked to stop.
     Stopped,
     /// Its store has to be reopened.
@@ -367,7 +367,7 @@ impl Running {
         controls: &Arc<Controls>,
         mut stop: Pin<&mut impl Future<Output = ()>>,
         rest: Duration,
-    ) -> anyhow::Result<Ended> {
+    ) -> anyhow::Result<NodeEnd> {
         tokio::spawn(service_manager::report(Arc::downgrade(&self.node)));
         let peers = listeners.peers.hand_to(&self.node);
         let (stopping, stopped) = tokio::sync::watch::channel(false);
@@ -393,8 +393,8 @@ impl Running {
         };
         let ended = tokio::select! {
             failed = living => failed,
-            () = stop.as_mut() => Ok(Ended::Stopped),
-            broken = self.broken(rest) => Ok(Ended::StoreBroken(broken)),
+            () = stop.as_mut() => Ok(NodeEnd::Stopped),
+            broken = self.broken(rest) => Ok(NodeEnd::StoreBroken(broken)),
         };
         if ended.is_ok() {
             tracing::info!("stopping");

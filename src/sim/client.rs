@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::history::{Claim, Known, Outcome, Reach, Request, ValueId, request_id, value_id};
+use super::history::{Claim, ClientOutcome, Known, Reach, Request, ValueId, request_id, value_id};
 use super::scenario::{Call, KeyKind, Step, With};
 use super::world::World;
 use crate::node::operation::{Get, GetAnswer, ListAnswer, ListError, Service, Terms, Write};
@@ -177,8 +177,8 @@ impl Client {
         let is_answered = answer.is_ok();
         let outcome = match *answer {
             Ok(answer) => self.take_read(step, number, (&answer, begun_ms)),
-            Err(OperationError::NotReady(why)) => Outcome::Failed(why),
-            Err(error) => Outcome::Failed(error.to_string()),
+            Err(OperationError::NotReady(why)) => ClientOutcome::Failed(why),
+            Err(error) => ClientOutcome::Failed(error.to_string()),
         };
         self.end(number, step, outcome);
         is_answered
@@ -189,7 +189,7 @@ impl Client {
         step: &Step,
         number: usize,
         (answer, begun_ms): (&GetAnswer, u64),
-    ) -> Outcome {
+    ) -> ClientOutcome {
         let key = step.key;
         // The clock may have gone back meanwhile.
         let clock_ms = begun_ms.min(self.world.machines[step.node].clock.wall_ms());
@@ -214,7 +214,12 @@ impl Client {
             };
         }
         let context = self.world.history.take_seen(number);
-        Outcome::Read { shown, context, clock_ms, reach: self.reach(answer.reached.acks, step) }
+        ClientOutcome::Read {
+            shown,
+            context,
+            clock_ms,
+            reach: self.reach(answer.reached.acks, step),
+        }
     }
 
     async fn put(&mut self, step: &Step, with: With, conditions: Vec<Condition>) {
@@ -316,7 +321,7 @@ impl Client {
         sending: Sending,
         answer: Result<WriteAnswer, OperationError>,
         knows_names: bool,
-    ) -> (Outcome, Option<Sending>) {
+    ) -> (ClientOutcome, Option<Sending>) {
         match answer {
             Ok(answer) => {
                 let is_named = knows_names && sending.name.is_some();
@@ -326,10 +331,10 @@ impl Client {
                 (written, is_repeated.then(|| sending.again()))
             }
             Err(error) if error.maybe_applied() && sending.name.is_some() => {
-                (Outcome::InDoubt(error.to_string()), Some(sending.again()))
+                (ClientOutcome::InDoubt(error.to_string()), Some(sending.again()))
             }
             Err(error) if error.maybe_applied() => self.take_doubt(step.key, sending, &error),
-            Err(error) => (Outcome::Failed(error.to_string()), None),
+            Err(error) => (ClientOutcome::Failed(error.to_string()), None),
         }
     }
 
@@ -350,7 +355,7 @@ impl Client {
         sending: &Sending,
         answer: WriteAnswer,
         is_named: bool,
-    ) -> Outcome {
+    ) -> ClientOutcome {
         let memory = self.memory.entry(step.key).or_default();
         let mut known = match &sending.claim {
             Claim::Token(known) => known.clone(),
@@ -361,7 +366,7 @@ impl Client {
         memory.known = known;
         memory.token = Some(answer.context);
         memory.set = answer.set;
-        Outcome::Written {
+        ClientOutcome::Written {
             dot: answer.version,
             siblings: answer.siblings,
             reach: self.reach(answer.acks, step),
@@ -374,8 +379,8 @@ impl Client {
         key: usize,
         sending: Sending,
         error: &OperationError,
-    ) -> (Outcome, Option<Sending>) {
-        let doubt = Outcome::InDoubt(error.to_string());
+    ) -> (ClientOutcome, Option<Sending>) {
+        let doubt = ClientOutcome::InDoubt(error.to_string());
         let (OperationError::Timeout { context, .. }
         | OperationError::LevelNotReached { context, .. }) = error
         else {
@@ -409,7 +414,7 @@ impl Client {
         }
     }
 
-    fn end(&mut self, number: usize, step: &Step, outcome: Outcome) {
+    fn end(&mut self, number: usize, step: &Step, outcome: ClientOutcome) {
         let name = self.world.key_name(step.key);
         self.world.note(self.number, number, &format!("{name} <- {outcome:?}"));
         self.world.history.end(number, outcome);
@@ -428,7 +433,7 @@ impl Client {
         sleep(Duration::from_millis(self.random.random_range(0..2))).await;
         let running = self.world.machines[machine].running();
         let Some((running, node)) = running.and_then(|r| r.serving().map(|node| (r, node))) else {
-            self.end(number, step, Outcome::Failed("connection refused".into()));
+            self.end(number, step, ClientOutcome::Failed("connection refused".into()));
             return Err(NoAnswer::Refused);
         };
         let (sender, answer) = oneshot::channel();

@@ -11,7 +11,7 @@ use clap::Parser;
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 
 use super::levels;
-use super::run::{Options, Outcome, run};
+use super::run::{Options, RunOutcome, run};
 use super::scenario::Scenario;
 use super::shrink::shrink;
 use super::trace::Detail;
@@ -208,7 +208,7 @@ fn show_shrunk(seed: u64, arguments: &Arguments) -> Result<bool, String> {
 }
 
 /// Prints what was broken, and how to see it again.
-fn report(seed: u64, outcome: &Outcome, only: &Selection) {
+fn report(seed: u64, outcome: &RunOutcome, only: &Selection) {
     for violation in &outcome.violations {
         println!("\nseed {seed} breaks {}:\n{}", violation.property, violation.text);
     }

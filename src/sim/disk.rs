@@ -67,18 +67,18 @@ pub type BatchWitness = Arc<dyn Fn(&Batch) + Send + Sync>;
 /// The open store on a simulated disk. It dies with its process; [`SimDisk::take_out`] says what
 /// the next start finds.
 pub struct SimDisk {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDisk>,
 }
 
-struct Shared {
+struct SharedDisk {
     durability: Durability,
     /// Syncs only when it is told to.
     memory: MemoryStore,
-    state: Mutex<State>,
+    state: Mutex<DiskState>,
     witness: BatchWitness,
 }
 
-struct State {
+struct DiskState {
     faults: DiskFaults,
     random: StdRng,
     queue: Vec<Queued>,
@@ -118,7 +118,7 @@ impl SimDisk {
         seed: u64,
         witness: BatchWitness,
     ) -> Self {
-        let state = State {
+        let state = DiskState {
             faults,
             random: StdRng::seed_from_u64(seed),
             queue: Vec::new(),
@@ -127,7 +127,7 @@ impl SimDisk {
             is_out: false,
             is_closed: false,
         };
-        let shared = Arc::new(Shared { durability, memory, state: Mutex::new(state), witness });
+        let shared = Arc::new(SharedDisk { durability, memory, state: Mutex::new(state), witness });
         if durability == Durability::Interval {
             tokio::spawn(Arc::clone(&shared).sync_now_and_then());
         }
@@ -179,7 +179,7 @@ impl fmt::Debug for SimDisk {
     }
 }
 
-impl State {
+impl DiskState {
     fn draw(&mut self, range: impl FnOnce(&DiskFaults) -> &RangeInclusive<Duration>) -> Duration {
         let range = range(&self.faults).clone();
         let (least, most) = (range.start().as_micros() as u64, range.end().as_micros() as u64);
@@ -201,8 +201,8 @@ enum Fate {
     FailedButThere,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SharedDisk {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -263,7 +263,7 @@ impl Shared {
         }
     }
 
-    fn fate(state: &mut State) -> Fate {
+    fn fate(state: &mut DiskState) -> Fate {
         let fails = state.is_wedged || state.happens(|faults| faults.write_error);
         if !fails {
             return Fate::Written;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::history::{Attempt, Claim, Mint, Outcome, Reach, Recorded, Request, ValueId};
+use super::history::{Attempt, Claim, ClientOutcome, Mint, Reach, Recorded, Request, ValueId};
 use super::observer::SeenVersion;
 use super::scenario::{KeyPlan, Scenario};
 use crate::protocol::causality::{Context, Dot, Record};
@@ -136,7 +136,7 @@ impl KeyEvidence {
     /// The acknowledged writes, in the order in which they began.
     pub fn acknowledged(&self) -> impl Iterator<Item = Acknowledged<'_>> {
         self.attempts.iter().filter_map(|(number, attempt)| match attempt.outcome {
-            Outcome::Written { dot, reach, is_named, .. } => {
+            ClientOutcome::Written { dot, reach, is_named, .. } => {
                 Some(Acknowledged { number: *number, attempt, dot, reach, is_named })
             }
             _ => None,
@@ -146,7 +146,7 @@ impl KeyEvidence {
     /// The answered reads, in the order in which they began.
     pub fn answered(&self) -> impl Iterator<Item = Answered<'_>> {
         self.attempts.iter().filter_map(|(number, attempt)| match &attempt.outcome {
-            Outcome::Read { shown, context, clock_ms, reach } => {
+            ClientOutcome::Read { shown, context, clock_ms, reach } => {
                 let (number, clock_ms, reach) = (*number, *clock_ms, *reach);
                 Some(Answered { number, attempt, shown, context, clock_ms, reach })
             }

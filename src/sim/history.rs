@@ -91,7 +91,7 @@ impl Reach {
 
 /// The answer to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ClientOutcome {
     /// No answer, yet or ever: a write may have been applied.
     Unknown,
     /// What a read has shown.
@@ -143,7 +143,7 @@ pub struct Attempt {
     /// What was asked.
     pub request: Request,
     /// What was told.
-    pub outcome: Outcome,
+    pub outcome: ClientOutcome,
 }
 
 /// A new version, as the replica that minted it saw it.
@@ -197,7 +197,7 @@ impl History {
     pub fn begin(&self, client: usize, key: usize, request: Request) -> usize {
         let mut state = self.lock();
         let begun = state.now();
-        let outcome = Outcome::Unknown;
+        let outcome = ClientOutcome::Unknown;
         state.attempts.push(Attempt { client, key, begun, ended: None, request, outcome });
         state.attempts.len() - 1
     }
@@ -208,7 +208,7 @@ impl History {
     }
 
     /// Records the answer to a request.
-    pub fn end(&self, number: usize, outcome: Outcome) {
+    pub fn end(&self, number: usize, outcome: ClientOutcome) {
         let mut state = self.lock();
         let ended = state.now();
         let attempt = &mut state.attempts[number];

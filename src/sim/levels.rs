@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::client::Client;
 use super::evidence::{Answered, Evidence, KeyEvidence};
-use super::history::{Outcome, Request};
+use super::history::{ClientOutcome, Request};
 use super::log::TraceLog;
 use super::nemesis;
 use super::phases::last_state;
@@ -76,10 +76,10 @@ impl Seen {
         let mut seen = Self::default();
         for (_, attempt) in &key.attempts {
             match (&attempt.outcome, &attempt.request) {
-                (Outcome::Read { .. } | Outcome::Listed { .. }, _) => seen.reads += 1,
-                (Outcome::Written { .. }, _) => seen.writes += 1,
+                (ClientOutcome::Read { .. } | ClientOutcome::Listed { .. }, _) => seen.reads += 1,
+                (ClientOutcome::Written { .. }, _) => seen.writes += 1,
                 // Clients lose some answers themselves.
-                (Outcome::Unknown, _) => {}
+                (ClientOutcome::Unknown, _) => {}
                 (_, Request::Read | Request::List) => seen.failed_reads += 1,
                 (_, Request::Write { .. }) => seen.failed_writes += 1,
             }

@@ -123,10 +123,10 @@ pub struct Machine {
     upgraded_at: Duration,
     /// The first cluster state that it had, as it was stored: for a planted bug.
     first_state: Arc<OnceLock<Bytes>>,
-    state: Mutex<State>,
+    state: Mutex<MachineState>,
 }
 
-struct State {
+struct MachineState {
     /// Where peers reach it.
     address: PeerAddress,
     running: Option<Running>,
@@ -179,7 +179,7 @@ pub struct Common {
 impl Machine {
     /// One with an empty disk, switched off.
     pub fn new(number: usize, address: PeerAddress, clock: (i64, i64)) -> Self {
-        let state = State {
+        let state = MachineState {
             address,
             running: None,
             disk: SimDisk::empty(),
@@ -457,7 +457,7 @@ impl Machine {
         self.end(Ending::ProcessDied, common)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MachineState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -38,6 +38,6 @@ mod world;
 
 pub use disk::{DiskFaults, Ending, SimDisk};
 pub use evidence::Violation;
-pub use run::{Options, Outcome, run};
+pub use run::{Options, RunOutcome, run};
 pub use trace::{Detail, Traced};
 pub use world::Selection;

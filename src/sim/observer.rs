@@ -37,11 +37,11 @@ pub type SeenVersions = BTreeMap<KeyPath, BTreeMap<Dot, SeenVersion>>;
 /// See the module's head.
 #[derive(Debug, Default)]
 pub struct Observer {
-    state: Mutex<State>,
+    state: Mutex<ObserverState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ObserverState {
     versions: SeenVersions,
     states: BTreeMap<Bytes, usize>,
     /// The latest of them.
@@ -165,12 +165,12 @@ impl Observer {
         self.lock().contradictions.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ObserverState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl ObserverState {
     fn persisted(&mut self, node: usize, value: &Bytes) {
         if self.states.insert(value.clone(), node).is_some() {
             return;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::Once;
 
 use super::evidence::{Evidence, Violation};
-use super::history::Outcome as Told;
+use super::history::ClientOutcome;
 use super::log::TraceLog;
 use super::phases;
 use super::properties;
@@ -28,7 +28,7 @@ pub struct Options {
 
 /// The result of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// Everything that was broken.
     pub violations: Vec<Violation>,
     /// What happened.
@@ -41,7 +41,7 @@ pub struct Outcome {
     pub virtual_ms: u64,
 }
 
-impl Outcome {
+impl RunOutcome {
     /// Whether nothing was broken.
     pub fn is_good(&self) -> bool {
         self.violations.is_empty()
@@ -54,7 +54,7 @@ thread_local! {
 }
 
 /// Plays a scenario.
-pub fn run(scenario: Scenario, options: &Options) -> Outcome {
+pub fn run(scenario: Scenario, options: &Options) -> RunOutcome {
     note_panics();
     PANICS.set(Some(Vec::new()));
     let played = catch_unwind(AssertUnwindSafe(|| play(scenario, options)));
@@ -65,7 +65,7 @@ pub fn run(scenario: Scenario, options: &Options) -> Outcome {
     outcome
 }
 
-fn play(scenario: Scenario, options: &Options) -> Outcome {
+fn play(scenario: Scenario, options: &Options) -> RunOutcome {
     in_virtual_time(async {
         let trace = Trace::new(options.detail);
         let is_kept = options.detail > Detail::Hash;
@@ -74,7 +74,9 @@ fn play(scenario: Scenario, options: &Options) -> Outcome {
         let (mut violations, keys) = phases::play(&world).await;
         let recorded = world.history.recorded();
         let operations = recorded.attempts.len();
-        let has_succeeded = |told: &Told| matches!(told, Told::Read { .. } | Told::Written { .. });
+        let has_succeeded = |told: &ClientOutcome| {
+            matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
+        };
         let succeeded =
             recorded.attempts.iter().filter(|attempt| has_succeeded(&attempt.outcome)).count();
         let evidence = Evidence::new(&world.scenario, recorded, keys);
@@ -84,7 +86,7 @@ fn play(scenario: Scenario, options: &Options) -> Outcome {
         }
         let virtual_ms = trace.now_ms();
         shut_down(&world);
-        Outcome { violations, traced: trace.finish(), operations, succeeded, virtual_ms }
+        RunOutcome { violations, traced: trace.finish(), operations, succeeded, virtual_ms }
     })
 }
 

@@ -1,6 +1,6 @@
 //! Makes a failing run smaller: fewer faults, fewer operations, and the same property broken.
 
-use super::run::{Options, Outcome, run};
+use super::run::{Options, RunOutcome, run};
 use super::scenario::Scenario;
 use super::world::Selection;
 
@@ -10,7 +10,7 @@ pub struct Shrunk {
     /// The faults and steps that are enough.
     pub only: Selection,
     /// What they lead to.
-    pub outcome: Outcome,
+    pub outcome: RunOutcome,
     /// How many runs it took.
     pub runs: usize,
 }
@@ -61,7 +61,7 @@ struct Shrinking {
     faults: Vec<usize>,
     steps: Vec<(usize, usize)>,
     actions: Vec<usize>,
-    outcome: Outcome,
+    outcome: RunOutcome,
     runs: usize,
     most_runs: usize,
 }

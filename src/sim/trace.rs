@@ -23,10 +23,10 @@ pub enum Detail {
 pub struct Trace {
     begun: Instant,
     detail: Detail,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<TraceState>>,
 }
 
-struct State {
+struct TraceState {
     hash: Xxh3,
     text: String,
     events: u64,
@@ -46,7 +46,7 @@ pub struct Traced {
 impl Trace {
     /// Begins one, now.
     pub fn new(detail: Detail) -> Self {
-        let state = State { hash: Xxh3::new(), text: String::new(), events: 0 };
+        let state = TraceState { hash: Xxh3::new(), text: String::new(), events: 0 };
         Self { begun: Instant::now(), detail, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -99,7 +99,7 @@ impl Trace {
         Traced { hash: state.hash.digest(), events: state.events, text }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, TraceState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

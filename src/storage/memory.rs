@@ -31,14 +31,14 @@ pub enum CommitFault {
 #[derive(Debug)]
 pub struct MemoryStore {
     durability: Durability,
-    state: Mutex<State>,
+    state: Mutex<MemoryState>,
 }
 
 /// One map a space. Clones share the maps until the first write.
 type Maps = [Arc<BTreeMap<Bytes, Bytes>>; Space::ALL.len()];
 
 #[derive(Clone, Debug, Default)]
-struct State {
+struct MemoryState {
     maps: Maps,
     sequence: u64,
     /// How to undo the unsynced batches, oldest first.
@@ -94,7 +94,8 @@ impl MemoryStore {
     pub fn crash_keeping(&self, unsynced: usize) -> Self {
         let mut state = self.lock().clone();
         state.take_back_unsynced(unsynced);
-        let survivor = State { maps: state.maps, sequence: state.sequence, ..State::default() };
+        let survivor =
+            MemoryState { maps: state.maps, sequence: state.sequence, ..MemoryState::default() };
         Self { durability: self.durability, state: Mutex::new(survivor) }
     }
 
@@ -120,7 +121,7 @@ impl MemoryStore {
     }
 
     /// Ignores poisoning: nothing panics under the lock in the middle of a batch.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MemoryState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -164,7 +165,7 @@ impl CommitFault {
     }
 }
 
-impl State {
+impl MemoryState {
     fn page(
         &self,
         space: Space,

@@ -44,11 +44,11 @@ const MEMBER_STATES: [&str; 3] = ["up", "suspect", "down"];
 /// The metrics of one node.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    shared: Arc<Shared>,
+    shared: Arc<MetricFamilies>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct MetricFamilies {
     registry: Mutex<Registry>,
     requests: Timed<RequestLabels>,
     connections_open: Gauge,
@@ -94,7 +94,7 @@ impl Metrics {
         build.get_or_create(&BuildLabels { version: env!("CARGO_PKG_VERSION") }).set(1);
         registry.register("build_info", "The version that runs; always 1", build);
         registry.register_collector(Box::new(ProcessCollector));
-        let shared = Shared::register(registry);
+        let shared = MetricFamilies::register(registry);
         Self { shared: Arc::new(shared) }
     }
 
@@ -318,7 +318,7 @@ fn add<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metri
     metric
 }
 
-impl Shared {
+impl MetricFamilies {
     fn register(mut registry: Registry) -> Self {
         let r = &mut registry;
         let siblings = Histogram::new(SIBLING_BUCKETS);

@@ -1,9 +1,9 @@
 use starling::sim::scenario::Scenario;
-use starling::sim::{Detail, Options, Outcome, run};
+use starling::sim::{Detail, Options, RunOutcome, run};
 
 const SEEDS: u64 = 50;
 
-fn play(seed: u64, detail: Detail) -> Outcome {
+fn play(seed: u64, detail: Detail) -> RunOutcome {
     run(Scenario::from_seed(seed), &Options { detail, ..Options::default() })
 }
 

@@ -43,7 +43,7 @@ pub(in crate::cli) struct RepairArgs {
 }
 
 /// A node that is asked.
-struct Asked {
+struct RepairedNode {
     id: NodeId,
     client: Client,
 }
@@ -137,7 +137,7 @@ impl Lacks {
 }
 
 /// The nodes that are up, the one that was named first.
-async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<Asked>> {
+async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<RepairedNode>> {
     let mut client = args.client()?;
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let this = cluster.this_node;
@@ -146,31 +146,31 @@ async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<Asked>> {
     if let Some(http) = own.filter(|_| args.are_several()) {
         client = args.client_of(http)?;
     }
-    let mut asked = vec![Asked { id: this.clone(), client }];
+    let mut asked = vec![RepairedNode { id: this.clone(), client }];
     for node in cluster.nodes {
         // A joining node holds nothing yet.
         if node.id == this || matches!(node.role, NodeRole::Candidate | NodeRole::Joining) {
             continue;
         }
         match node.http.filter(|_| node.state != NodeState::Down) {
-            Some(http) => asked.push(Asked { id: node.id, client: args.client_of(&http)? }),
+            Some(http) => asked.push(RepairedNode { id: node.id, client: args.client_of(&http)? }),
             None => tell!("{} is down: its replicas are compared when it is back", node.id),
         }
     }
     Ok(asked)
 }
 
-async fn begin(node: &Asked, path: &str) -> anyhow::Result<u64> {
+async fn begin(node: &RepairedNode, path: &str) -> anyhow::Result<u64> {
     let begun: RepairBegun = read(&json(&send(node.client.request("POST", path)).await?)?)?;
     Ok(begun.released)
 }
 
-async fn ask(node: &Asked) -> anyhow::Result<RepairView> {
+async fn ask(node: &RepairedNode) -> anyhow::Result<RepairView> {
     node.client.get("/v1/repair").await
 }
 
 /// Waits until every pair of nodes that are up was compared since `begun`. Returns who went down meanwhile.
-async fn wait(asked: &[Asked], begun: Instant) -> anyhow::Result<BTreeSet<String>> {
+async fn wait(asked: &[RepairedNode], begun: Instant) -> anyhow::Result<BTreeSet<String>> {
     let mut away = BTreeSet::new();
     for node in asked {
         loop {
@@ -196,7 +196,7 @@ async fn wait(asked: &[Asked], begun: Instant) -> anyhow::Result<BTreeSet<String
     Ok(away)
 }
 
-async fn show(asked: &[Asked], as_json: bool) -> anyhow::Result<()> {
+async fn show(asked: &[RepairedNode], as_json: bool) -> anyhow::Result<()> {
     if as_json {
         let mut answers = serde_json::Map::new();
         for node in asked {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use self::folder::Folder;
 use self::plan::Plan;
-use self::processes::{Ended, Processes};
+use self::processes::{EndedProcess, Processes};
 use super::client::Client;
 use super::exit::Outcome;
 use super::output;
@@ -107,14 +107,14 @@ async fn is_ready(client: &Client) -> bool {
     client.request("GET", "/readyz").timeout(ASK_TIME).await.is_ok()
 }
 
-fn ended_too_early(ended: &Ended, folder: &Folder) -> String {
+fn ended_too_early(ended: &EndedProcess, folder: &Folder) -> String {
     let log = folder.log(&ended.node);
     let last_words = folder.last_log_line(&ended.node).unwrap_or_default();
     let (id, status) = (&ended.node.id, ended.status);
     format!("{id} ended before it was ready ({status}); see {}: {last_words}", log.display())
 }
 
-fn report(ended: &Ended, folder: &Folder) {
+fn report(ended: &EndedProcess, folder: &Folder) {
     let settings = folder.settings(&ended.node);
     tell!(
         "starling: {} has ended ({}); start it again with: starling server --config {}",

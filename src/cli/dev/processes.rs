@@ -47,7 +47,7 @@ pub(super) struct Processes {
 
 /// A node that has ended by itself or was killed.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct EndedProcess {
     pub(super) node: NodePlan,
     pub(super) status: ExitStatus,
 }
@@ -78,7 +78,7 @@ impl Processes {
     }
 
     /// Waits until one of them ends; for ever where none runs.
-    pub(super) async fn any_ended(&mut self) -> Ended {
+    pub(super) async fn any_ended(&mut self) -> EndedProcess {
         if self.running.is_empty() {
             return pending().await;
         }
@@ -86,7 +86,7 @@ impl Processes {
         let (status, index, _) = select_all(waits).await;
         let (node, _) = self.running.remove(index);
         // Waiting for an own child fails only if someone else has taken its status.
-        Ended { node, status: status.unwrap_or_default() }
+        EndedProcess { node, status: status.unwrap_or_default() }
     }
 
     /// Asks all to stop, and kills those that don't within their promised time.

@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 use tokio::sync::{mpsc, watch};
 
 use super::place::Place;
-use super::reading::Found;
+use super::reading::FoundEntry;
 use super::write::Write;
 use crate::types::Key;
 
@@ -39,7 +39,7 @@ impl Batch {
         self.sent_bytes > MOST_BYTES
     }
 
-    fn has_room(&self, found: &Found) -> bool {
+    fn has_room(&self, found: &FoundEntry) -> bool {
         let sent_bytes = self.sent_bytes + found.sent_bytes;
         self.entries == 0 || (self.entries < MOST_ENTRIES && sent_bytes <= MOST_BYTES)
     }
@@ -47,9 +47,9 @@ impl Batch {
 
 /// See the module's head.
 pub(super) struct Batches {
-    found: mpsc::Receiver<anyhow::Result<Found>>,
+    found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
     /// What had no room in the batch before.
-    left_over: Option<anyhow::Result<Found>>,
+    left_over: Option<anyhow::Result<FoundEntry>>,
     /// How many entries an earlier import has written.
     done: u64,
     /// How many were read, and how many batches were made of them.
@@ -64,7 +64,7 @@ pub(super) struct Batches {
 impl Batches {
     /// Leaves out the first `done` entries. `ended` says how many batches have ended.
     pub(super) fn new(
-        found: mpsc::Receiver<anyhow::Result<Found>>,
+        found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
         done: u64,
         ended: watch::Receiver<u64>,
     ) -> Self {
@@ -100,7 +100,7 @@ impl Batches {
         Some(Ok(batch))
     }
 
-    fn add(&mut self, batch: &mut Batch, found: Found) -> anyhow::Result<()> {
+    fn add(&mut self, batch: &mut Batch, found: FoundEntry) -> anyhow::Result<()> {
         batch.entries += 1;
         batch.last = Some(found.place);
         batch.sent_bytes += found.sent_bytes;
@@ -141,7 +141,7 @@ mod tests {
                 ..Entry::default()
             };
             let place = Place::Line(line);
-            let found = Found { entry, place, sent_bytes: *sent_bytes, is_trimmed: false };
+            let found = FoundEntry { entry, place, sent_bytes: *sent_bytes, is_trimmed: false };
             sender.send(Ok(found)).await.expect("there is room");
         }
         drop(sender);

@@ -29,7 +29,7 @@ use self::batches::Batches;
 use self::check::Limits;
 use self::place::Place;
 use self::progress::{Progress, Target};
-use self::reading::{About, Opened, Reading};
+use self::reading::{About, FileReading, Opened};
 use self::tally::counted;
 use self::writer::Writer;
 use super::client::{Client, NodeArgs, json as json_of};
@@ -102,7 +102,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
             "starling: continuing after the first {done} entries; --fresh starts from the beginning"
         );
     }
-    let Reading { found, tally } = opened.read(limits)?;
+    let FileReading { found, tally } = opened.read(limits)?;
     let (ended, has_ended) = watch::channel(0);
     let batches = Batches::new(found, done, has_ended.clone());
     let writer = Writer::new(client, args.bucket, args.consistency, has_ended)?;

@@ -15,7 +15,7 @@ const KEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// What is kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Kept {
+struct KeptProgress {
     /// The cluster's id; empty: it was not known.
     #[serde(default)]
     cluster: String,
@@ -48,7 +48,7 @@ pub(super) struct Target<'a> {
 
 /// See the module's head. An import of stdin keeps nothing.
 pub(super) struct Progress {
-    file: Option<(PathBuf, Kept)>,
+    file: Option<(PathBuf, KeptProgress)>,
     kept_at: Instant,
 }
 
@@ -60,7 +60,7 @@ impl Progress {
             let modified = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
             let (bytes, modified_ms) = (about.len(), modified.as_millis());
             let About { keys, sheet, encoding } = target.about;
-            let fresh = Kept {
+            let fresh = KeptProgress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
                 key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
@@ -76,8 +76,8 @@ impl Progress {
             let age = kept_at.map(|kept_at| kept_at.elapsed().unwrap_or_default());
             let goes_on = !is_fresh && age.is_some_and(|age| age < LONGEST_BREAK);
             let found = fs::read(&beside).ok().filter(|_| goes_on);
-            let found = found.and_then(|kept| serde_json::from_slice::<Kept>(&kept).ok());
-            let same = found.filter(|kept| Kept { done: 0, ..kept.clone() } == fresh);
+            let found = found.and_then(|kept| serde_json::from_slice::<KeptProgress>(&kept).ok());
+            let same = found.filter(|kept| KeptProgress { done: 0, ..kept.clone() } == fresh);
             Some((beside.into(), same.unwrap_or(fresh)))
         });
         Self { file, kept_at: Instant::now() }

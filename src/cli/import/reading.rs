@@ -26,7 +26,7 @@ const AHEAD: usize = 100;
 
 /// An entry, and where it stands.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct FoundEntry {
     pub(super) entry: Entry,
     pub(super) place: Place,
     /// About how many bytes it has in a request.
@@ -36,7 +36,7 @@ pub(super) struct Found {
 }
 
 /// The entries of a file in their order.
-pub(super) type Entries = Box<dyn Iterator<Item = anyhow::Result<Found>> + Send>;
+pub(super) type Entries = Box<dyn Iterator<Item = anyhow::Result<FoundEntry>> + Send>;
 
 /// What the user says of a file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,8 +56,8 @@ pub(super) enum Opened {
 }
 
 /// A file that is being read.
-pub(super) struct Reading {
-    pub(super) found: mpsc::Receiver<anyhow::Result<Found>>,
+pub(super) struct FileReading {
+    pub(super) found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
     /// What there was in the file; nothing if it could not be read to its end.
     pub(super) tally: oneshot::Receiver<Tally>,
 }
@@ -119,7 +119,7 @@ impl Opened {
     }
 
     /// Reads the entries on a thread of its own, which waits while enough is read ahead.
-    pub(super) fn read(self, limits: Limits) -> anyhow::Result<Reading> {
+    pub(super) fn read(self, limits: Limits) -> anyhow::Result<FileReading> {
         let (sender, found) = mpsc::channel(AHEAD);
         let (ended, tally) = oneshot::channel();
         let entries = match self {
@@ -134,7 +134,7 @@ impl Opened {
                 Err(error) => drop(send(Err(error))),
             }
         });
-        Ok(Reading { found, tally })
+        Ok(FileReading { found, tally })
     }
 }
 
@@ -142,7 +142,7 @@ impl Opened {
 fn send_all(
     entries: Entries,
     limits: &Limits,
-    mut take: impl FnMut(Found) -> bool,
+    mut take: impl FnMut(FoundEntry) -> bool,
 ) -> anyhow::Result<Tally> {
     let mut tally = Tally::default();
     for found in entries {

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::place::Place;
-use super::reading::Found;
+use super::reading::FoundEntry;
 
 /// How many keys are remembered, to find those that come again. They take about 150 MB.
 const MOST_KEYS: usize = 10_000_000;
@@ -30,7 +30,7 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Adds an entry. Returns false if it is only a mark of an export.
-    pub(super) fn add(&mut self, found: &Found) -> anyhow::Result<bool> {
+    pub(super) fn add(&mut self, found: &FoundEntry) -> anyhow::Result<bool> {
         if let Some(next) = &found.entry.next {
             self.is_whole = next.is_none();
             return Ok(false);
@@ -97,7 +97,7 @@ mod tests {
         for (number, line) in (1..).zip(lines.lines()) {
             let entry = serde_json::from_str(line).expect(line);
             let place = Place::Line(number);
-            let found = Found { entry, place, sent_bytes: 0, is_trimmed: false };
+            let found = FoundEntry { entry, place, sent_bytes: 0, is_trimmed: false };
             tally.add(&found).expect("a key");
         }
         tally

@@ -8,7 +8,7 @@ use starling_client::Request;
 use time::OffsetDateTime;
 
 use super::place::Place;
-use super::reading::Found;
+use super::reading::FoundEntry;
 use crate::api::batch::KeyName;
 use crate::cli::client::{self, Client, LONGEST};
 use crate::cli::dump::Entry;
@@ -52,11 +52,11 @@ struct Operation<'a> {
 impl Write {
     /// The writes of an entry with this number, in their order. Versions that have expired are left out.
     pub(super) fn all_of(
-        found: Found,
+        found: FoundEntry,
         number: u64,
         now: OffsetDateTime,
     ) -> anyhow::Result<VecDeque<Self>> {
-        let Found { entry, place, .. } = found;
+        let FoundEntry { entry, place, .. } = found;
         let key = entry.name()?;
         let versions = if entry.versions.is_empty() { vec![entry] } else { entry.versions };
         let mut writes = VecDeque::new();

@@ -16,7 +16,7 @@ use http::header::{IF_MATCH, IF_NONE_MATCH};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use self::operation::{Ended, Requested};
+use self::operation::{EndedOperation, Requested};
 use self::request::{Form, Operation};
 use self::results::Results;
 pub use self::results::Trouble;
@@ -24,7 +24,7 @@ use super::answer::Answer;
 use super::app::{App, BatchSummary, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
-use super::parameters::{Asked, Kind};
+use super::parameters::{Kind, RawParameters};
 
 /// The largest body, and the largest answer.
 const MAX_BYTES: usize = 16 << 20;
@@ -48,7 +48,7 @@ pub async fn run(
         let detail = "conditions belong to the operations of a batch; send them there";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
-    let asked = Asked::collect(head.uri.query(), &head.headers, Kind::Batch)?;
+    let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Batch)?;
     let body = body.read(MAX_BYTES).await?;
     call.complete = Instant::now();
     let operations = request::read(&body, form, &app.service.memory().clients)?;
@@ -81,7 +81,7 @@ async fn carry_out(
     }
 }
 
-async fn perform<'a>(requested: &Requested<'_>, run: Run<'a>) -> Vec<Ended<'a>> {
+async fn perform<'a>(requested: &Requested<'_>, run: Run<'a>) -> Vec<EndedOperation<'a>> {
     if let Some(before) = run.before {
         // Its other end is only ever dropped.
         let _ = before.await;
@@ -117,7 +117,7 @@ impl Run<'_> {
 
 fn runs<'a>(operations: &'a [Operation<'a>]) -> Vec<Run<'a>> {
     let mut runs: Vec<Run<'a>> = Vec::new();
-    for (operation, Turn { before, own }) in operations.iter().zip(turns(operations)) {
+    for (operation, KeyOrder { before, own }) in operations.iter().zip(turns(operations)) {
         let is_alone = before.is_some() || own.is_some();
         match runs.last_mut().filter(|run| !is_alone && run.takes(operation)) {
             Some(run) => run.operations.push(operation),
@@ -130,16 +130,16 @@ fn runs<'a>(operations: &'a [Operation<'a>]) -> Vec<Run<'a>> {
 /// Keeps the order of operations on one key: each holds one end of a channel until it has ended, and the next one
 /// waits at the other.
 #[derive(Debug, Default)]
-struct Turn {
+struct KeyOrder {
     before: Option<oneshot::Receiver<Infallible>>,
     own: Option<oneshot::Sender<Infallible>>,
 }
 
-fn turns(operations: &[Operation<'_>]) -> Vec<Turn> {
-    let mut turns: Vec<Turn> = Vec::with_capacity(operations.len());
+fn turns(operations: &[Operation<'_>]) -> Vec<KeyOrder> {
+    let mut turns: Vec<KeyOrder> = Vec::with_capacity(operations.len());
     let mut latest = HashMap::with_capacity(operations.len());
     for (index, operation) in operations.iter().enumerate() {
-        turns.push(Turn::default());
+        turns.push(KeyOrder::default());
         let path = (&*operation.said.bucket, &operation.key);
         if let Some(before) = latest.insert(path, index) {
             let (own, next) = oneshot::channel();

@@ -7,7 +7,7 @@ use super::request::Operation;
 use crate::api::batch::{BatchMethod, BatchOperation};
 use crate::http::app::{App, Call};
 use crate::http::error::{Code, Failure};
-use crate::http::parameters::{Asked, Kind};
+use crate::http::parameters::{Kind, RawParameters};
 use crate::http::preconditions::{self, Both};
 use crate::http::usage::{self, BegunWrite};
 use crate::http::{body, kv, parameters};
@@ -27,11 +27,11 @@ pub struct Requested<'a> {
 }
 
 /// An operation that has ended.
-pub struct Ended<'a> {
+pub struct EndedOperation<'a> {
     pub operation: &'a Operation<'a>,
     /// What its client expected to find.
     pub expected: Both<'a>,
-    pub outcome: Result<Outcome, Failure>,
+    pub outcome: Result<OperationOutcome, Failure>,
 }
 
 /// What an operation asks of the node.
@@ -42,7 +42,7 @@ enum Wanted {
 
 /// What an operation did.
 #[expect(clippy::large_enum_variant, reason = "most are reads, which a box would slow down")]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// It has read the key.
     Read(GetAnswer),
     /// It has written it.
@@ -64,7 +64,7 @@ impl<'a> Requested<'a> {
     pub fn of(
         app: &'a App,
         call: &'a Call<'a>,
-        asked: &Asked<'_>,
+        asked: &RawParameters<'_>,
         operations: &[Operation<'_>],
     ) -> Result<Self, Failure> {
         let terms = |kind| -> Result<Option<Terms>, Failure> {
@@ -85,7 +85,7 @@ impl<'a> Requested<'a> {
     }
 
     /// Does operations together: all of them reads, or all writes, and no two on one key.
-    pub async fn perform<'o>(&self, operations: Vec<&'o Operation<'o>>) -> Vec<Ended<'o>> {
+    pub async fn perform<'o>(&self, operations: Vec<&'o Operation<'o>>) -> Vec<EndedOperation<'o>> {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
@@ -120,7 +120,7 @@ impl<'a> Requested<'a> {
             };
             let explain = |failure| preconditions::explain_tags(failure, expected.0.as_ref());
             let outcome = outcome.map_err(explain);
-            Ended { operation, expected, outcome }
+            EndedOperation { operation, expected, outcome }
         });
         ended.collect()
     }
@@ -129,7 +129,7 @@ impl<'a> Requested<'a> {
         &self,
         reads: Vec<Get>,
         writes: Vec<Write>,
-    ) -> Vec<Result<Outcome, OperationError>> {
+    ) -> Vec<Result<OperationOutcome, OperationError>> {
         let paths: Vec<KeyPath> = reads.iter().map(|read| read.path.clone()).collect();
         let begun: Vec<BegunWrite<'_>> =
             writes.iter().map(|write| BegunWrite::new(self.app, self.call, write)).collect();
@@ -139,8 +139,8 @@ impl<'a> Requested<'a> {
         };
         paths.iter().zip(&read).for_each(|(path, read)| usage::note_read(self.app, path, read));
         begun.into_iter().zip(&written).for_each(|(begun, wrote)| begun.end(wrote));
-        let read = read.into_iter().map(|answer| answer.map(Outcome::Read));
-        read.chain(written.into_iter().map(|answer| answer.map(Outcome::Wrote))).collect()
+        let read = read.into_iter().map(|answer| answer.map(OperationOutcome::Read));
+        read.chain(written.into_iter().map(|answer| answer.map(OperationOutcome::Wrote))).collect()
     }
 
     /// What an operation asks of the node.

@@ -9,7 +9,7 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 
 use super::MAX_BYTES;
-use super::operation::{Ended, Outcome};
+use super::operation::{EndedOperation, OperationOutcome};
 use super::request::Operation;
 use crate::api::batch::{BatchResults, DoneOperation, FoundSiblings, FoundValue, KeyName};
 use crate::http::answer::{self, Answer};
@@ -65,18 +65,18 @@ impl<'a> Results<'a> {
     }
 
     /// Adds the result of the next operation.
-    pub fn add(&mut self, ended: Ended<'_>) {
+    pub fn add(&mut self, ended: EndedOperation<'_>) {
         if self.json.len() > 0 {
             self.json.put_text(",");
         }
         self.left -= 1;
-        let Ended { operation, expected, outcome } = ended;
+        let EndedOperation { operation, expected, outcome } = ended;
         let added = outcome.and_then(|outcome| match outcome {
-            Outcome::Wrote(wrote) => {
+            OperationOutcome::Wrote(wrote) => {
                 self.add_write(operation, &wrote);
                 Ok(())
             }
-            Outcome::Read(got) => self.add_read(operation, &expected, got),
+            OperationOutcome::Read(got) => self.add_read(operation, &expected, got),
         });
         if let Err(failure) = added {
             if failure.code() == Code::Internal {

@@ -8,7 +8,7 @@ use crate::http::answer::{self, Answer, Payload};
 use crate::http::app::{App, Call};
 use crate::http::error::{Code, Failure};
 use crate::http::headers;
-use crate::http::parameters::{Asked, Kind};
+use crate::http::parameters::{Kind, RawParameters};
 use crate::http::preconditions::{self, Both};
 use crate::http::usage;
 use crate::node::operation::{EtagSet, Get, GetAnswer, OperationError};
@@ -24,7 +24,7 @@ pub const DEFAULT_TYPE: &str = "application/octet-stream";
 pub async fn get(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let path = call.key_path()?;
     let head = call.head;
-    let asked = Asked::collect(head.uri.query(), &head.headers, Kind::Read)?;
+    let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Read)?;
     let conditions = preconditions::of_read(&head.headers)?;
     let terms = super::terms(app, call, &asked, (Kind::Read, &path.bucket))?;
     let version = asked.version().map(str::to_owned);

@@ -9,7 +9,7 @@ mod write;
 
 use crate::http::app::{App, Call};
 use crate::http::error::Failure;
-use crate::http::parameters::{Asked, Kind};
+use crate::http::parameters::{Kind, RawParameters};
 use crate::node::operation::Terms;
 use crate::types::{Bucket, Level};
 
@@ -23,7 +23,7 @@ pub use write::{delete, put, seen, value};
 pub fn terms(
     app: &App,
     call: &mut Call<'_>,
-    asked: &Asked<'_>,
+    asked: &RawParameters<'_>,
     (kind, bucket): (Kind, &Bucket),
 ) -> Result<Terms, Failure> {
     let terms = asked.terms(kind, || app.replica_count(bucket))?;

@@ -15,7 +15,7 @@ use crate::http::app::{App, Call};
 use crate::http::body::RequestBody;
 use crate::http::error::{Code, Failure};
 use crate::http::json::MAX_JSON_BYTES;
-use crate::http::parameters::Asked;
+use crate::http::parameters::RawParameters;
 use crate::http::{preconditions, usage};
 use crate::node::operation::{Condition, GetAnswer, OperationError, Seen, Write, WriteAnswer};
 use crate::protocol::causality::{Content, Shown};
@@ -38,7 +38,7 @@ pub async fn touch(
 ) -> Result<Answer, Failure> {
     let path = call.key_path()?;
     let head = call.head;
-    let content = |asked: &Asked<'_>| asked.check_touch().map(|()| Content::Tombstone);
+    let content = |asked: &RawParameters<'_>| asked.check_touch().map(|()| Content::Tombstone);
     let mut write = prepare(app, call, path, content)?;
     if body.next(MAX_JSON_BYTES).await?.is_some() {
         let detail = "PATCH of a key takes no body, as it keeps the value; PUT stores another one";

@@ -14,7 +14,7 @@ use crate::http::app::{App, Call};
 use crate::http::body::RequestBody;
 use crate::http::error::{Code, Failure};
 use crate::http::headers;
-use crate::http::parameters::{Asked, Kind, text};
+use crate::http::parameters::{Kind, RawParameters, text};
 use crate::http::{preconditions, usage};
 use crate::node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer};
 use crate::protocol::causality::{Content, Text, Value};
@@ -58,7 +58,7 @@ pub async fn put(
 /// [`Failure`] with each status that `/openapi.json` lists for writes.
 pub async fn delete(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let path = call.key_path()?;
-    let tombstone = |asked: &Asked<'_>| asked.refuse_ttl().map(|()| Content::Tombstone);
+    let tombstone = |asked: &RawParameters<'_>| asked.refuse_ttl().map(|()| Content::Tombstone);
     let mut write = prepare(app, call, path, tombstone)?;
     let (head, content) = (call.head, &write.mutation.content);
     write.intent = intent(&head.headers, &head.method, content, write.lifespan)?;
@@ -70,10 +70,10 @@ pub(super) fn prepare(
     app: &App,
     call: &mut Call<'_>,
     path: KeyPath,
-    content: impl FnOnce(&Asked<'_>) -> Result<Content, Failure>,
+    content: impl FnOnce(&RawParameters<'_>) -> Result<Content, Failure>,
 ) -> Result<Write, Failure> {
     let head = call.head;
-    let asked = Asked::collect(head.uri.query(), &head.headers, Kind::Write)?;
+    let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Write)?;
     let terms = super::terms(app, call, &asked, (Kind::Write, &path.bucket))?;
     let conditions = preconditions::of_write(&head.headers)?;
     let seen = seen(app, asked.context(), &path)?;
@@ -113,7 +113,7 @@ pub fn seen(app: &App, context: Option<&str>, path: &KeyPath) -> Result<Seen, Fa
 }
 
 /// A value without its bytes.
-fn value_head(headers: &HeaderMap, asked: &Asked<'_>) -> Result<Content, Failure> {
+fn value_head(headers: &HeaderMap, asked: &RawParameters<'_>) -> Result<Content, Failure> {
     let texts = [single(headers, &CONTENT_TYPE)?, single(headers, &CONTENT_ENCODING)?];
     value(texts, asked.meta().to_vec(), Bytes::new()).map(Content::Value)
 }

@@ -7,7 +7,7 @@ mod render;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 
-use self::options::{Asked, Options};
+use self::options::{ListOptions, Options};
 use super::accept;
 use super::access::Reader;
 use super::answer::Answer;
@@ -30,8 +30,8 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut options = Options::default();
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
-    let level = parameters::Asked::collect_beside(query, &head.headers, kind, &mut own)?;
-    let Asked { selection, limit, with_values, cursor } = options.parse(bucket)?;
+    let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
+    let ListOptions { selection, limit, with_values, cursor } = options.parse(bucket)?;
     let terms = kv::terms(app, call, &level, (kind, &selection.bucket))?;
     let timeout = terms.deadline.saturating_duration_since(call.started);
     let list = List { selection, limit, with_values, cursor, terms };

@@ -33,7 +33,7 @@ pub struct Options<'a>([Option<Given<'a>>; NAMES.len()]);
 
 /// The parsed options.
 #[derive(Debug)]
-pub struct Asked {
+pub struct ListOptions {
     pub selection: Selection,
     pub limit: usize,
     pub with_values: bool,
@@ -58,13 +58,13 @@ impl<'a> Options<'a> {
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn parse(&self, bucket: Bucket) -> Result<Asked, Failure> {
+    pub fn parse(&self, bucket: Bucket) -> Result<ListOptions, Failure> {
         let [prefix, start, end, limit, reverse, values, cursor] = &self.0;
         let bytes = |given: &Option<Given<'_>>| given.as_ref().map(decode).transpose();
         let is_set = |given: &Option<Given<'_>>| given.as_ref().map(parse_flag).transpose();
         let is_reversed = is_set(reverse)?.unwrap_or_default();
         let cursor = bytes(cursor)?.map(|cursor| String::from_utf8_lossy(&cursor).into_owned());
-        Ok(Asked {
+        Ok(ListOptions {
             selection: Selection {
                 bucket,
                 prefix: bytes(prefix)?.unwrap_or_default(),
@@ -105,7 +105,7 @@ fn parse_limit(Given { name, text }: &Given<'_>) -> Result<usize, Failure> {
 mod tests {
     use super::*;
 
-    fn parse(pairs: &[(&str, bool, &str)]) -> Result<Asked, Failure> {
+    fn parse(pairs: &[(&str, bool, &str)]) -> Result<ListOptions, Failure> {
         let mut options = Options::default();
         for (name, is_header, text) in pairs {
             assert!(options.take(name, *is_header, text)?, "{name}");
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn keys_are_any_bytes_as_forms_write_them() {
         let asked = parse(&[("prefix", false, "a+b%2B%00%ff/"), ("end", false, "")]);
-        let Asked { selection, limit, with_values, cursor } = asked.expect("valid");
+        let ListOptions { selection, limit, with_values, cursor } = asked.expect("valid");
         assert_eq!(&selection.prefix[..], b"a b+\0\xff/");
         assert_eq!((selection.end, selection.order), (None, Order::Ascending));
         assert_eq!((limit, with_values, cursor), (100, false, None));

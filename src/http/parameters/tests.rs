@@ -2,7 +2,7 @@ use super::*;
 
 fn terms(query: &str, kind: Kind) -> Result<Terms, Failure> {
     let headers = HeaderMap::new();
-    Asked::collect(Some(query), &headers, kind)?.terms(kind, || 3)
+    RawParameters::collect(Some(query), &headers, kind)?.terms(kind, || 3)
 }
 
 #[test]
@@ -53,14 +53,14 @@ fn counts_win_over_names_and_both_are_checked() {
 #[test]
 fn a_batch_has_a_level_for_reads_and_one_for_writes() {
     let headers = HeaderMap::new();
-    let both = Asked::collect(Some("r=1&w=3"), &headers, Kind::Batch).expect("valid");
+    let both = RawParameters::collect(Some("r=1&w=3"), &headers, Kind::Batch).expect("valid");
     for (kind, count) in [(Kind::Read, "1"), (Kind::Write, "3")] {
         let level = both.terms(kind, || 3).expect("valid").level;
         assert_eq!(level, Level::parse_count(count).ok(), "{kind:?}");
     }
     let mut headers = HeaderMap::new();
     headers.insert("starling-context", HeaderValue::from_static("none"));
-    assert!(Asked::collect(None, &headers, Kind::Batch).is_err(), "for which operation?");
+    assert!(RawParameters::collect(None, &headers, Kind::Batch).is_err(), "for which operation?");
 }
 
 #[test]
@@ -75,8 +75,9 @@ fn the_same_twice_is_fine_and_a_contradiction_is_not() {
 
 #[test]
 fn a_ttl_goes_with_writes() {
-    let lifespan =
-        |query: &str| Asked::collect(Some(query), &HeaderMap::new(), Kind::Write)?.lifespan();
+    let lifespan = |query: &str| {
+        RawParameters::collect(Some(query), &HeaderMap::new(), Kind::Write)?.lifespan()
+    };
     for ttl in ["30m", "none", "keep"] {
         let asked = lifespan(&format!("ttl={ttl}")).expect(ttl).to_string();
         assert_eq!(asked, ttl);
@@ -88,7 +89,7 @@ fn a_ttl_goes_with_writes() {
     assert!(terms("ttl=5m", Kind::Read).is_err());
     let mut headers = HeaderMap::new();
     headers.insert("starling-ttl", HeaderValue::from_static("5m"));
-    let asked = Asked::collect(None, &headers, Kind::Read).expect("a known header");
+    let asked = RawParameters::collect(None, &headers, Kind::Read).expect("a known header");
     let failure = asked.terms(Kind::Read, || 3).expect_err("it goes with writes");
     assert!(failure.detail().starts_with("Starling-Ttl says"), "{}", failure.detail());
 }
@@ -98,11 +99,11 @@ fn a_header_asks_like_a_parameter() {
     let mut headers = HeaderMap::new();
     headers.insert("starling-r", HeaderValue::from_static("2"));
     headers.insert("starling-sloppy", HeaderValue::from_static("true"));
-    let asked = Asked::collect(Some("r=2"), &headers, Kind::Read).expect("the same twice");
+    let asked = RawParameters::collect(Some("r=2"), &headers, Kind::Read).expect("the same twice");
     assert_eq!(asked.terms(Kind::Read, || 3).expect("valid").sloppy, Some(true));
-    assert!(Asked::collect(Some("r=1"), &headers, Kind::Read).is_err());
+    assert!(RawParameters::collect(Some("r=1"), &headers, Kind::Read).is_err());
     headers.insert("starling-consistancy", HeaderValue::from_static("all"));
-    assert!(Asked::collect(None, &headers, Kind::Read).is_err());
+    assert!(RawParameters::collect(None, &headers, Kind::Read).is_err());
 }
 
 #[test]
@@ -129,7 +130,7 @@ fn errors_name_what_the_client_wrote() {
         // As Latin-1, which is no UTF-8 beyond ASCII.
         let value: Vec<u8> = header.1.chars().map(|c| c as u8).collect();
         headers.insert(header.0, HeaderValue::from_bytes(&value).expect("a value"));
-        let asked = Asked::collect(Some(query), &headers, kind);
+        let asked = RawParameters::collect(Some(query), &headers, kind);
         let failure = asked.and_then(|asked| asked.terms(kind, || 3)).expect_err(detail);
         assert!(failure.detail().starts_with(detail), "{}", failure.detail());
     }

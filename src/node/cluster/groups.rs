@@ -40,13 +40,13 @@ pub struct Groups {
 }
 
 /// Opens buckets again that a node has closed which died before the end of the change.
-struct Rounds {
+struct GroupRounds {
     groups: Arc<Groups>,
     /// The state in which buckets were closed at the last look.
     closed_at: Option<StateStamp>,
 }
 
-impl Recurring for Rounds {
+impl Recurring for GroupRounds {
     const NAME: &'static str = "groups";
     const GIVES_WAY: bool = false;
 
@@ -78,7 +78,7 @@ impl Groups {
 
     /// Looks after closed buckets until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(Rounds { groups: Arc::clone(self), closed_at: None });
+        self.runtime.run(GroupRounds { groups: Arc::clone(self), closed_at: None });
     }
 
     /// Gives an empty bucket other groups, or none. Other changes of the cluster only hold it up.

@@ -93,13 +93,13 @@ impl Transitions {
     }
 }
 
-struct Rounds {
+struct TransitionRounds {
     transitions: Arc<Transitions>,
     /// How many looks in a row found an accepted state that is not decided.
     undecided: u64,
 }
 
-impl Recurring for Rounds {
+impl Recurring for TransitionRounds {
     const NAME: &'static str = "transitions";
     const GIVES_WAY: bool = false;
 
@@ -131,7 +131,7 @@ enum Step {
 impl Transitions {
     /// Brings transitions to their ends, until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(Rounds { transitions: Arc::clone(self), undecided: 0 });
+        self.runtime.run(TransitionRounds { transitions: Arc::clone(self), undecided: 0 });
     }
 
     pub(super) async fn go_on(self: &Arc<Self>, undecided: &mut u64) {

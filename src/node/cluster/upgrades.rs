@@ -93,9 +93,9 @@ pub struct Upgrades {
     is_setting_up: AtomicBool,
 }
 
-struct Rounds(Arc<Upgrades>);
+struct UpgradeRounds(Arc<Upgrades>);
 
-impl Recurring for Rounds {
+impl Recurring for UpgradeRounds {
     const NAME: &'static str = "upgrades";
     const GIVES_WAY: bool = false;
 
@@ -121,7 +121,7 @@ impl Upgrades {
 
     /// Watches for the time to raise the level, until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(Rounds(Arc::clone(self)));
+        self.runtime.run(UpgradeRounds(Arc::clone(self)));
     }
 
     /// Tells what this node supports, after it has made the promise that is asked for.

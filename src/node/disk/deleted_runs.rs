@@ -49,10 +49,10 @@ impl Run {
 
 /// See the module's head.
 #[derive(Debug, Default)]
-pub(super) struct DeletedRuns(Mutex<State>);
+pub(super) struct DeletedRuns(Mutex<RememberedRuns>);
 
 #[derive(Debug, Default)]
-struct State {
+struct RememberedRuns {
     /// By their upper ends. No two of them overlap.
     runs: BTreeMap<Bytes, Run>,
     /// What they take.
@@ -177,13 +177,13 @@ impl DeletedRuns {
         run.filter(is_whole).filter(|run| run.from_ms <= now_ms).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RememberedRuns> {
         // Nothing panics under the lock half way through a change.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl RememberedRuns {
     /// The first run that ends behind a key.
     fn first_behind(&self, key: &[u8]) -> Option<&Run> {
         let behind = (Bound::Excluded(key), Bound::Unbounded);

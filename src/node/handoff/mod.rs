@@ -55,13 +55,13 @@ pub struct Handoff {
     sent_bytes: AtomicU64,
 }
 
-struct Rounds {
+struct HandoffRounds {
     handoff: Arc<Handoff>,
     /// When the last sweep for old hints began.
     swept: Option<Instant>,
 }
 
-impl Recurring for Rounds {
+impl Recurring for HandoffRounds {
     const NAME: &'static str = "handoff";
     const GIVES_WAY: bool = false;
 
@@ -105,7 +105,7 @@ impl Handoff {
 
     /// Delivers hints as their targets come back, until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(Rounds { handoff: Arc::clone(self), swept: None });
+        self.runtime.run(HandoffRounds { handoff: Arc::clone(self), swept: None });
     }
 
     /// Delivers the hints that can be delivered now. A sweep also drops old hints whose targets are down.

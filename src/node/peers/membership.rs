@@ -126,12 +126,12 @@ impl Membership {
 
 /// What foca asks for in one step.
 #[derive(Default)]
-struct Asked {
+struct FocaEffects {
     sends: Vec<(PeerAddress, Bytes)>,
     timers: Vec<(Timer<Swimmer>, Duration)>,
 }
 
-impl foca::Runtime<Swimmer> for &mut Asked {
+impl foca::Runtime<Swimmer> for &mut FocaEffects {
     fn notify(&mut self, notification: Notification<'_, Swimmer>) {
         tracing::debug!(?notification, "membership");
     }
@@ -324,10 +324,10 @@ impl Swim {
         &mut self,
         work: impl FnOnce(
             &mut Foca<Swimmer, PostcardCodec, StdRng, NoCustomBroadcast>,
-            &mut Asked,
+            &mut FocaEffects,
         ) -> Result<(), foca::Error>,
     ) {
-        let mut asked = Asked::default();
+        let mut asked = FocaEffects::default();
         if let Err(error) = work(&mut self.foca, &mut asked) {
             tracing::debug!(%error, "membership");
         }

@@ -51,7 +51,7 @@ pub struct Hint {
 
 /// Figures of one target's hints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Kept {
+struct HintFigures {
     count: u64,
     bytes: u64,
     oldest_ms: u64,
@@ -62,7 +62,7 @@ pub struct Hints {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
-    kept: Mutex<BTreeMap<Target, Kept>>,
+    kept: Mutex<BTreeMap<Target, HintFigures>>,
     /// A batch with a hint has failed, so the hints have to be counted again.
     is_in_doubt: AtomicBool,
     /// The highest purge number under which this run has sent hinted records of a vnode to others.
@@ -176,12 +176,12 @@ impl Hints {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Target, Kept>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Target, HintFigures>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn add(kept: &mut BTreeMap<Target, Kept>, target: &Target, bytes: u64, since_ms: u64) {
+fn add(kept: &mut BTreeMap<Target, HintFigures>, target: &Target, bytes: u64, since_ms: u64) {
     let kept = kept.entry(target.clone()).or_default();
     kept.oldest_ms = if kept.count == 0 { since_ms } else { kept.oldest_ms.min(since_ms) };
     kept.count += 1;
@@ -352,7 +352,7 @@ impl Hints {
     /// Figures for operators.
     pub fn hints_view(&self) -> Vec<HintsView> {
         let time = self.runtime.time();
-        let view = |(target, kept): (&Target, &Kept)| HintsView {
+        let view = |(target, kept): (&Target, &HintFigures)| HintsView {
             target: target.as_ref().map_or_else(|| "any".into(), |node| node.to_string()),
             count: kept.count,
             bytes: kept.bytes,

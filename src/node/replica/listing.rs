@@ -21,7 +21,7 @@ use crate::types::{Key, KeyPath, KeyRange, Order, VnodeId};
 const LARGE_RECORD_BYTES: usize = 64 << 10;
 
 /// What is read of one vnode.
-struct Reading {
+struct VnodeReading {
     vnode: VnodeId,
     part: Part,
     /// Of `Space::Records`.
@@ -32,7 +32,7 @@ struct Reading {
 
 /// What was read of one vnode.
 struct Read {
-    reading: Reading,
+    reading: VnodeReading,
     entries: Vec<(Bytes, Bytes)>,
     /// The next record.
     next: Option<Bytes>,
@@ -56,7 +56,7 @@ impl Replica {
             self.layout.refuse_stale(at)?;
             return Ok(vec![page]);
         }
-        let mut readings: Vec<Result<Reading, Refusal>> =
+        let mut readings: Vec<Result<VnodeReading, Refusal>> =
             ask.vnodes.iter().map(|(vnode, part)| self.reading_of(ask, *vnode, *part)).collect();
         let page = self.read_all(&mut readings, ask).await;
         self.refuse_if_found_since(findings)?;
@@ -67,7 +67,12 @@ impl Replica {
     }
 
     /// Where to read a vnode. Its range ends before the first damaged record.
-    fn reading_of(&self, ask: &ListAsk, vnode: VnodeId, part: Part) -> Result<Reading, Refusal> {
+    fn reading_of(
+        &self,
+        ask: &ListAsk,
+        vnode: VnodeId,
+        part: Part,
+    ) -> Result<VnodeReading, Refusal> {
         self.layout.owned(vnode)?;
         if self.vnodes.is_incomplete(vnode) {
             return Err(Refusal::Incomplete);
@@ -83,13 +88,13 @@ impl Replica {
                 return Err(Refusal::Quarantined);
             }
         }
-        Ok(Reading { vnode, part, range, damaged })
+        Ok(VnodeReading { vnode, part, range, damaged })
     }
 
     /// Reads a page of all ranges. If a part of them can't be read, reads only the first of them.
     async fn read_all(
         self: &Arc<Self>,
-        readings: &mut Vec<Result<Reading, Refusal>>,
+        readings: &mut Vec<Result<VnodeReading, Refusal>>,
         ask: &ListAsk,
     ) -> Page {
         let limit = ScanLimit { entries: ask.max_records as usize, bytes: ask.max_bytes as usize };
@@ -106,7 +111,7 @@ impl Replica {
             };
             readings.truncate(first + 1);
             if count == 1
-                && let Ok(Reading { vnode, .. }) = &readings[first]
+                && let Ok(VnodeReading { vnode, .. }) = &readings[first]
             {
                 tracing::error!(%vnode, %error, "listing failed");
                 self.note_unreadable(*vnode, &error).await;
@@ -122,7 +127,7 @@ impl Replica {
         ask: &ListAsk,
         read: Read,
     ) -> Result<ListedPage, Refusal> {
-        let Read { reading: Reading { vnode, part, damaged, .. }, entries, next } = read;
+        let Read { reading: VnodeReading { vnode, part, damaged, .. }, entries, next } = read;
         let before_key = bucket_range(vnode, &ask.bucket).start.len();
         let mut records = Vec::with_capacity(entries.len());
         for (stored_key, stored) in entries {
@@ -168,7 +173,7 @@ async fn checkpoints(
 }
 
 /// Divides a page among the ranges that it was read from, up to the one in which it ends.
-fn divide(readings: Vec<Result<Reading, Refusal>>, page: Page) -> Vec<Result<Read, Refusal>> {
+fn divide(readings: Vec<Result<VnodeReading, Refusal>>, page: Page) -> Vec<Result<Read, Refusal>> {
     let mut entries = page.entries.into_iter().peekable();
     let mut divided = Vec::with_capacity(readings.len());
     for reading in readings {

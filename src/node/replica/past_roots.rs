@@ -22,10 +22,10 @@ const MOST: usize = 4;
 
 /// See the module's head.
 #[derive(Debug, Default)]
-pub struct PastRoots(Mutex<Kept>);
+pub struct PastRoots(Mutex<EpochRoots>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct EpochRoots {
     /// The value of [`Vnodes::findings`] when the roots were noted.
     findings: u64,
     /// The newest first.
@@ -46,7 +46,7 @@ impl PastRoots {
         let findings = vnodes.findings();
         let mut kept = self.lock();
         if kept.findings != findings {
-            *kept = Kept { findings, roots: BTreeMap::new() };
+            *kept = EpochRoots { findings, roots: BTreeMap::new() };
         }
         kept.roots.retain(|vnode, _| shared.contains(vnode));
         for vnode in shared {
@@ -67,7 +67,7 @@ impl PastRoots {
             && kept.roots.get(&vnode).is_some_and(|roots| roots.contains(&root))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, EpochRoots> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -28,14 +28,14 @@ pub struct Turns {
 
 #[derive(Debug)]
 struct Keys {
-    turns: HashMap<KeyPath, Turn>,
+    turns: HashMap<KeyPath, KeyTurn>,
     /// The number of keys from which on to look for turns that are over.
     many: usize,
 }
 
 /// The present turn of a key, and who comes next.
 #[derive(Debug)]
-struct Turn {
+struct KeyTurn {
     writer: RequestId,
     until: Instant,
     waiting: VecDeque<(RequestId, oneshot::Sender<()>)>,
@@ -128,12 +128,13 @@ impl Keys {
             self.turns.retain(|_, turn| turn.until > now || !turn.waiting.is_empty());
             self.many = MANY.max(2 * self.turns.len());
         }
-        let turn = Turn { writer: writer.clone(), until: now + LONGEST, waiting: VecDeque::new() };
+        let turn =
+            KeyTurn { writer: writer.clone(), until: now + LONGEST, waiting: VecDeque::new() };
         self.turns.insert(path.clone(), turn);
     }
 
     /// Ends the key's current turn if `is_meant` returns true for it, and starts the next one.
-    fn end_if(&mut self, path: &KeyPath, is_meant: impl FnOnce(&Turn) -> bool) {
+    fn end_if(&mut self, path: &KeyPath, is_meant: impl FnOnce(&KeyTurn) -> bool) {
         let Some(turn) = self.turns.get_mut(path).filter(|turn| is_meant(turn)) else { return };
         while let Some((writer, grant)) = turn.waiting.pop_front() {
             // Skip writers that no longer wait.

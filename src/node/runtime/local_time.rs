@@ -29,11 +29,11 @@ pub struct LocalTime<'a> {
 }
 
 /// When the wall clock was last followed; `None` before the first time.
-pub type LastReading = Mutex<Option<Reading>>;
+pub type LastReading = Mutex<Option<ClockReading>>;
 
 /// What the clocks of a machine said at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Reading {
+pub struct ClockReading {
     wall_ms: u64,
     steady: Duration,
     /// Anything with an earlier date counts from here.
@@ -68,7 +68,7 @@ impl<'a> LocalTime<'a> {
         let mut last = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
         let (wall_ms, steady) = (self.clock.wall_ms(), self.clock.steady());
         let Some(reading) = *last else {
-            *last = Some(Reading { wall_ms, steady, counts_from_ms: 0 });
+            *last = Some(ClockReading { wall_ms, steady, counts_from_ms: 0 });
             return (wall_ms, 0);
         };
         let passed = steady.saturating_sub(reading.steady);
@@ -81,7 +81,7 @@ impl<'a> LocalTime<'a> {
             by_ms = behind_ms,
             "the wall clock was put forward: what waits here for its time waits anew"
         );
-        *last = Some(Reading { wall_ms, steady, counts_from_ms: wall_ms });
+        *last = Some(ClockReading { wall_ms, steady, counts_from_ms: wall_ms });
         (wall_ms, wall_ms)
     }
 }

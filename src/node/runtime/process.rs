@@ -33,14 +33,14 @@ pub(in crate::node) struct Threads {
 
 #[derive(Debug)]
 struct Gate {
-    state: Mutex<State>,
+    state: Mutex<GateState>,
     killed: Notify,
     /// What its tasks log is within this span.
     span: Span,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct GateState {
     is_stopped: bool,
     is_killed: bool,
     /// Tasks that became due while it was stopped, in that order.
@@ -103,7 +103,7 @@ impl Process {
         self.gate.is_some()
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut GateState)) {
         let Some(gate) = &self.gate else { return };
         let due = gate.with(|state| {
             change(state);
@@ -137,7 +137,7 @@ impl Gate {
         })
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut GateState) -> T) -> T {
         work(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

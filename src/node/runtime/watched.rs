@@ -10,11 +10,11 @@ use tokio::sync::Notify;
 /// See the module's head. Clones are the same value.
 #[derive(Debug)]
 pub struct Watched<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<WatchedValue<T>>,
 }
 
 #[derive(Debug)]
-struct Shared<T> {
+struct WatchedValue<T> {
     value: RwLock<T>,
     changed: Notify,
 }
@@ -28,7 +28,9 @@ impl<T> Clone for Watched<T> {
 impl<T> Watched<T> {
     /// A new one with this value.
     pub(in crate::node) fn new(value: T) -> Self {
-        Self { shared: Arc::new(Shared { value: RwLock::new(value), changed: Notify::new() }) }
+        Self {
+            shared: Arc::new(WatchedValue { value: RwLock::new(value), changed: Notify::new() }),
+        }
     }
 
     /// The present value. Not to be held for long: it can't change meanwhile.

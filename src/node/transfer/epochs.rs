@@ -21,7 +21,7 @@ pub(super) trait EpochWork: Send + Sync + 'static {
 }
 
 /// Has such work done in the background.
-pub(super) struct Rounds<W> {
+pub(super) struct EpochRounds<W> {
     work: Arc<W>,
     present: Watched<Option<StateStamp>>,
     /// The epoch of the last round; `None` before the first.
@@ -29,14 +29,14 @@ pub(super) struct Rounds<W> {
     is_unfinished: bool,
 }
 
-impl<W> Rounds<W> {
+impl<W> EpochRounds<W> {
     pub(super) fn new(work: &Arc<W>, layout: &CurrentLayout) -> Self {
         let present = layout.present.clone();
         Self { work: Arc::clone(work), present, seen: None, is_unfinished: false }
     }
 }
 
-impl<W: EpochWork> Recurring for Rounds<W> {
+impl<W: EpochWork> Recurring for EpochRounds<W> {
     const NAME: &'static str = W::NAME;
     const GIVES_WAY: bool = true;
 

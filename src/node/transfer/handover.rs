@@ -19,8 +19,8 @@ use crate::node::replica::former_of_this;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::pace::Pace;
 use crate::node::runtime::runner::Report;
-use crate::node::transfer::Release;
-use crate::node::transfer::epochs::{EpochWork, Rounds};
+use crate::node::transfer::Handover;
+use crate::node::transfer::epochs::{EpochRounds, EpochWork};
 use crate::node::transfer::source::RECORD_BYTES;
 use crate::peer::messages::{Answer, Carried, Refusal, Request};
 use crate::protocol::cluster::StateStamp;
@@ -41,7 +41,7 @@ const ROOTS_AT_ONCE: usize = 512;
 /// How much is read at once.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
-impl EpochWork for Release {
+impl EpochWork for Handover {
     const NAME: &'static str = "releasing";
 
     async fn work(self: &Arc<Self>, report: &Report) -> Option<String> {
@@ -49,10 +49,10 @@ impl EpochWork for Release {
     }
 }
 
-impl Release {
+impl Handover {
     /// Drops what this node held before, until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.runtime.run(Rounds::new(self, &self.layout));
+        self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 
     /// Drops what it can. Returns what it waits for, if something is left.

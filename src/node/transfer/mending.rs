@@ -58,7 +58,7 @@ impl ReadFrom {
     }
 }
 
-struct Rounds {
+struct MendingRounds {
     mending: Arc<Mending>,
     read: ReadFrom,
     /// What the log says of why vnodes can't be mended.
@@ -67,7 +67,7 @@ struct Rounds {
     left: Option<(usize, usize)>,
 }
 
-impl Recurring for Rounds {
+impl Recurring for MendingRounds {
     const NAME: &'static str = "mending";
     const GIVES_WAY: bool = true;
 
@@ -107,7 +107,7 @@ impl Mending {
     /// stops.
     pub fn start(self: &Arc<Self>) {
         let read = ReadFrom::default();
-        self.runtime.run(Rounds { mending: Arc::clone(self), read, told: None, left: None });
+        self.runtime.run(MendingRounds { mending: Arc::clone(self), read, told: None, left: None });
     }
 
     /// Tries to repair every incomplete vnode; returns how many are left, and why one of them is.

@@ -53,7 +53,7 @@ pub struct Unmended {
 }
 
 /// Drops what this node held in an earlier layout, once the present replicas have it.
-pub struct Release {
+pub struct Handover {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
@@ -75,7 +75,7 @@ pub struct Transfer {
     pub source: Arc<Source>,
     reach: Reach,
     pub mending: Arc<Mending>,
-    pub release: Arc<Release>,
+    pub release: Arc<Handover>,
     pub incoming: Incoming,
 }
 
@@ -97,7 +97,7 @@ impl Transfer {
             reach: reach.clone(),
             unmended: Mutex::default(),
         });
-        let release = Arc::new(Release {
+        let release = Arc::new(Handover {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),
             disk: Arc::clone(&disk),
@@ -123,7 +123,7 @@ impl Transfer {
     }
 }
 
-impl Release {
+impl Handover {
     /// Notes that this node has dropped all that a state says it held before.
     fn note_released(&self, at: StateStamp) {
         *self.released.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);

@@ -22,7 +22,7 @@ use crate::node::peers::calls::PeerFailure;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::pace::Pace;
 use crate::node::runtime::runner::Report;
-use crate::node::transfer::epochs::{EpochWork, Rounds};
+use crate::node::transfer::epochs::{EpochRounds, EpochWork};
 use crate::node::transfer::incoming::TakenIn;
 use crate::node::transfer::{Transfer, incoming};
 use crate::peer::messages::{Answer, Carried, Progress, Refusal, Request};
@@ -72,7 +72,7 @@ impl EpochWork for Transfer {
 impl Transfer {
     /// Receives what transitions bring here, until the node stops.
     pub fn start_receiving(self: &Arc<Self>) {
-        self.runtime.run(Rounds::new(self, &self.layout));
+        self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 
     /// Receives what it can. Returns what it waits for, if there is more to do in this epoch.

@@ -15,14 +15,14 @@ use crate::peer::http::options::HttpOptions;
 /// Shared by the lanes of a peer.
 #[derive(Debug)]
 pub(super) struct Breaker {
-    state: Mutex<State>,
+    state: Mutex<BreakerState>,
     changed: Notify,
     first: Duration,
     max: Duration,
 }
 
 #[derive(Debug)]
-struct State {
+struct BreakerState {
     /// Failures since a connection last held.
     failures: u32,
     /// Closed: `None`.
@@ -33,7 +33,7 @@ struct State {
 }
 
 /// When the next attempt may be made.
-enum Turn {
+enum NextAttempt {
     Now,
     At(Instant),
     /// After the attempt in progress.
@@ -43,7 +43,7 @@ enum Turn {
 impl Breaker {
     /// A closed breaker.
     pub(super) fn new(options: &HttpOptions, jitter: StdRng) -> Self {
-        let state = State { failures: 0, open_until: None, probing: false, jitter };
+        let state = BreakerState { failures: 0, open_until: None, probing: false, jitter };
         Self {
             state: Mutex::new(state),
             changed: Notify::new(),
@@ -52,7 +52,7 @@ impl Breaker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, BreakerState> {
         self.state.lock().expect("nothing panics while it holds the state")
     }
 
@@ -66,9 +66,9 @@ impl Breaker {
         loop {
             let changed = self.changed.notified();
             match self.turn() {
-                Turn::Now => return,
-                Turn::AfterProbe => changed.await,
-                Turn::At(time) => {
+                NextAttempt::Now => return,
+                NextAttempt::AfterProbe => changed.await,
+                NextAttempt::At(time) => {
                     tokio::select! {
                         () = sleep_until(time) => {}
                         () = changed => {}
@@ -78,15 +78,15 @@ impl Breaker {
         }
     }
 
-    fn turn(&self) -> Turn {
+    fn turn(&self) -> NextAttempt {
         let mut state = self.lock();
         match state.open_until {
-            None => Turn::Now,
-            Some(_) if state.probing => Turn::AfterProbe,
-            Some(time) if Instant::now() < time => Turn::At(time),
+            None => NextAttempt::Now,
+            Some(_) if state.probing => NextAttempt::AfterProbe,
+            Some(time) if Instant::now() < time => NextAttempt::At(time),
             Some(_) => {
                 state.probing = true;
-                Turn::Now
+                NextAttempt::Now
             }
         }
     }

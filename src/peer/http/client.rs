@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::peer::address::PeerAddress;
 use crate::peer::http::listener::PeerListener;
-use crate::peer::http::names::{Found, Names};
+use crate::peer::http::names::{FoundAddresses, Names};
 use crate::peer::http::options::HttpOptions;
 use crate::peer::http::peer::Peer;
 use crate::peer::transport::{
@@ -130,7 +130,9 @@ impl Transport for HttpTransport {
         let (place, address) = (self.names.place(address), address.clone());
         Box::pin(async move {
             match tokio::time::timeout(LOOK_UP_WITHIN, place.find()).await {
-                Ok(Ok(Found::Now(sockets) | Found::Before(sockets, _))) if sockets.len() > 1 => {
+                Ok(Ok(FoundAddresses::Now(sockets) | FoundAddresses::Before(sockets, _)))
+                    if sockets.len() > 1 =>
+                {
                     sockets.into_iter().filter_map(|socket| socket.try_into().ok()).collect()
                 }
                 _ => vec![address],

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::peer::address::PeerAddress;
-use crate::peer::http::names::{Found, Lookup, Names};
+use crate::peer::http::names::{FoundAddresses, Lookup, Names};
 use crate::peer::http::options::HttpOptions;
 use crate::peer::http::upgrade::Agreed;
 use crate::peer::http::{socket, upgrade};
@@ -92,17 +92,17 @@ impl DialError {
 /// # Errors
 /// [`DialError`].
 pub(super) async fn dial(
-    found: Found,
+    found: FoundAddresses,
     to: &PeerAddress,
     lane: Lane,
     options: &HttpOptions,
 ) -> Result<Dialled, DialError> {
     let connect = |sockets| connect_in_time(sockets, to, lane, options);
     let (last, mut lookup) = match found {
-        Found::Now(sockets) => {
+        FoundAddresses::Now(sockets) => {
             return connect(sockets).await;
         }
-        Found::Before(last, lookup) => (last, lookup),
+        FoundAddresses::Before(last, lookup) => (last, lookup),
     };
     let connected = tokio::select! {
         biased;
@@ -204,7 +204,7 @@ async fn secure(
 /// for all nodes also leads to `own`, where this process listens.
 pub async fn takes_connections(to: &PeerAddress, own: SocketAddr, within: Duration) -> bool {
     let place = Names::of_system().place(to);
-    let Ok(Ok(Found::Now(sockets) | Found::Before(sockets, _))) =
+    let Ok(Ok(FoundAddresses::Now(sockets) | FoundAddresses::Before(sockets, _))) =
         timeout(LONGEST_LOOK_UP, place.find()).await
     else {
         return false;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
 use crate::peer::http::connection::{Connection, ConnectionEnd};
 use crate::peer::http::dial::{DialError, Dialled, Doubt, dial};
-use crate::peer::http::names::Found;
+use crate::peer::http::names::FoundAddresses;
 use crate::peer::http::peer::Peer;
 use crate::peer::http::wire::Wire;
 use crate::peer::transport::{BreakReason, Lane, NotSentReason, Written};
@@ -238,7 +238,7 @@ impl Link {
 
     /// Looks up where the peer is. Callers wait for it as long as for a connection; after that, calls fail
     /// at once until it is known.
-    async fn find(&self, peer: &Peer) -> Result<Found, DialError> {
+    async fn find(&self, peer: &Peer) -> Result<FoundAddresses, DialError> {
         let mut finding = std::pin::pin!(peer.place().find());
         if let Ok(found) = timeout(peer.options().connect_timeout, &mut finding).await {
             return found.map_err(DialError::Name);

@@ -37,9 +37,9 @@ pub(super) type Resolve = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
 /// All names in use. Clones are the same.
 #[derive(Clone)]
-pub(super) struct Names(Arc<Shared>);
+pub(super) struct Names(Arc<SharedName>);
 
-struct Shared {
+struct SharedName {
     resolve: Box<Resolve>,
     /// An entry ends when no peer uses the name and no look-up is running.
     known: Mutex<HashMap<String, Weak<Name>>>,
@@ -55,11 +55,11 @@ struct Queue {
 /// One host.
 pub(super) struct Name {
     host: String,
-    state: watch::Sender<State>,
+    state: watch::Sender<NameState>,
 }
 
 #[derive(Clone, Default)]
-struct State {
+struct NameState {
     /// The addresses from the last look-up that succeeded.
     last: Option<Arc<[IpAddr]>>,
     /// Why the last look-up failed, if it did.
@@ -83,7 +83,7 @@ impl Names {
     pub(super) fn new(
         resolve: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(SharedName {
             resolve: Box::new(resolve),
             known: Mutex::default(),
             queue: Mutex::default(),
@@ -113,7 +113,7 @@ impl fmt::Debug for Names {
     }
 }
 
-impl Shared {
+impl SharedName {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().expect("nothing panics while it holds the queue")
     }
@@ -195,7 +195,7 @@ impl Name {
 
 /// A look-up that runs or has ended.
 pub(super) struct Lookup {
-    names: Arc<Shared>,
+    names: Arc<SharedName>,
     name: Arc<Name>,
     /// How many look-ups of the name had ended when this one began.
     ended: u64,
@@ -237,7 +237,7 @@ pub(super) enum Place {
 }
 
 /// Where to connect to.
-pub(super) enum Found {
+pub(super) enum FoundAddresses {
     /// At these addresses.
     Now(Vec<SocketAddr>),
     /// At the addresses found last; the peer may have moved, which the look-up has yet to find out.
@@ -250,21 +250,21 @@ impl Place {
     ///
     /// # Errors
     /// The name can't be found, and never was.
-    pub(super) async fn find(&self) -> io::Result<Found> {
+    pub(super) async fn find(&self) -> io::Result<FoundAddresses> {
         let (names, name, port) = match self {
-            Self::Fixed(socket) => return Ok(Found::Now(vec![*socket])),
+            Self::Fixed(socket) => return Ok(FoundAddresses::Now(vec![*socket])),
             Self::Named { names, name, port } => (names, name, *port),
         };
         let last = name.state.borrow().last.as_ref().map(|last| sockets(last, port));
         let lookup = names.0.seek(name, port);
-        let Some(last) = last else { return lookup.outcome().await.map(Found::Now) };
+        let Some(last) = last else { return lookup.outcome().await.map(FoundAddresses::Now) };
         match timeout(HEAD_START, lookup.outcome()).await {
-            Ok(Ok(found)) => Ok(Found::Now(found)),
+            Ok(Ok(found)) => Ok(FoundAddresses::Now(found)),
             Ok(Err(error)) => {
                 tracing::debug!(host = name.host, %error, "a name is not found any more");
-                Ok(Found::Before(last, lookup))
+                Ok(FoundAddresses::Before(last, lookup))
             }
-            Err(_) => Ok(Found::Before(last, lookup)),
+            Err(_) => Ok(FoundAddresses::Before(last, lookup)),
         }
     }
 

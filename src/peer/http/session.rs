@@ -14,7 +14,7 @@ use crate::peer::http::frame::{Frame, FrameError, FrameKind};
 use crate::peer::http::line::Line;
 use crate::peer::http::options::HttpOptions;
 use crate::peer::http::outbox::bare;
-use crate::peer::http::wire::{Gate, Turn, Wire};
+use crate::peer::http::wire::{Gate, Wire, WireTurn};
 use crate::peer::transport::{BreakReason, Caller, Handler};
 use crate::tls::Standing;
 
@@ -114,8 +114,8 @@ impl Session {
                 () = &mut lost, if standing.is_some() => return SessionEnd::Revoked,
             };
             match turn {
-                Ok(Turn::Resumed) => {}
-                Ok(Turn::Stopped) => return SessionEnd::Drained,
+                Ok(WireTurn::Resumed) => {}
+                Ok(WireTurn::Stopped) => return SessionEnd::Drained,
                 Err(reason) => return SessionEnd::Broken(reason),
             }
         }

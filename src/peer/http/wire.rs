@@ -44,7 +44,7 @@ pub(super) enum Gate {
 
 /// What ended a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum WireTurn {
     /// There may be frames to take: see [`Wire::next_frame`].
     Resumed,
     /// The gate said stop and everything is written.
@@ -93,7 +93,7 @@ impl Wire {
     ///
     /// # Errors
     /// The connection ended.
-    pub(super) async fn turn(&mut self, gate: impl Fn() -> Gate) -> Result<Turn, BreakReason> {
+    pub(super) async fn turn(&mut self, gate: impl Fn() -> Gate) -> Result<WireTurn, BreakReason> {
         let mut others_run = pin!(yield_now());
         let mut is_first = true;
         poll_fn(|context| {
@@ -108,9 +108,9 @@ impl Wire {
                 self.poll_write(context)?;
             }
             match gate() {
-                Gate::Read => self.poll_read(context).map_ok(|()| Turn::Resumed),
-                Gate::Resume => Poll::Ready(Ok(Turn::Resumed)),
-                Gate::Stop if self.is_flushed() => Poll::Ready(Ok(Turn::Stopped)),
+                Gate::Read => self.poll_read(context).map_ok(|()| WireTurn::Resumed),
+                Gate::Resume => Poll::Ready(Ok(WireTurn::Resumed)),
+                Gate::Stop if self.is_flushed() => Poll::Ready(Ok(WireTurn::Stopped)),
                 Gate::Hold | Gate::Stop => Poll::Pending,
             }
         })

@@ -181,7 +181,7 @@ struct Attached {
 }
 
 /// See the module.
-pub(super) struct State {
+pub(super) struct NetworkState {
     nodes: BTreeMap<PeerAddress, Attached>,
     attachments: u64,
     /// The faults of directions that have none of their own.
@@ -195,7 +195,7 @@ pub(super) struct State {
     hurry: Arc<Notify>,
 }
 
-impl State {
+impl NetworkState {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             nodes: BTreeMap::new(),

@@ -7,7 +7,7 @@ use crate::node::Clock;
 use crate::node::operation::{Get, GetAnswer, Service, Write};
 use crate::protocol::causality::{Content, Value};
 use crate::protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
-use crate::sim::history::{Claim, Outcome, Request};
+use crate::sim::history::{Claim, ClientOutcome, Request};
 use crate::sim::scenario::{FREE_KEYS, Step};
 use crate::types::Lifespan;
 
@@ -84,7 +84,7 @@ impl Client {
             let outcome = match sending {
                 None => match read.next().expect("each has an answer") {
                     Ok(answer) => self.take_read(&step, number, (&answer, begun_ms)),
-                    Err(error) => Outcome::Failed(error.to_string()),
+                    Err(error) => ClientOutcome::Failed(error.to_string()),
                 },
                 Some(sending) => {
                     let answer = wrote.next().expect("each has an answer");

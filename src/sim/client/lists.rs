@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{Client, ClientAnswer, shown_versions};
 use crate::node::operation::{List, ListAnswer, Selection, Service};
 use crate::protocol::causality::Dot;
-use crate::sim::history::{Outcome, Request};
+use crate::sim::history::{ClientOutcome, Request};
 use crate::sim::scenario::Step;
 use crate::types::{Level, Order};
 
@@ -35,13 +35,13 @@ impl Client {
                     cursor = page.next;
                     if cursor.is_none() {
                         let is_quorum = self.is_quorum(&step);
-                        return self.end(number, &step, Outcome::Listed { shown, is_quorum });
+                        return self.end(number, &step, ClientOutcome::Listed { shown, is_quorum });
                     }
                 }
                 None => self.world.pause(PAUSE).await,
             }
         }
-        self.end(number, &step, Outcome::Failed("the list did not come to its end".into()));
+        self.end(number, &step, ClientOutcome::Failed("the list did not come to its end".into()));
     }
 
     async fn page(

@@ -2,7 +2,7 @@
 //! Bar-Noy, Dolev, *Sharing Memory Robustly in Message-Passing Systems*, 1995): P2 and P3 together.
 
 use crate::sim::evidence::{KeyEvidence, Promises, Violation};
-use crate::sim::history::{Attempt, Moment, Outcome, Request, ValueId};
+use crate::sim::history::{Attempt, ClientOutcome, Moment, Request, ValueId};
 use crate::sim::linearizability::{Call, Register, RegisterCall, is_linearizable};
 use crate::sim::scenario::KeyKind;
 
@@ -22,17 +22,18 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
 /// The call that the checker has to place. Failed requests have no effect.
 fn call(attempt: &Attempt) -> Option<Call<Moment, RegisterCall<ValueId>>> {
     let (what, ended) = match (&attempt.request, &attempt.outcome) {
-        (Request::Read, Outcome::Read { shown, .. }) => {
+        (Request::Read, ClientOutcome::Read { shown, .. }) => {
             // A read shows several values if the writer lost its context: either is right.
             let values = shown.iter().filter_map(|(_, value)| *value).collect();
             (RegisterCall::Read(values), attempt.ended)
         }
-        (Request::Write { value: Some(value), .. }, Outcome::Written { .. }) => {
+        (Request::Write { value: Some(value), .. }, ClientOutcome::Written { .. }) => {
             (RegisterCall::Write(*value), attempt.ended)
         }
-        (Request::Write { value: Some(value), .. }, Outcome::InDoubt(_) | Outcome::Unknown) => {
-            (RegisterCall::Write(*value), None)
-        }
+        (
+            Request::Write { value: Some(value), .. },
+            ClientOutcome::InDoubt(_) | ClientOutcome::Unknown,
+        ) => (RegisterCall::Write(*value), None),
         _ => return None,
     };
     Some(Call { begun: attempt.begun, ended, what })

@@ -2,7 +2,7 @@
 //! also in the read that a write without a context does at its own level.
 
 use crate::sim::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
-use crate::sim::history::{Claim, Outcome};
+use crate::sim::history::{Claim, ClientOutcome};
 
 const NAME: &str = "P2 quorum visibility";
 
@@ -30,7 +30,7 @@ fn blind_writes(key: &KeyEvidence, writes: &[Acknowledged<'_>], violations: &mut
     for mint in key.mints.iter().filter(|mint| key.claim(mint) == Some(&Claim::OwnRead)) {
         let blind = key.attempts.iter().find(|(number, _)| *number == mint.attempt);
         let Some((number, attempt)) = blind else { continue };
-        let Outcome::Written { reach, .. } = attempt.outcome else { continue };
+        let ClientOutcome::Written { reach, .. } = attempt.outcome else { continue };
         let missed = writes.iter().find(|write| {
             write.attempt.ended.is_some_and(|ended| ended < attempt.begun)
                 && write.reach.meets(reach)

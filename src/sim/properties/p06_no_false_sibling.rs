@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::sim::evidence::{KeyEvidence, Promises, Violation};
 use crate::sim::history::value_id;
-use crate::sim::history::{Attempt, Outcome, Request};
+use crate::sim::history::{Attempt, ClientOutcome, Request};
 use crate::sim::scenario::KeyKind;
 
 const NAME: &str = "P6 no false sibling";
@@ -49,8 +49,8 @@ fn chains(
         );
         return violations.push(Violation::new(NAME, text));
     }
-    let siblings = |outcome: &Outcome| match outcome {
-        Outcome::Written { siblings, .. } => *siblings,
+    let siblings = |outcome: &ClientOutcome| match outcome {
+        ClientOutcome::Written { siblings, .. } => *siblings,
         _ => 0,
     };
     let wrote_beside = |attempt: &Attempt| siblings(&attempt.outcome) > writers.len();
@@ -66,7 +66,7 @@ fn chains(
         key.attempts.iter().any(|(_, attempt)| {
             attempt.client == **writer
                 && is_write(&attempt.request)
-                && matches!(attempt.outcome, Outcome::Written { .. })
+                && matches!(attempt.outcome, ClientOutcome::Written { .. })
         })
     };
     let expected = writers.iter().filter(wrote).count();
@@ -89,11 +89,11 @@ fn has_lost_track(key: &KeyEvidence) -> bool {
     key.attempts.iter().enumerate().any(|(at, (_, attempt))| {
         let Request::Write { value, .. } = &attempt.request else { return false };
         match attempt.outcome {
-            Outcome::Unknown => true,
-            Outcome::InDoubt(_) => !key.attempts[at + 1..].iter().any(|(_, later)| {
+            ClientOutcome::Unknown => true,
+            ClientOutcome::InDoubt(_) => !key.attempts[at + 1..].iter().any(|(_, later)| {
                 let is_retry = matches!(&later.request,
                     Request::Write { value: again, attempt, .. } if again == value && *attempt > 1);
-                is_retry && matches!(later.outcome, Outcome::Written { .. })
+                is_retry && matches!(later.outcome, ClientOutcome::Written { .. })
             }),
             _ => false,
         }

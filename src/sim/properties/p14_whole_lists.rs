@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::protocol::causality::Dot;
 use crate::sim::evidence::{Acknowledged, Evidence, KeyEvidence, Violation};
-use crate::sim::history::{Attempt, Mint, Outcome};
+use crate::sim::history::{Attempt, ClientOutcome, Mint};
 use crate::sim::scenario::KeyKind;
 
 const NAME: &str = "P14 whole lists";
@@ -19,7 +19,7 @@ pub(super) fn check(evidence: &Evidence, violations: &mut Vec<Violation>) {
     }
     for asked in &evidence.keys {
         for (number, list) in &asked.attempts {
-            let Outcome::Listed { shown, is_quorum: true } = &list.outcome else { continue };
+            let ClientOutcome::Listed { shown, is_quorum: true } = &list.outcome else { continue };
             let of_bucket = |key: &&KeyEvidence| key.plan.bucket == asked.plan.bucket;
             let wrong = evidence.keys.iter().filter(of_bucket).find_map(|key| {
                 let sure = |write: &Acknowledged<'_>| {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::storage::{BoxFuture, Cached, Space, Store, bytes_of};
 
 use super::RocksStore;
-use super::readers::Found;
+use super::readers::ValueRead;
 
 impl RocksStore {
     /// See [`Store::get_first`].
@@ -16,8 +16,8 @@ impl RocksStore {
         space: Space,
         keys: &[Bytes],
         enough: usize,
-    ) -> BoxFuture<'_, Vec<Found>> {
-        let mut found: Vec<Found> = Vec::with_capacity(keys.len());
+    ) -> BoxFuture<'_, Vec<ValueRead>> {
+        let mut found: Vec<ValueRead> = Vec::with_capacity(keys.len());
         let (mut missed, mut bytes) = (Vec::new(), 0);
         for key in keys {
             found.push(match self.get_cached(space, key) {

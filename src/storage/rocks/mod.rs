@@ -49,9 +49,9 @@ use crate::types::{FeatureLevel, Order};
 use closing::{blocking, flush};
 use monitor::Monitor;
 use open::Database;
-use options::Shared;
+use options::SharedOptions;
 use queue::{Queue, Waiting};
-use readers::{Found, HitRate, Readers, Shift, Wanted};
+use readers::{HitRate, Readers, Shift, ValueRead, Wanted};
 use record_cache::{Known, RecordCache};
 use statistics::ReadCounters;
 use tidy::Tidying;
@@ -83,7 +83,7 @@ struct Inner {
     slots: Arc<Semaphore>,
     concurrent_reads: u32,
     readers: Arc<Readers>,
-    shared: Shared,
+    shared: SharedOptions,
     writes: Arc<WriteCounters>,
     reads: ReadCounters,
     hit_rate: HitRate,
@@ -109,7 +109,7 @@ impl RocksStore {
         options: &RocksOptions,
         damaged: Option<u64>,
     ) -> Result<Self, OpenError> {
-        let shared = Shared::new(options);
+        let shared = SharedOptions::new(options);
         let (database, recovery) =
             open::open(dir, options, &shared, damaged.into_iter().collect())?;
         if let Recovery::CutShort(cause) = &recovery {
@@ -277,7 +277,7 @@ impl Inner {
     }
 
     /// Looks a key up, and caches what was found if it is a record. Blocks.
-    fn read_one(&self, database: &Database, space: Space, key: &Bytes) -> Found {
+    fn read_one(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
         let known = (space == Space::Records).then(|| self.records.get(key));
         let since = match known {
             Some(Known::Value(value)) => return Ok(value),
@@ -349,7 +349,7 @@ impl Store for RocksStore {
         }
     }
 
-    fn get_uncached(&self, space: Space, key: Bytes) -> BoxFuture<'_, Found> {
+    fn get_uncached(&self, space: Space, key: Bytes) -> BoxFuture<'_, ValueRead> {
         // Other runtimes read on threads of their own: clients' reads must not wait for threads of a low
         // priority, nor background reads for those of a high one.
         let Some(runtime) = self.inner.at_home() else {
@@ -409,7 +409,7 @@ impl Store for RocksStore {
         space: Space,
         keys: Vec<Bytes>,
         enough: usize,
-    ) -> BoxFuture<'_, Vec<Found>> {
+    ) -> BoxFuture<'_, Vec<ValueRead>> {
         self.find_first(space, &keys, enough)
     }
 

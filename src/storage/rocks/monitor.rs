@@ -67,14 +67,14 @@ pub(super) struct Monitor {
     writing_since: AtomicU64,
     /// When the monitor's own disk access in progress began; 0 if there is none.
     trying_since: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<MonitorState>,
     stopped: Condvar,
     broken: watch::Sender<Option<Broken>>,
     /// Includes those of the small file, so that an idle disk is measured too.
     pub(super) recent_syncs: RecentSyncs,
 }
 
-struct State {
+struct MonitorState {
     is_stopped: bool,
     /// Set while the store refuses writes.
     refusal: Option<Outage>,
@@ -99,7 +99,7 @@ struct Outage {
 impl Monitor {
     /// Looks at the disk for the first time.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
-        let state = State {
+        let state = MonitorState {
             is_stopped: false,
             refusal: None,
             is_suspect: false,
@@ -310,7 +310,7 @@ impl Monitor {
         self.opened.elapsed().as_millis() as u64 + 1
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MonitorState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

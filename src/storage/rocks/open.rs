@@ -22,7 +22,7 @@ use crate::storage::{Broken, EngineError, OpenError, Space};
 use super::log_format;
 use super::marker;
 use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
-use super::options::{self, RocksOptions, Shared};
+use super::options::{self, RocksOptions, SharedOptions};
 use super::salvage::{self, DOUBTS_FILE};
 
 /// How much of the log a start could replay.
@@ -98,7 +98,7 @@ impl Database {
 pub(super) fn open(
     dir: &Path,
     options: &RocksOptions,
-    shared: &Shared,
+    shared: &SharedOptions,
     mut damaged: BTreeSet<u64>,
 ) -> Result<(Database, Recovery), OpenError> {
     create_durably(dir).map_err(|error| io_error(dir, &error))?;
@@ -144,7 +144,7 @@ enum Merging {
 fn open_with_log(
     dir: &Path,
     options: &RocksOptions,
-    shared: &Shared,
+    shared: &SharedOptions,
     merging: Merging,
 ) -> Result<Result<Database, rocksdb::Error>, OpenError> {
     let open = |mode| open_with(dir, options, shared, (mode, merging));
@@ -238,7 +238,7 @@ fn is_number(text: &str) -> bool {
 fn open_with(
     dir: &Path,
     options: &RocksOptions,
-    shared: &Shared,
+    shared: &SharedOptions,
     (recovery, merging): (DBRecoveryMode, Merging),
 ) -> Result<Database, rocksdb::Error> {
     let families = Space::ALL.map(|space| {

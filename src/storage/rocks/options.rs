@@ -76,7 +76,7 @@ impl RocksOptions {
 }
 
 /// What all column families share.
-pub(super) struct Shared {
+pub(super) struct SharedOptions {
     pub(super) block_cache: Cache,
     memtables: WriteBufferManager,
     /// At which size a memtable becomes a file.
@@ -85,7 +85,7 @@ pub(super) struct Shared {
     file_bytes: u64,
 }
 
-impl Shared {
+impl SharedOptions {
     pub(super) fn new(options: &RocksOptions) -> Self {
         // Stalling is left to the per-family limits: a stall by the budget would block the writer
         // even where only one cold family is due for a flush.
@@ -110,7 +110,7 @@ fn drawn_around(bytes: usize) -> usize {
 /// Options of the database as a whole.
 pub(super) fn database(
     options: &RocksOptions,
-    shared: &Shared,
+    shared: &SharedOptions,
     recovery: DBRecoveryMode,
 ) -> Options {
     let mut db = Options::default();
@@ -176,7 +176,7 @@ pub(super) const fn is_seldom_read(space: Space) -> bool {
 pub(super) const MOST_SORTED: u64 = 1 << 17;
 
 /// Options of one space's column family.
-pub(super) fn family(space: Space, shared: &Shared) -> Options {
+pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {
     let mut family = Options::default();
     family.set_block_based_table_factory(&table(shared));
     family.set_write_buffer_size(shared.memtable_bytes);
@@ -223,7 +223,7 @@ pub(super) fn begin_with_bucket(key: &[u8]) -> Option<&[u8]> {
     Some(&key[..=VNODE_PREFIX_BYTES + bucket])
 }
 
-fn table(shared: &Shared) -> BlockBasedOptions {
+fn table(shared: &SharedOptions) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&shared.block_cache);
     // That of release 0.1.0, which takes a newer one for damage.

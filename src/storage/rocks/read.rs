@@ -221,7 +221,7 @@ mod tests {
     use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
     use super::super::open::open;
-    use super::super::options::{RocksOptions, Shared};
+    use super::super::options::{RocksOptions, SharedOptions};
     use super::*;
     use crate::storage::schema::{bucket_range, record_key};
     use crate::types::{Bucket, Key, KeyPath, PartitionId, ReplicationFactor, VnodeId};
@@ -230,7 +230,7 @@ mod tests {
     fn a_bucket_is_listed_without_most_of_the_large_values_beside_it() {
         const VNODES: u32 = 24;
         let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
-        let shared = Shared::new(&options);
+        let shared = SharedOptions::new(&options);
         let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
         let vnode = |partition| VnodeId {
             table: ReplicationFactor::new(3).expect("a factor"),

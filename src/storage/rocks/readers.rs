@@ -53,23 +53,23 @@ impl HitRate {
 }
 
 /// What a read found.
-pub(super) type Found = Result<Option<Bytes>, ReadError>;
+pub(super) type ValueRead = Result<Option<Bytes>, ReadError>;
 
 /// A key that somebody waits for.
 pub(super) struct Wanted {
     pub(super) space: Space,
     pub(super) key: Bytes,
-    pub(super) done: oneshot::Sender<Found>,
+    pub(super) done: oneshot::Sender<ValueRead>,
 }
 
 /// The reads that wait, and the threads that serve them.
 #[derive(Default)]
 pub(super) struct Readers {
-    state: Mutex<State>,
+    state: Mutex<ReadersState>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReadersState {
     waiting: VecDeque<Wanted>,
     /// Threads that were called and have not ended.
     called: usize,
@@ -79,7 +79,7 @@ struct State {
     is_slow: bool,
 }
 
-impl State {
+impl ReadersState {
     /// Whether one more thread is worth waking. If so, it counts as called.
     fn calls(&mut self) -> bool {
         let coming = self.called - self.reading;
@@ -109,7 +109,7 @@ impl Readers {
     }
 
     /// Nothing panics under the lock half way through a change.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ReadersState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -172,13 +172,16 @@ mod tests {
 
     const QUICK: Duration = Duration::ZERO;
 
-    fn wanted() -> (Wanted, oneshot::Receiver<Found>) {
+    fn wanted() -> (Wanted, oneshot::Receiver<ValueRead>) {
         let (done, found) = oneshot::channel();
         (Wanted { space: Space::Records, key: Bytes::new(), done }, found)
     }
 
     /// Queues this many reads. Returns the shifts to run, and the receivers of the answers.
-    fn push(readers: &Arc<Readers>, reads: usize) -> (Vec<Shift>, Vec<oneshot::Receiver<Found>>) {
+    fn push(
+        readers: &Arc<Readers>,
+        reads: usize,
+    ) -> (Vec<Shift>, Vec<oneshot::Receiver<ValueRead>>) {
         let (wanted, waiting): (Vec<_>, Vec<_>) = (0..reads).map(|_| wanted()).unzip();
         (wanted.into_iter().filter_map(|wanted| readers.push(wanted)).collect(), waiting)
     }

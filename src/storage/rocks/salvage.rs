@@ -25,7 +25,7 @@ use crate::storage::{Doubtful, EngineError, OpenError, Space, frame};
 use super::manifest::{self, Removed};
 use super::monitor;
 use super::open::{Database, io_error, sync_dir};
-use super::options::{self, Shared};
+use super::options::{self, SharedOptions};
 use super::readable::Readable;
 
 /// Holds the ranges that are doubtful.
@@ -38,7 +38,7 @@ const NEW_FILE: &str = "salvaged";
 
 /// A [`Doubtful`] range as it is kept.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct KeptDoubt {
     space: String,
     first: Bytes,
     last: Bytes,
@@ -49,7 +49,7 @@ struct Kept {
 pub(super) fn replace(
     dir: &Path,
     database: Database,
-    shared: &Shared,
+    shared: &SharedOptions,
     damaged: BTreeSet<u64>,
 ) -> Result<(), OpenError> {
     clear(dir).map_err(|error| io_error(dir, &error))?;
@@ -122,7 +122,7 @@ pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
 }
 
 /// Removes a file that keeps the database from being opened at all: nothing of it can be read.
-pub(super) fn give_up(dir: &Path, shared: &Shared, number: u64) -> Result<(), OpenError> {
+pub(super) fn give_up(dir: &Path, shared: &SharedOptions, number: u64) -> Result<(), OpenError> {
     let mut lenient = Options::default();
     lenient.set_paranoid_checks(false);
     let families = Space::ALL
@@ -178,7 +178,7 @@ fn number_of(file: &LiveFile) -> Option<u64> {
 fn save(
     dir: &Path,
     database: &Database,
-    shared: &Shared,
+    shared: &SharedOptions,
     doubt: &Doubtful,
 ) -> Result<BTreeSet<u64>, OpenError> {
     let failed = |error: rocksdb::Error| engine_error(dir, &error);
@@ -214,12 +214,12 @@ fn save(
 fn note(dir: &Path, more: Vec<Doubtful>) -> io::Result<()> {
     let mut doubts = doubts(dir)?;
     doubts.extend(more.into_iter().filter(|doubt| !doubts.contains(doubt)).collect::<Vec<_>>());
-    let keep = |doubt: Doubtful| Kept {
+    let keep = |doubt: Doubtful| KeptDoubt {
         space: doubt.space.name().into(),
         first: doubt.first,
         last: doubt.last,
     };
-    let kept: Vec<Kept> = doubts.into_iter().map(keep).collect();
+    let kept: Vec<KeptDoubt> = doubts.into_iter().map(keep).collect();
     let (path, new) = (dir.join(DOUBTS_FILE), dir.join(DOUBTS_FILE).with_extension("dbtmp"));
     let mut file = File::create(&new)?;
     file.write_all(&frame::encode(DOUBTS_FORMAT, &kept))?;
@@ -234,8 +234,8 @@ pub(super) fn doubts(dir: &Path) -> io::Result<Vec<Doubtful>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         stored => stored?,
     };
-    let kept: Vec<Kept> = frame::decode(&stored, DOUBTS_FORMAT).map_err(io::Error::other)?;
-    let doubt = |kept: Kept| {
+    let kept: Vec<KeptDoubt> = frame::decode(&stored, DOUBTS_FORMAT).map_err(io::Error::other)?;
+    let doubt = |kept: KeptDoubt| {
         let space = Space::ALL.into_iter().find(|space| space.name() == kept.space)?;
         Some(Doubtful { space, first: kept.first, last: kept.last })
     };

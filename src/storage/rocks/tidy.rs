@@ -190,14 +190,14 @@ mod tests {
     use std::fs;
 
     use super::super::open::open;
-    use super::super::options::{RocksOptions, Shared};
+    use super::super::options::{RocksOptions, SharedOptions};
     use super::*;
 
     /// A read that ends at the wrong moment keeps the files as well.
     #[test]
     fn replaced_files_are_deleted_without_another_write() {
         let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
-        let shared = Shared::new(&options);
+        let shared = SharedOptions::new(&options);
         let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
         let (db, records) = (database.db(), database.family(Space::Records));
         db.disable_file_deletions().expect("it can be asked for");

@@ -9,7 +9,7 @@ mod values;
 use anyhow::Context as _;
 
 use self::values::Values;
-use super::reading::{Entries, Found};
+use super::reading::{Entries, FoundEntry};
 use super::source::Input;
 
 /// The entries of a JSON file. With `keys`, each object becomes a value, and these fields make up its key. Without, each
@@ -21,6 +21,6 @@ pub(super) fn entries(input: Input, keys: &[String]) -> Entries {
         let entry =
             if names.is_empty() { keys::entry(&text) } else { documents::entry(&text, &names) };
         let entry = entry.with_context(|| place.to_string())?;
-        Ok(Found { entry, place, sent_bytes: text.len(), is_trimmed: false })
+        Ok(FoundEntry { entry, place, sent_bytes: text.len(), is_trimmed: false })
     }))
 }

@@ -12,7 +12,7 @@ use csv::StringRecord;
 use serde_json::{Map, Value};
 
 use super::place::Place;
-use super::reading::{Entries, Found, KEY_SEPARATOR};
+use super::reading::{Entries, FoundEntry, KEY_SEPARATOR};
 use crate::cli::dump::Entry;
 use crate::cli::exit::WrongUsage;
 
@@ -132,7 +132,7 @@ fn trim(cell: &str) -> &str {
     cell.trim_matches(|character: char| character.is_whitespace() || character == '\0')
 }
 
-fn entry(header: &Header, row: &Row) -> anyhow::Result<Found> {
+fn entry(header: &Header, row: &Row) -> anyhow::Result<FoundEntry> {
     let mut object = Map::new();
     let mut is_trimmed = false;
     for (at, cell) in row.cells.iter().enumerate() {
@@ -150,5 +150,5 @@ fn entry(header: &Header, row: &Row) -> anyhow::Result<Found> {
     // Each quote of the JSON gets a backslash.
     let sent_bytes = 2 * json.len();
     let entry = Entry { key, json: Some(json), ..Entry::default() };
-    Ok(Found { entry, place: row.place, sent_bytes, is_trimmed })
+    Ok(FoundEntry { entry, place: row.place, sent_bytes, is_trimmed })
 }

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::cli::dump::Entry;
 use crate::cli::import::place::Place;
-use crate::cli::import::reading::Found;
+use crate::cli::import::reading::FoundEntry;
 
 /// What a node was asked for: the path of each request, and its body.
 type Asked = Arc<Mutex<Vec<(String, String)>>>;
@@ -42,7 +42,8 @@ async fn write(client: Client, entries: &[&str]) -> anyhow::Result<()> {
     for (line, entry) in (1..).zip(entries) {
         let entry: Entry = serde_json::from_str(entry)?;
         let key = entry.name()?;
-        let found = Found { entry, place: Place::Line(line), sent_bytes: 0, is_trimmed: false };
+        let found =
+            FoundEntry { entry, place: Place::Line(line), sent_bytes: 0, is_trimmed: false };
         writes.insert(key, Write::all_of(found, line, OffsetDateTime::UNIX_EPOCH)?);
     }
     writer.write(Batch { writes, ..Batch::default() }).await

@@ -9,7 +9,7 @@ use std::thread::sleep;
 use tempfile::TempDir;
 
 use super::super::super::open::open;
-use super::super::super::options::{RocksOptions, Shared};
+use super::super::super::options::{RocksOptions, SharedOptions};
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -67,7 +67,7 @@ fn after_a_full_disk_a_compaction_that_frees_space_is_possible_again() {
         return eprintln!("SKIPPED: a small disk can only be mounted by root");
     };
     let options = RocksOptions { memtable_bytes: 8 * MIB, ..RocksOptions::default() };
-    let (dir, shared) = (disk.0.path().join("data"), Shared::new(&options));
+    let (dir, shared) = (disk.0.path().join("data"), SharedOptions::new(&options));
     let (database, _) = open(&dir, &options, &shared, BTreeSet::new()).expect("it opens");
     hold(&database, true);
     let meta = database.family(Space::Meta);

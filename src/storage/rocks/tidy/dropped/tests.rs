@@ -7,7 +7,7 @@ use proptest::sample::subsequence;
 use tempfile::TempDir;
 
 use super::super::super::open::open;
-use super::super::super::options::{RocksOptions, Shared};
+use super::super::super::options::{RocksOptions, SharedOptions};
 use super::*;
 
 fn file(level: i32, first: u8, last: u8) -> LiveFile {
@@ -72,7 +72,7 @@ fn key(vnode: u8, number: u32) -> Vec<u8> {
 /// A database with several levels of small files, in which four vnodes were written twice.
 fn written() -> (TempDir, Database) {
     let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
-    let shared = Shared::new(&options);
+    let shared = SharedOptions::new(&options);
     let (database, _) = open(dir.path(), &options, &shared, BTreeSet::new()).expect("it opens");
     let records = database.family(Space::Records);
     let small = [("target_file_size_base", "8192"), ("max_bytes_for_level_base", "32768")];
