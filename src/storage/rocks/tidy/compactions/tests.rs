@@ -81,6 +81,7 @@ fn after_a_full_disk_a_compaction_that_frees_space_is_possible_again() {
     write(&database, 1);
     assert!(!all(), "RocksDB counts what is deleted, too");
     end_caution(&database);
+    #[expect(clippy::disallowed_methods, reason = "RocksDB's threads run in real time")]
     let is_done = (0..20).any(|_| {
         sleep(Duration::from_millis(500));
         all()
