@@ -11,7 +11,7 @@ use super::disk::{DiskFaults, Ending};
 use super::scenario::{Fault, PlannedFault};
 use super::world::{World, address};
 use crate::config::Settings;
-use crate::node::StartError;
+use crate::node::{Phase, StartError};
 use crate::peer::PeerAddress;
 use crate::storage::{MemoryStore, Space};
 use crate::types::STARTS_SINCE;
@@ -270,12 +270,15 @@ impl Making<'_> {
 
     async fn start_copy(&self, node: usize) {
         let (world, original) = (self.world, &self.world.machines[node]);
-        let serves = || original.running().is_some_and(|running| running.serving().is_some());
+        let phase = || Some(original.running()?.node()?.phase().borrow().clone());
         let aside = self.new_address();
-        let Some(copy) = original.copied(aside.clone()).filter(|_| serves()) else { return };
+        let serves = phase() == Some(Phase::Serving);
+        let Some(copy) = original.copied(aside.clone()).filter(|_| serves) else { return };
         let settings = Settings { advertise_peer: aside, ..world.settings(node) };
         let started = copy.start(settings, &world.common).await;
-        if !matches!(started, Err(StartError::Duplicate(_))) && serves() {
+        // The original refuses requests once a copy has taken its place.
+        let was_there = matches!(phase(), Some(Phase::Serving | Phase::Refusing(_)));
+        if !matches!(started, Err(StartError::Duplicate(_))) && was_there {
             let text = format!("a copy of {} was let in beside it: {started:?}", original.name);
             world.observer.miscounted(text);
         }
