@@ -36,8 +36,8 @@ impl Coordinator {
             (Err(error), _) => return vec![Err(error); gets.len()],
         };
         let _serving = self.runtime.clients.serve();
-        let level =
-            self.runtime.instruments.has(PlantedBug::AgreementAssumed).then_some(Level::One);
+        let assumes_agreement = self.runtime.instruments.has(PlantedBug::AgreementAssumed);
+        let level = assumes_agreement.then_some(Level::One);
         let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(gets.len());
         let prepare = |get| self.reading_for(&layout, get, level).map(|it| readings.push(it));
         let prepared: Vec<Result<(), OperationError>> = gets.iter().map(prepare).collect();
@@ -49,7 +49,10 @@ impl Coordinator {
             let answer = prepared.and_then(|()| {
                 let reading = readings.next().expect("it was prepared");
                 share = std::mem::take(&mut reading.share);
-                let found = reading.take_outcome()?;
+                let mut found = reading.take_outcome()?;
+                if assumes_agreement {
+                    found.reached.acks.required = found.reached.acks.n;
+                }
                 let bytes = found.finished.merged.value_bytes();
                 small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
                 self.answer(&layout, get, found, &mut share)

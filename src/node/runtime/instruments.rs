@@ -68,7 +68,7 @@ pub enum PlantedBug {
     KeyForgotten,
     /// A list reads a key on which replicas differ from one of them.
     DifferingKeyReadOnce,
-    /// A batch answers with this node's records whatever other replicas hold.
+    /// A batch reads one replica, and reports that all replicas agree.
     AgreementAssumed,
     /// Lists skip a run of deleted keys though one of them was written since.
     DeletedRunKept,
