@@ -57,11 +57,17 @@ pub enum Space {
     Deletes,
     /// Keys whose record was damaged and has not been replaced yet.
     Quarantine,
+    /// The latest change of each key, in buckets that list their changes.
+    Changes,
+    /// The state of exact buckets: values, receipts and indexes.
+    Exact,
+    /// The logs of exact buckets, and the votes of their members.
+    Log,
 }
 
 impl Space {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::Meta,
         Self::Records,
         Self::Vnodes,
@@ -69,7 +75,19 @@ impl Space {
         Self::Trees,
         Self::Deletes,
         Self::Quarantine,
+        Self::Changes,
+        Self::Exact,
+        Self::Log,
     ];
+
+    /// The feature level that a store has to [require](Store::require) before this space takes writes. Until then the
+    /// space reads as empty.
+    pub const fn since(self) -> FeatureLevel {
+        match self {
+            Self::Changes | Self::Exact | Self::Log => FeatureLevel::new(2),
+            _ => FeatureLevel::new(0),
+        }
+    }
 
     /// The name on disk, which never changes.
     pub const fn name(self) -> &'static str {
@@ -81,6 +99,9 @@ impl Space {
             Self::Trees => "trees",
             Self::Deletes => "deletes",
             Self::Quarantine => "quarantine",
+            Self::Changes => "changes",
+            Self::Exact => "exact",
+            Self::Log => "log",
         }
     }
 }

@@ -114,6 +114,8 @@ impl Doubts {
                     );
                 }
                 Space::Meta | Space::Trees | Space::Deletes => {}
+                Space::Changes => {}
+                Space::Exact | Space::Log => {}
             }
         }
         Ok(())

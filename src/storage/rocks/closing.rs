@@ -2,7 +2,7 @@
 
 use super::RocksStore;
 use super::open::Database;
-use crate::storage::{CommitError, EngineError, Space};
+use crate::storage::{CommitError, EngineError};
 use rocksdb::FlushOptions;
 use std::sync::TryLockError;
 
@@ -15,7 +15,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 }
 
 pub(super) fn flush(database: &Database) -> Result<(), CommitError> {
-    let families = Space::ALL.map(|space| database.family(space));
+    let families = database.families();
     database
         .db()
         .flush_wal(true)

@@ -5,8 +5,8 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use rocksdb::DBRecoveryMode::{
@@ -42,8 +42,11 @@ pub(super) const CUT_SHORT_FILE: &str = "CUT_SHORT";
 
 /// Data that is kept with an open database.
 pub(super) struct Families<'a> {
-    /// The handles, in the order of [`Space::ALL`].
-    handles: [Arc<BoundColumnFamily<'a>>; Space::ALL.len()],
+    /// The handles, in the order of [`Space::ALL`]. A space gets its column family with its feature level, because
+    /// older releases refuse a directory that has one.
+    handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
+    /// Holds nothing, and is read in place of a column family that is not there yet.
+    empty: Arc<BoundColumnFamily<'a>>,
     /// How many entries of unsorted memtables reads have sorted since they last had one flushed.
     sorted: AtomicU64,
     /// RocksDB was told to start no compactions by itself.
@@ -58,7 +61,7 @@ self_cell! {
     /// An open database with the handles of its column families, looked up once.
     pub(super) struct Database {
         owner: DB,
-        #[covariant]
+        #[not_covariant]
         dependent: Families,
     }
 }
@@ -69,27 +72,54 @@ impl Database {
     }
 
     pub(super) fn family(&self, space: Space) -> &Arc<BoundColumnFamily<'_>> {
-        &self.borrow_dependent().handles[space as usize]
+        self.with_dependent(|_, it| it.handles[space as usize].get().unwrap_or(&it.empty))
+    }
+
+    /// The spaces that have a column family.
+    pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
+        let is_there = |space: &Space| {
+            self.with_dependent(|_, it| it.handles[*space as usize].get().is_some())
+        };
+        Space::ALL.into_iter().filter(is_there)
+    }
+
+    /// The column families of all spaces.
+    pub(super) fn families(&self) -> Vec<&Arc<BoundColumnFamily<'_>>> {
+        self.spaces().map(|space| self.family(space)).collect()
+    }
+
+    /// Creates the column family of a space, unless it is there.
+    pub(super) fn add(&self, space: Space, shared: &SharedOptions) -> Result<(), rocksdb::Error> {
+        self.with_dependent(|db, it| {
+            if db.cf_handle(space.name()).is_none() {
+                let mut family = options::family(space, shared);
+                family.set_disable_auto_compactions(it.is_held.load(Ordering::Relaxed));
+                db.create_cf(space.name(), &family)?;
+            }
+            let handle = || db.cf_handle(space.name()).expect("it was created");
+            it.handles[space as usize].get_or_init(handle);
+            Ok(())
+        })
     }
 
     /// See [`Families::damaged`].
     pub(super) fn damaged(&self) -> &Arc<ArcSwapOption<Broken>> {
-        &self.borrow_dependent().damaged
+        self.with_dependent(|_, it| &it.damaged)
     }
 
     /// See [`Families::is_held`].
     pub(super) fn is_held(&self) -> &AtomicBool {
-        &self.borrow_dependent().is_held
+        self.with_dependent(|_, it| &it.is_held)
     }
 
     /// See [`Families::deleted_ranges`].
     pub(super) fn deleted_ranges(&self) -> &AtomicU64 {
-        &self.borrow_dependent().deleted_ranges
+        self.with_dependent(|_, it| &it.deleted_ranges)
     }
 
     /// See [`Families::sorted`].
     pub(super) fn sorted(&self) -> &AtomicU64 {
-        &self.borrow_dependent().sorted
+        self.with_dependent(|_, it| &it.sorted)
     }
 }
 
@@ -241,23 +271,22 @@ fn open_with(
     shared: &SharedOptions,
     (recovery, merging): (DBRecoveryMode, Merging),
 ) -> Result<Database, rocksdb::Error> {
-    let families = Space::ALL.map(|space| {
+    let (level, markers) = marker::known_in(dir);
+    let families = Space::ALL.into_iter().filter(|space| space.since() <= level).map(|space| {
         let mut family = options::family(space, shared);
         family.set_disable_auto_compactions(merging == Merging::Held);
         ColumnFamilyDescriptor::new(space.name(), family)
     });
     // RocksDB demands this one.
     let unused = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options::unused());
-    let families = families.into_iter().chain([unused]).chain(marker::known_in(dir));
+    let families = families.chain([unused]).chain(markers);
     let database = options::database(options, shared, recovery);
     let db = DB::open_cf_descriptors(&database, dir, families)?;
     Ok(Database::new(db, |db| {
-        let handle = |space: Space| {
-            db.cf_handle(space.name()).expect("opened with a column family for each space")
-        };
-        let handles = Space::ALL.map(handle);
+        let handle = |space: Space| db.cf_handle(space.name()).map(OnceLock::from);
         Families {
-            handles,
+            handles: Space::ALL.map(|space| handle(space).unwrap_or_default()),
+            empty: db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("opened above"),
             sorted: AtomicU64::default(),
             is_held: AtomicBool::new(merging == Merging::Held),
             deleted_ranges: AtomicU64::default(),

@@ -76,6 +76,7 @@ impl RocksOptions {
 }
 
 /// What all column families share.
+#[derive(Clone)]
 pub(super) struct SharedOptions {
     pub(super) block_cache: Cache,
     memtables: WriteBufferManager,

@@ -125,7 +125,8 @@ pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
 pub(super) fn give_up(dir: &Path, shared: &SharedOptions, number: u64) -> Result<(), OpenError> {
     let mut lenient = Options::default();
     lenient.set_paranoid_checks(false);
-    let families = Space::ALL
+    let (level, _) = super::marker::known_in(dir);
+    let families = (Space::ALL.into_iter().filter(|space| space.since() <= level))
         .map(|space| ColumnFamilyDescriptor::new(space.name(), options::family(space, shared)));
     let live = DB::open_cf_descriptors_read_only(&lenient, dir, families, false)
         .and_then(|database| database.live_files())

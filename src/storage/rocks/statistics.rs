@@ -91,7 +91,7 @@ fn bytes_of_levels(levels: &str, other: u64) -> (u64, u64) {
 }
 
 fn sum(database: &Database, name: &PropName) -> u64 {
-    Space::ALL.iter().map(|space| property(database, *space, name)).sum()
+    database.spaces().map(|space| property(database, space, name)).sum()
 }
 
 /// A figure that the engine lacks is shown as 0: metrics must not fail.

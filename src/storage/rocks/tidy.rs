@@ -163,7 +163,7 @@ fn give_back(database: &Database, before: u64) -> u64 {
     }
     let mut options = FlushOptions::default();
     options.set_wait(false);
-    let families = Space::ALL.map(|space| database.family(space));
+    let families = database.families();
     if let Err(error) = database.db().flush_cfs_opt(&families, &options) {
         tracing::warn!(%error, "the space of deleted data can't be given back yet");
     }

@@ -250,6 +250,21 @@ fn a_column_family_that_this_release_lacks_is_of_a_newer_one() {
 }
 
 #[tokio::test]
+async fn a_space_has_no_column_family_before_its_feature_level() {
+    let dir = tempfile::tempdir().expect("room");
+    for level in [1, 2].map(FeatureLevel::new) {
+        let store = open(dir.path(), Durability::Sync);
+        store.require(level).await.expect("healthy");
+        store.close().await.expect("healthy");
+        let families = rocksdb::DB::list_cf(&rocksdb::Options::default(), dir.path());
+        let families = families.expect("readable");
+        for space in crate::storage::Space::ALL {
+            assert_eq!(families.contains(&space.name().into()), space.since() <= level);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_directory_that_needs_this_release_still_opens_with_it() {
     let dir = tempfile::tempdir().expect("room");
     for _ in 0..2 {

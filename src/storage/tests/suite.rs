@@ -58,6 +58,8 @@ async fn get_returns_what_was_put_and_nothing_after_a_delete(store: Arc<dyn Stor
 }
 
 async fn the_changes_of_a_batch_apply_in_order_and_in_all_spaces(store: Arc<dyn Store>) {
+    assert_eq!(store.get(Space::Exact, "k".into()).await, Ok(None));
+    store.require(crate::types::Release::THIS.level).await.expect("healthy");
     let mut batch = Batch::new();
     for space in Space::ALL {
         batch.put(space, "k", space.name());

@@ -36,7 +36,7 @@ pub(super) fn hold(database: &Database, is_held: bool) {
         return;
     }
     let options = [("disable_auto_compactions", if is_held { "true" } else { "false" })];
-    for space in Space::ALL {
+    for space in database.spaces() {
         // RocksDB applies an option before it writes the file with all options, for which a full disk has no room.
         if let Err(error) = database.db().set_options_cf(database.family(space), &options) {
             tracing::debug!(%error, space = space.name(), "the options can't be written");

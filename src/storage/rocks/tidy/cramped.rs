@@ -94,13 +94,13 @@ impl Cramped {
 
 /// Compacts one data file after the other into the last level, as long as `goes_on`. Returns whether all went well.
 fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
-    let families = Space::ALL.map(|space| database.family(space));
+    let families = database.families();
     if let Err(error) = database.db().flush_cfs_opt(&families, &FlushOptions::default()) {
         tracing::warn!(%error, "the space of deleted data can't be freed yet");
         return false;
     }
     let mut is_well = true;
-    for space in Space::ALL {
+    for space in database.spaces() {
         let mut merged = BTreeSet::new();
         while let Some(file) = next_to_merge(database, space, &merged) {
             // Files of level 0 overlap, so its first key is enough to have them all compacted.
