@@ -1,5 +1,8 @@
 //! Plain and conditional writes of many clients, which meet at each key's first live replica.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
@@ -78,4 +81,23 @@ async fn a_write_that_is_sent_again_through_another_node_has_no_second_effect() 
     cluster.ask(2, reused).await.expect_problem(422, "idempotency-key-reused");
     let bad = Request::put(target, "x").header("Idempotency-Key", "two words");
     cluster.ask(0, bad).await.expect_problem(400, "invalid-request");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn conditional_writes_succeed_while_a_node_is_paused() {
+    let cluster = Cluster::start(3).await;
+    let target = |key: usize| format!("/v1/kv/paused/{key}?timeout=15s");
+    for key in 0..30 {
+        cluster.ask(0, Request::put(target(key), "old")).await.expect(204);
+    }
+    cluster.pause(2);
+    // A node that has responded a moment ago gets writes without a probe.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let write = |key| cluster.ask(0, Request::put(target(key), "new").header("If-Match", "*"));
+    let written = join_all((0..30).map(write)).await;
+    cluster.resume(2);
+    for (key, response) in written.into_iter().enumerate() {
+        response.expect(204);
+        assert_eq!(cluster.ask(1, Request::get(target(key))).await.expect(200).text(), "new");
+    }
 }

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 /// How many answers the p95 covers.
 const WINDOW: usize = 128;
 
@@ -16,9 +18,10 @@ const REFRESH: usize = 32;
 const INITIAL: Duration = Duration::from_millis(20);
 const LEAST: Duration = Duration::from_millis(1);
 
-/// The recent p95 of one peer's answers to reads.
+/// The recent p95 of one peer's answers to reads, and the time of its last response.
 #[derive(Debug)]
 pub struct Latency {
+    responded: Mutex<Option<Instant>>,
     window: Mutex<Window>,
     p95_us: AtomicU64,
 }
@@ -32,11 +35,23 @@ struct Window {
 impl Default for Latency {
     fn default() -> Self {
         let window = Window { samples_us: [0; WINDOW], count: 0 };
-        Self { window: Mutex::new(window), p95_us: AtomicU64::new(INITIAL.as_micros() as u64) }
+        let p95_us = AtomicU64::new(INITIAL.as_micros() as u64);
+        Self { responded: Mutex::default(), window: Mutex::new(window), p95_us }
     }
 }
 
 impl Latency {
+    /// The peer has responded to a call of any kind.
+    pub fn note_response(&self, at: Instant) {
+        *self.responded.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+    }
+
+    /// Whether the peer's last response is at most this old.
+    pub fn has_responded_within(&self, age: Duration) -> bool {
+        let responded = *self.responded.lock().unwrap_or_else(PoisonError::into_inner);
+        responded.is_some_and(|at| at.elapsed() <= age)
+    }
+
     /// An answer took this long.
     pub fn record(&self, took: Duration) {
         let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);

@@ -258,6 +258,7 @@ impl Peers {
         let took = begun.elapsed();
         let outcome = match &reply {
             Ok(_) => {
+                peer.latency.note_response(begun + took);
                 if name == "read" {
                     peer.latency.record(took);
                 }

@@ -9,7 +9,9 @@ use tokio::time::Instant;
 use super::world::{World, address, id, path, terms, values_of};
 use crate::node::operation::{Service, Write};
 use crate::protocol::causality::{Content, Intent, Value};
-use crate::protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
+use crate::protocol::operation::{
+    Condition, Mutation, OperationError, ReplicaOutcome, Seen, WriteAnswer,
+};
 use crate::storage::CommitFault;
 use crate::types::{KeyPath, Level, Lifespan, NodeId};
 
@@ -93,6 +95,36 @@ async fn plain_writes_go_on_at_once_when_the_replica_that_gives_turns_is_lost() 
     let writes = keys.iter().enumerate().map(|(i, key)| world.put(i % 2 + 2, key, "v").ok());
     join_all(writes).await;
     assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_replica_takes_over_conditional_writes_when_the_first_one_hangs() {
+    for size in [3, 5] {
+        let world = World::new(size).started().await;
+        world.settle().await;
+        let keys: Vec<KeyPath> = (0..60).map(|i| path("b", &format!("key-{i}"))).collect();
+        world.network.isolate(&address(1));
+        let begun = Instant::now();
+        let claim = |key| world.put(2, key, "v").only_if(Condition::NothingLive).ok();
+        join_all(keys.iter().map(claim)).await;
+        assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_forwarded_write_blames_only_the_replica_that_was_asked() {
+    let world = World::new(5).started().await;
+    world.settle().await;
+    let keys: Vec<KeyPath> = (0..60).map(|i| path("b", &format!("key-{i}"))).collect();
+    world.network.isolate(&address(1));
+    let written = join_all(keys.iter().map(|key| world.put(2, key, "v").send())).await;
+    let errors: Vec<OperationError> = written.into_iter().filter_map(Result::err).collect();
+    assert!(!errors.is_empty(), "node 2 forwards some of the writes to node 1");
+    for error in errors {
+        let OperationError::Timeout { reached, .. } = &error else { panic!("{error:?}") };
+        let asked = reached.replicas.iter().filter(|it| it.outcome != ReplicaOutcome::NotSent);
+        assert_eq!(asked.map(|it| &it.node).collect::<Vec<_>>(), [&id(1)]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

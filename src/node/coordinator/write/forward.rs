@@ -213,7 +213,7 @@ impl WriteGroup {
 }
 
 impl Writing {
-    fn minter(&self) -> &Arc<Peer> {
+    pub(super) fn minter(&self) -> &Arc<Peer> {
         self.set.peer(self.search.minter.expect("a minter is chosen first"))
     }
 
@@ -272,12 +272,10 @@ fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
     }
 }
 
-/// The minter may have sent the write to all other replicas before its answer was lost.
+/// The error for a write whose minter did not respond. This node has asked no other replica.
 fn maybe_begun(writing: &Writing) -> WriteOutcome {
     let (set, mut reports) = (&writing.set, writing.reports());
-    for replica in set.indices().filter(|replica| set.is_up(*replica)) {
-        reports.set(replica, ReplicaOutcome::Timeout);
-    }
+    reports.set(writing.search.minter.expect("a minter is chosen first"), ReplicaOutcome::Timeout);
     let reached = reports.reached(set, 0, writing.required());
     Err(begun(OperationError::Timeout { reached, maybe_applied: true, context: None }))
 }

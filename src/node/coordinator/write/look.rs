@@ -33,7 +33,7 @@ type TurnCalls = Calls<(usize, ReplicaIndex)>;
 
 impl WriteGroup {
     /// The terms for a step that leaves half of the time to the steps after it.
-    fn half_time(&self) -> CallTerms {
+    pub(super) fn half_time(&self) -> CallTerms {
         let now = Instant::now();
         let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;
         CallTerms { deadline, ..self.terms.clone() }

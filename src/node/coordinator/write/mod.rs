@@ -3,7 +3,7 @@
 //! ```text
 //!                 ┌─ here ──────▶ turns ─▶ read ─▶ mint ─▶ replicate
 //! choose minters ─┤
-//!                 └─ elsewhere ─▶ forward
+//!                 └─ elsewhere ─▶ probe ─▶ forward
 //! ```
 //!
 //! Writes pass these steps as a [`WriteGroup`], with one message for each node and one commit. A write that can't go on
@@ -17,6 +17,7 @@ mod forward;
 mod group;
 mod look;
 mod mint;
+mod probe;
 mod replicate;
 mod retried;
 
@@ -153,6 +154,8 @@ impl WriteGroup {
         let work: BoxFuture<'static, ()> = match self.writes[0].is_minted_here() {
             true => Box::pin(async move { self.write_here().await }),
             false => Box::pin(async move {
+                self.probe_minter().await;
+                self.part_with_setbacks();
                 self.forward().await;
                 self.part_with_setbacks();
             }),

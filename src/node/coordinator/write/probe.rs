@@ -1,0 +1,54 @@
+//! Makes sure that a minter responds before a write is sent to it (correctness, section 2, "Writes meet").
+//!
+//! A write that was sent to a hanging replica must go to no other one, because the first may still mint it. A probe is
+//! only a read, so the next replica can take over if the probe gets no response.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::coordinator::write::group::WriteGroup;
+use crate::node::reach::Calls;
+use crate::peer::messages::{Part, Request};
+use crate::protocol::operation::ReplicaOutcome;
+
+/// A minter that has responded within this time is not probed, so a busy node sends few probes.
+const JUST_NOW: Duration = Duration::from_millis(2);
+
+/// How often to check whether a probed minter is still live.
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+
+impl WriteGroup {
+    /// Passes over the group's minter if it stops being live before it responds to a probe.
+    pub(super) async fn probe_minter(&mut self) {
+        if self.is_minter_silent().await {
+            self.writes.iter_mut().for_each(|it| it.pass_minter(ReplicaOutcome::Timeout, None));
+        }
+    }
+
+    async fn is_minter_silent(&self) -> bool {
+        let Some(writing) = self.writes.iter().find(|it| self.needs_first_replica(it)) else {
+            return false;
+        };
+        let (set, minter) = (&writing.set, writing.minter());
+        let is_live = || writing.search.minter.is_some_and(|it| self.coordinator.is_live(set, it));
+        // A minter that is not live was chosen because no live one is left.
+        if minter.latency.has_responded_within(JUST_NOW) || !is_live() {
+            return false;
+        }
+        let (path, table) = (writing.path().clone(), set.vnode.table);
+        let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), 1);
+        calls.ask(minter, (), Request::Read { path, table, part: Part::Digest, hinted: false });
+        // A minter that is slow but live keeps the write. Otherwise two conditional writes might not meet.
+        let until = self.half_time().deadline;
+        while calls.next_until(until.min(Instant::now() + CHECK_EVERY)).await.is_none() {
+            if !is_live() {
+                return true;
+            }
+            if Instant::now() >= until {
+                break;
+            }
+        }
+        false
+    }
+}
