@@ -75,6 +75,7 @@ fn the_page_on_limits_has_the_defaults() {
         ("max_siblings", settings.max_siblings.to_string()),
         ("max_connections", settings.max_connections.to_string()),
         ("max_requests", settings.max_requests.to_string()),
+        ("max_watchers", settings.max_watchers.to_string()),
         ("replication_factor", settings.replication_factor.get().to_string()),
         ("partitions", settings.partitions.get().to_string()),
     ] {

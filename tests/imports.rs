@@ -38,7 +38,7 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
 
 /// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
 /// parts put them together.
-const PARTS: [(&str, &[&str]); 12] = [
+const PARTS: [(&str, &[&str]); 13] = [
     ("runtime", &["memory"]),
     ("layout", &["runtime"]),
     ("disk", &["runtime"]),
@@ -48,6 +48,10 @@ const PARTS: [(&str, &[&str]); 12] = [
     (
         "coordinator",
         &["below", "runtime", "layout", "disk", "replica", "peers", "reach", "memory", "operation"],
+    ),
+    (
+        "changes",
+        &["below", "runtime", "layout", "replica", "peers", "reach", "coordinator", "operation"],
     ),
     ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     ("repair", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),

@@ -35,6 +35,9 @@ pub struct BucketView<Policy = Resolve> {
     pub resolve: Policy,
     /// Whether fallbacks may stand in for replicas where a request does not say.
     pub sloppy: bool,
+    /// Whether clients can follow its changes.
+    #[serde(default)]
+    pub changes: bool,
     /// How long values live that are written without a `ttl`; absent: without end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Ttl>,
@@ -105,6 +108,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub sloppy: Option<bool>,
+    /// Whether clients can follow its changes. Left out: as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub changes: Option<bool>,
     /// How long values live that are written without a `ttl`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Ttl")]
@@ -141,6 +148,10 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub sloppy: Option<Option<bool>>,
+    /// Whether clients can follow its changes.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<bool>")]
+    pub changes: Option<Option<bool>>,
     /// How long values live that are written without a `ttl`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Ttl>")]
@@ -152,16 +163,17 @@ pub struct BucketPatch {
     pub group_by: Option<Option<Separator>>,
 }
 
-/// A [`BucketChange`] sets every property except `group_by`.
+/// A [`BucketChange`] sets every property except `group_by` and `changes`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
-        let BucketChange { n, r, w, resolve, sloppy, ttl, group_by } = change;
+        let BucketChange { n, r, w, resolve, sloppy, changes, ttl, group_by } = change;
         Self {
             n: Some(n),
             r: Some(r),
             w: Some(w),
             resolve: Some(resolve),
             sloppy: Some(sloppy),
+            changes: changes.map(Some),
             ttl: Some(ttl),
             group_by,
         }

@@ -19,6 +19,8 @@ pub enum Code {
     InvalidContext,
     /// The cursor can't be used for this list.
     InvalidCursor,
+    /// The position can't be used for these changes.
+    InvalidPosition,
     /// Anything else that is wrong with a request.
     InvalidRequest,
     /// It is not known who calls.
@@ -59,6 +61,8 @@ pub enum Code {
     TokenConflict,
     /// The cluster's feature level is too low, or can't rise yet.
     UpgradeUnfinished,
+    /// The bucket does not list its changes.
+    ChangesOff,
     /// The cluster state is not the one that the call names.
     EpochChanged,
     /// There is no transition to act on.
@@ -79,6 +83,8 @@ pub enum Code {
     HeadersTooLarge,
     /// Too many requests at once.
     Overloaded,
+    /// Too many requests wait for changes.
+    TooManyWatchers,
     /// This version can't do it.
     NotImplemented,
     /// Too few replicas are up.

@@ -14,6 +14,7 @@ pub mod changes;
 pub mod cluster;
 pub mod codes;
 pub mod explain;
+pub mod feed;
 pub mod health;
 pub mod index;
 pub mod invitations;

@@ -52,6 +52,7 @@ fn a_change_of_a_bucket_makes_the_round_and_names_only_what_is_set() {
         w: Level::parse_count("2").ok(),
         resolve: Some(Resolve::Lww),
         sloppy: None,
+        changes: None,
         ttl: "90m".parse().ok(),
         group_by: None,
     };

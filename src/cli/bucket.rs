@@ -75,6 +75,9 @@ struct ChangeArgs {
     /// Whether other nodes stand in for replicas that are down, unless a request says otherwise
     #[arg(long)]
     sloppy: Option<bool>,
+    /// Whether clients can follow its changes
+    #[arg(long)]
+    changes: Option<bool>,
     /// Store keys with the same prefix up to this separator (such as `/`) together and in order; an empty text turns it off.
     /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
@@ -127,13 +130,14 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
 }
 
 async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
-    let ChangeArgs { n, r, w, resolve, sloppy, ttl, group_by } = change;
+    let ChangeArgs { n, r, w, resolve, sloppy, changes, ttl, group_by } = change;
     let patch = BucketPatch {
         n: n.map(Some),
         r: r.map(Some),
         w: w.map(Some),
         resolve: resolve.map(Some),
         sloppy: sloppy.map(Some),
+        changes: changes.map(Some),
         ttl,
         group_by,
     };
@@ -160,7 +164,7 @@ impl BucketArgs {
     }
 }
 
-/// A line for each bucket. Only where some bucket has a default `ttl` is there a column for it.
+/// A line for each bucket. Only where some bucket has `changes` on, or a default `ttl`, is there a column for it.
 fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<String>)>) -> String {
     let buckets: Vec<_> = buckets.into_iter().collect();
     let has_ttls = buckets.iter().any(|(_, view)| view.ttl.is_some());
@@ -172,10 +176,12 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
         ("RESOLVE", Align::Left),
         ("SLOPPY", Align::Left),
     ];
+    let has_changes = buckets.iter().any(|(_, view)| view.changes);
+    columns.extend(has_changes.then_some(("CHANGES", Align::Left)));
     columns.extend(has_ttls.then_some(("TTL", Align::Left)));
     columns.push(("GROUP BY", Align::Left));
     let mut table = Table::new(columns);
-    for (bucket, BucketView { n, r, w, resolve, sloppy, ttl, group_by }) in buckets {
+    for (bucket, BucketView { n, r, w, resolve, sloppy, changes, ttl, group_by }) in buckets {
         let mut row = vec![
             bucket.as_str().into(),
             n.to_string().into(),
@@ -184,6 +190,7 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
             resolve.as_str().into(),
             sloppy.to_string().into(),
         ];
+        row.extend(has_changes.then(|| changes.to_string().into()));
         let ttl = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
         row.extend(has_ttls.then(|| ttl.into()));
         row.push(group_by.clone().unwrap_or_default().into());

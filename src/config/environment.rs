@@ -7,7 +7,7 @@ use super::value::{Sourced, Table, Value};
 
 /// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
 /// the name of a bucket does not fit into the name of a variable.
-pub(super) const KEYS: [&str; 65] = [
+pub(super) const KEYS: [&str; 66] = [
     "id",
     "http",
     "peer",
@@ -32,6 +32,7 @@ pub(super) const KEYS: [&str; 65] = [
     "max_siblings",
     "max_connections",
     "max_requests",
+    "max_watchers",
     "max_in_flight_bytes",
     "header_timeout",
     "body_timeout",

@@ -158,6 +158,7 @@ fn read(mut root: Section<'_>) -> Settings {
         max_siblings: root.take_or("max_siblings", Count(100)).0,
         max_connections: root.take_or("max_connections", Count(4_096)).0,
         max_requests: root.take_or("max_requests", Count(1_024)).0,
+        max_watchers: root.take_or("max_watchers", Count(2_048)).0,
         max_in_flight_bytes: size(&mut root, "max_in_flight_bytes", 512 * MIB),
         header_timeout: root.take_or("header_timeout", Duration::from_secs(10)),
         body_timeout: root.take_or("body_timeout", Duration::from_secs(10)),

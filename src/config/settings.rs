@@ -79,6 +79,9 @@ pub struct Settings {
     /// `max_requests`: client requests at once; more are answered with 429. Fewer are taken while all
     /// of them take long. Default 1,024.
     pub max_requests: usize,
+    /// `max_watchers`: requests that wait for changes at once; more are answered with 429. They don't count towards
+    /// `max_requests`. Default 2,048.
+    pub max_watchers: usize,
     /// `max_in_flight_bytes`: memory for what requests and answers hold at once; what does not fit waits
     /// a little and is then answered with 429. At least twice `max_value_bytes`. Default 512 MiB, or less
     /// where the node has little memory.

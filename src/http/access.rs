@@ -118,7 +118,7 @@ fn identify(
     })
 }
 
-/// Whoever reads a list that is sent part by part. Judged for each part, since a token may be revoked meanwhile.
+/// Whoever reads a list that is sent part by part, or waits for changes. Judged for each part, since a token may be revoked meanwhile.
 pub(super) struct Reader {
     service: Arc<dyn Service>,
     authorization: Option<HeaderValue>,
@@ -172,7 +172,8 @@ pub(crate) fn bearer(value: &HeaderValue) -> Option<BearerToken> {
 
 /// The bucket that the path names. One that is malformed is refused by whoever reads the whole path.
 fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
-    let names_one = |group| matches!(group, Group::Keys | Group::Lists | Group::Explain);
+    let names_one =
+        |group| matches!(group, Group::Keys | Group::Lists | Group::Changes | Group::Explain);
     call.route.filter(|route| names_one(route.group))?;
     target::bucket(call.rest().split('/').next().unwrap_or_default()).ok()
 }

@@ -22,6 +22,7 @@ use super::admission::{Admission, Class, Load, Permit};
 use super::answer::{self, Answer};
 use super::batch::Trouble;
 use super::body::RequestBody;
+use super::changes::Watchers;
 use super::error::{Code, ErrorContext, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::limits::HttpLimits;
@@ -115,6 +116,7 @@ pub struct App {
     /// The pages in browsers that may use it.
     pub origins: Origins,
     pub(super) admission: Arc<Admission>,
+    pub(super) watchers: Watchers,
     pub(super) refusals: Refusals,
     pub(super) strangers: Strangers,
     pub(super) slow_lines: LineLimit,
@@ -164,6 +166,8 @@ pub struct Call<'a> {
     pub complete: Instant,
     /// How many requests were in flight when it was admitted.
     pub others: usize,
+    /// It has waited for a change, so its time says nothing about the node.
+    pub has_waited: bool,
     /// The other end of its connection.
     pub client: Option<SocketAddr>,
     /// Who sends it, if that was asked and is known.
@@ -198,6 +202,7 @@ impl<'a> Call<'a> {
             level: "",
             complete: started,
             others: 0,
+            has_waited: false,
             client: None,
             caller: None,
             subject: None,
@@ -251,6 +256,7 @@ impl App {
             credentials: None,
             origins,
             admission,
+            watchers: Watchers::new(limits.max_watchers),
             refusals: Refusals::default(),
             strangers: Strangers::default(),
             slow_lines: LineLimit::default(),
@@ -293,14 +299,16 @@ impl App {
             // The time of large values says nothing about other requests.
             && !answer.body().has_share()
             && !body.was_large()
+            && !call.has_waited
         {
             self.admission.succeeded(class, call.others, call.complete.elapsed());
         }
         audit::note(&call, outcome);
         let mut answer = self.finish(&call, done);
         trace::end(&call, span, &answer, outcome);
-        let operation = operation(call.group(), &head.method);
-        if let Some(timeline) = timeline {
+        let operation =
+            if call.has_waited { "wait" } else { operation(call.group(), &head.method) };
+        if let Some(timeline) = timeline.filter(|_| !call.has_waited) {
             slow::note(self, &call, &timeline, operation, outcome);
         }
         self.observer.request_finished(
@@ -338,7 +346,9 @@ impl App {
         let admitted = match group {
             // An overloaded node must still report its health and metrics.
             Group::Operations => return Ok(None),
-            Group::Keys | Group::Batch | Group::Lists => self.admission.admit(idle),
+            Group::Keys | Group::Batch | Group::Lists | Group::Changes => {
+                self.admission.admit(idle)
+            }
             // The node must stay manageable while requests for keys are refused.
             _ => self.admission.admit_first(idle),
         };
@@ -402,7 +412,10 @@ impl App {
 
     /// Adds what all answers have in common.
     pub(super) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
-        let is_key = matches!(call.group(), Some(Group::Keys | Group::Batch | Group::Lists));
+        let is_key = matches!(
+            call.group(),
+            Some(Group::Keys | Group::Batch | Group::Lists | Group::Changes)
+        );
         let is_write = !call.head.method.is_safe();
         let told = ErrorContext { request_id: &call.request_id, is_write };
         let mut answer = done.unwrap_or_else(|failure| {
@@ -529,6 +542,7 @@ fn operation(group: Option<Group>, method: &Method) -> &'static str {
         },
         Some(Group::Batch) => "batch",
         Some(Group::Lists) => "list",
+        Some(Group::Changes) => "changes",
         Some(Group::Explain) => "explain",
         Some(Group::Buckets) => "buckets",
         Some(Group::Cluster) => "cluster",

@@ -29,6 +29,7 @@ use tower::Service;
 
 use super::answer::{Answer, HoldsMemory};
 use super::app::{Api, App, CutTarget, MAX_TARGET_BYTES, TARGET_TOO_LONG};
+use super::changes::LongPauses;
 use super::error::Code;
 use super::framing::Extent;
 use super::router;
@@ -157,7 +158,13 @@ async fn exchange(
     // Nearly all requests are for keys. The router would take memory for each of them: for the key, which is read from
     // the path in any case, and for the service that it leads to.
     let answer = match router::find_key(request.uri().path()) {
-        Some(route) => api.app.answer(Some(route), request, shown).await,
+        Some(route) => {
+            // The caller's rights are checked again after a wait.
+            if request.uri().query().is_some_and(|query| query.contains("wait")) {
+                request.extensions_mut().insert(Arc::clone(shown));
+            }
+            api.app.answer(Some(route), request, shown).await
+        }
         None => {
             request.extensions_mut().insert(Arc::clone(shown));
             api.router.clone().call(request).await?
@@ -171,7 +178,8 @@ async fn exchange(
         None if version == Version::HTTP_11 => Extent::Chunks,
         None => Extent::Connection,
     };
-    exchanges.announce(body, answer.extensions().get::<HoldsMemory>().is_some());
+    let pause = answer.extensions().get().map_or(Duration::ZERO, |LongPauses(pause)| *pause);
+    exchanges.announce(body, answer.extensions().get::<HoldsMemory>().is_some(), pause);
     Ok(answer)
 }
 

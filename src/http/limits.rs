@@ -11,6 +11,8 @@ pub struct HttpLimits {
     pub max_connections: usize,
     /// Requests in flight at once while the node is not overloaded; more are answered with 429.
     pub max_requests: usize,
+    /// Requests that wait for changes at once; more are answered with 429.
+    pub max_watchers: usize,
     /// How long a request's head may take, in all; also how long a new connection may be silent.
     pub header_timeout: Duration,
     /// How long the transfer of a request's body or of an answer may stand still.
@@ -31,6 +33,7 @@ impl Default for HttpLimits {
             max_value_bytes: 8 * 1024 * 1024,
             max_connections: 4_096,
             max_requests: 1_024,
+            max_watchers: 2_048,
             header_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),

@@ -26,6 +26,7 @@ pub(crate) mod batch;
 mod body;
 mod buckets;
 mod certificates;
+mod changes;
 mod cluster;
 mod connection;
 pub mod error;

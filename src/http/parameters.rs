@@ -16,6 +16,9 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest timeout that a client can ask for.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The longest that a client can wait for a change. Proxies commonly allow 60 s of silence.
+pub const MAX_WAIT: Duration = Duration::from_secs(50);
+
 /// What kind of request the parameters come with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -147,7 +150,7 @@ impl<'a> RawParameters<'a> {
             return keep(&mut self.version, name, value);
         }
         let takes = match kind {
-            Kind::Read => "reads take consistency, r, timeout, sloppy, version",
+            Kind::Read => "reads take consistency, r, timeout, sloppy, version, wait",
             Kind::Write => {
                 "writes take consistency, w, timeout, sloppy, and PUT and PATCH take ttl"
             }
@@ -349,6 +352,21 @@ pub fn parse_timeout(name: &str, text: &str) -> Result<Duration, Failure> {
     };
     parsed.filter(|timeout| *timeout <= MAX_TIMEOUT).ok_or_else(|| {
         let detail = format!("{name} is a whole number from 1 with ms or s behind it, at most 60s");
+        Failure::new(Code::InvalidParameter, detail)
+    })
+}
+
+/// `wait`: a time like a timeout, or zero, at most [`MAX_WAIT`].
+///
+/// # Errors
+/// `invalid-parameter`.
+pub fn parse_wait(given: Option<&Given<'_>>) -> Result<Duration, Failure> {
+    let Some(Given { name, text }) = given.filter(|given| !["0s", "0ms"].contains(&&*given.text))
+    else {
+        return Ok(Duration::ZERO);
+    };
+    parse_timeout(name, text).ok().filter(|wait| *wait <= MAX_WAIT).ok_or_else(|| {
+        let detail = format!("{name} is a whole number with ms or s behind it, at most 50s");
         Failure::new(Code::InvalidParameter, detail)
     })
 }

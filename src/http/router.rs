@@ -19,7 +19,9 @@ use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::Failure;
 use super::target::KeyForm;
-use super::{batch, buckets, certificates, cluster, kv, listing, openapi, ops, tokens, ui};
+use super::{
+    batch, buckets, certificates, changes, cluster, kv, listing, openapi, ops, tokens, ui,
+};
 use crate::node::operation::BoxFuture;
 use crate::types::Right;
 
@@ -42,6 +44,8 @@ pub(super) enum Group {
     Batch,
     /// The keys of a bucket.
     Lists,
+    /// The changes of a bucket.
+    Changes,
     /// Where a key lies.
     Explain,
     /// Properties of buckets.
@@ -96,7 +100,7 @@ const TO_WRITE: Need = Need::Right(Right::Write);
 const TO_RULE: Need = Need::Right(Right::Admin);
 
 const KEY: &[Operation] = &[
-    (READ, TO_READ, |app, call, _| Box::pin(kv::get(app, call))),
+    (READ, TO_READ, |app, call, body| Box::pin(kv::get(app, call, body))),
     (PUT, TO_WRITE, |app, call, body| Box::pin(kv::put(app, call, body))),
     (DELETE, TO_WRITE, |app, call, _| Box::pin(kv::delete(app, call))),
     (PATCH, TO_WRITE, |app, call, body| Box::pin(kv::touch(app, call, body))),
@@ -122,7 +126,7 @@ const TOKENS: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 35] = [
+pub static ROUTES: [Route; 36] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -134,6 +138,11 @@ pub static ROUTES: [Route; 35] = [
         "/v1/keys/{bucket}",
         Group::Lists,
         &[(READ, TO_READ, |app, call, _| Box::pin(listing::list(app, call)))],
+    ),
+    route(
+        "/v1/changes/{bucket}",
+        Group::Changes,
+        &[(READ, TO_READ, |app, call, body| Box::pin(changes::follow(app, call, body)))],
     ),
     with_key(KeyForm::Raw, route("/v1/explain/{bucket}/{key}", Group::Explain, EXPLAIN)),
     with_key(KeyForm::Base64, route("/v1/explain64/{bucket}/{key}", Group::Explain, EXPLAIN)),

@@ -89,6 +89,7 @@ pub async fn serve(
         () = server.accept_all(&listener) => {}
         () = app.admission.watch(|load| app.observer.load(load)) => {}
     }
+    app.watchers.stop();
     if limits.last_requests.is_zero() {
         drop(listener);
     } else {

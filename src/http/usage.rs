@@ -8,6 +8,7 @@ use super::error::Failure;
 use crate::node::operation::{
     AuditEntry, Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
 };
+use crate::node::operation::{ChangesPage, KeyChange};
 use crate::protocol::causality::{Content, Shown, Version};
 use crate::types::{Bucket, KeyPath};
 
@@ -35,6 +36,23 @@ pub(super) fn note_read(app: &App, path: &KeyPath, read: &Result<GetAnswer, Oper
 pub(super) fn note_page(observer: &dyn Observer, bucket: &Bucket, page: &ListAnswer) {
     let bytes = page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum();
     observer.key_used(&KeyUse { kind: UseKind::List, bucket, key: None, bytes, siblings: None });
+}
+
+/// Reports a page of changes as one of a list, unless it is empty.
+pub(super) fn note_changes(observer: &dyn Observer, bucket: &Bucket, page: &ChangesPage) {
+    let bytes = page.changes.iter().map(|change| match &**change {
+        KeyChange::Written(listed) => value_bytes(&listed.shown),
+        KeyChange::Deleted { .. } => 0,
+    });
+    if let Some(bytes) = bytes.reduce(|sum, more| sum + more) {
+        observer.key_used(&KeyUse {
+            kind: UseKind::List,
+            bucket,
+            key: None,
+            bytes,
+            siblings: None,
+        });
+    }
 }
 
 fn value_bytes(shown: &Shown) -> u64 {

@@ -16,6 +16,7 @@ use std::iter::once;
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use http::StatusCode;
 use hyper::rt::{Read, ReadBufCursor, Write};
@@ -73,6 +74,8 @@ struct WireState {
     line: RequestLine,
     /// How long the answer that is being sent may keep its memory while others wait for it.
     allowance: Option<Allowance>,
+    /// How long that answer may send nothing, on top of the usual limit.
+    pause: Duration,
     /// Set until the first request arrives. Until then, the connection is closed first when there are too many.
     newcomer: Option<Newcomer>,
 }
@@ -89,6 +92,7 @@ impl Exchanges {
             framing: Framing::new(),
             line: RequestLine::default(),
             allowance: None,
+            pause: Duration::ZERO,
             newcomer,
         };
         Self { limits, state: Mutex::new(state) }
@@ -106,9 +110,10 @@ impl Exchanges {
     }
 
     /// An answer of ours is ready. `holds_memory`: others may wait for what it holds, though its length
-    /// is unknown.
-    pub(super) fn announce(&self, body: Extent, holds_memory: bool) {
+    /// is unknown. It may send nothing for `pause`, on top of the usual limit.
+    pub(super) fn announce(&self, body: Extent, holds_memory: bool, pause: Duration) {
         let mut state = self.lock();
+        state.pause = pause;
         state.announced.push_back(body);
         state.phase = Phase::Answering;
         state.until = Instant::now() + self.limits.body_timeout;
@@ -173,7 +178,7 @@ impl Exchanges {
             allowance.earn(bytes);
         }
         if !is_message_done {
-            state.until = Instant::now() + self.limits.body_timeout;
+            state.until = Instant::now() + self.limits.body_timeout + state.pause;
         } else if state.announced.is_empty() {
             state.phase = Phase::Idle;
             state.until = Instant::now() + self.limits.idle_timeout;

@@ -192,7 +192,8 @@ impl Node {
         let n = layout.state.factor_of(bucket).get();
         let separator = layout.state.features.separator(bucket);
         let own = (self.layout.ttl_of(bucket), separator);
-        view_of(n, self.layout.bucket_settings(layout, bucket), own)
+        let changes = layout.state.features.feed(bucket).is_some();
+        BucketView { changes, ..view_of(n, self.layout.bucket_settings(layout, bucket), own) }
     }
 
     /// The buckets that the cluster state or the settings name.

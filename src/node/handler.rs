@@ -307,6 +307,9 @@ impl Node {
             Request::Vote(ask) => self.cluster.register.answer_vote(&at, *ask).await,
             Request::Upgrade(ask) => self.cluster.upgrades.answer(ask).await,
             Request::List(ask) => Ok(Answer::Listed(self.replica.list(&at, &ask).await?)),
+            Request::Changes(ask) => Ok(Answer::Changes(Box::new(
+                self.replica.answer_changes(&at, *ask, deadline).await?,
+            ))),
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }

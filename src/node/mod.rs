@@ -8,7 +8,7 @@
 //!
 //! ```text
 //!                  overview
-//!                  cluster
+//!   changes        cluster
 //! coordinator  handoff  repair  transfer
 //!                   reach
 //!            replica     peers
@@ -18,6 +18,7 @@
 
 mod below;
 mod callers;
+mod changes;
 mod cluster;
 mod coordinator;
 mod disk;
@@ -57,6 +58,7 @@ pub use runtime::seams::{AdminFile, Clock, Randomness, SystemClock};
 pub use runtime::watched::Watched;
 pub use start::Seams;
 
+use self::changes::Changes;
 use self::cluster::Cluster;
 use self::coordinator::Coordinator;
 use self::disk::Disk;
@@ -80,6 +82,7 @@ pub struct Node {
     hint_store: HintStore,
     peers: Arc<Peers>,
     coordinator: Arc<Coordinator>,
+    changes: Arc<Changes>,
     handoff: Arc<Handoff>,
     repair: Arc<Repair>,
     transfer: Arc<Transfer>,

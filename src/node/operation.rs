@@ -2,6 +2,7 @@
 //! coordinator. Everything here is parsed; no status codes yet.
 
 mod access;
+mod changes;
 mod list;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,9 @@ use tokio::time::Instant;
 
 pub use self::access::{
     Caller, CallerError, Grant, GrantError, MadeToken, NewToken, Proof, TokenEntry, TokenError,
+};
+pub use self::changes::{
+    ChangesPage, Follow, FollowError, Follower, KeyChange, KeyWatch, Patience, Since,
 };
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
 pub use crate::api::buckets::{BucketChange, BucketPatch};
@@ -208,6 +212,22 @@ pub trait Service: Send + Sync + 'static {
 
     /// Lists the keys of a bucket that have values.
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>>;
+
+    /// Begins to follow the changes of a bucket.
+    ///
+    /// # Errors
+    /// [`FollowError`].
+    fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
+        Err(FollowError::Off(follow.bucket))
+    }
+
+    /// Begins to wait for a key.
+    ///
+    /// # Errors
+    /// [`FollowError`].
+    fn watch_key(&self, _: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
+        Err(FollowError::LevelTooLow)
+    }
 
     /// Opens a context token that a client sent for this key.
     ///

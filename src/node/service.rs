@@ -12,6 +12,7 @@ use crate::node::operation::{
     Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof, RecoverRequest, Service,
     TokenEntry, TokenFailure, TopologyError, Tracer, Write,
 };
+use crate::node::operation::{Follow, FollowError, Follower, KeyWatch};
 use crate::node::view::{
     BucketView, ClusterView, ExplainView, PlanView, Readiness, RepairView, RingView, TasksView,
 };
@@ -44,6 +45,14 @@ impl Service for Arc<Node> {
 
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>> {
         Box::pin(self.coordinator.list(list))
+    }
+
+    fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
+        self.changes.follow(follow)
+    }
+
+    fn watch_key(&self, path: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
+        self.changes.watch_key(path)
     }
 
     fn open_context(&self, token: &str, path: &KeyPath) -> Result<Context, TokenFailure> {

@@ -35,6 +35,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use super::below::Below;
+use super::changes::Changes;
 use super::cluster::{Cluster, Epochs, Greeted, RECOVERING, StartError};
 use super::coordinator::Coordinator;
 use super::disk::Disk;
@@ -47,6 +48,7 @@ use super::overview::Overview;
 use super::peers::{Learn, Peers};
 use super::repair::{Doubts, Repair};
 use super::replica::Replica;
+use super::replica::feed::FeedUpkeep;
 use super::replica::vnodes::Retirement;
 use super::runtime::instruments::{Instruments, PlantedBug};
 use super::runtime::opened::Opened;
@@ -173,8 +175,10 @@ impl Node {
         let transfer = Arc::new(Transfer::load(&below).await?);
         let repair = Arc::new(Repair::new(&below));
         let cluster = Cluster::new(&below, &transfer);
+        let coordinator = Arc::new(Coordinator::new(&below));
         let node = Arc::new(Self {
-            coordinator: Arc::new(Coordinator::new(&below)),
+            changes: Arc::new(Changes::new(&below, &coordinator)),
+            coordinator,
             handoff: Arc::new(Handoff::new(&below)),
             overview: Overview::new(&below, &repair, &transfer, &cluster.topology),
             repair,
@@ -255,6 +259,7 @@ impl Node {
         self.runtime.advance(Phase::Serving);
         self.handoff.start();
         self.repair.start();
+        self.runtime.run(FeedUpkeep::new(&self.replica));
         self.transfer.start_receiving();
         self.transfer.release.start();
         self.cluster.transitions.start();

@@ -34,7 +34,7 @@ pub(super) fn view_of(
 ) -> BucketView {
     let BucketSettings { r, w, resolve, sloppy } = settings;
     let group_by = separator.cloned().map(String::from);
-    BucketView { n, r: r.into(), w: w.into(), resolve, sloppy, ttl, group_by }
+    BucketView { n, r: r.into(), w: w.into(), resolve, sloppy, changes: false, ttl, group_by }
 }
 
 /// A moment in RFC 3339, to the millisecond.

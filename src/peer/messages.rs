@@ -10,6 +10,7 @@
 
 mod answer;
 mod asker;
+mod changes;
 mod fixed;
 mod holdings;
 mod list;
@@ -39,6 +40,7 @@ pub use answer::{
     WriteFailure,
 };
 pub use asker::{Asker, only_joins};
+pub use changes::{ChangesAnswer, ChangesAsk};
 pub use holdings::Holdings;
 pub use list::ListAsk;
 pub use mint::{Mint, Minted};
@@ -282,6 +284,8 @@ pub enum Request {
     PurgeNumbers,
     /// The sender, at this address, looks for nodes to form a cluster with. Since version 13.
     Survey(PeerAddress),
+    /// About the changes of a bucket or of a key. Since version 13.
+    Changes(Box<ChangesAsk>),
 }
 
 impl Request {

@@ -6,6 +6,7 @@
 
 pub mod bearer;
 pub mod causality;
+pub mod changes;
 pub mod cluster;
 pub mod listing;
 pub mod merkle;

@@ -461,6 +461,7 @@ impl Running {
             max_value_bytes: self.settings.max_value_bytes,
             max_connections: self.settings.max_connections,
             max_requests: self.settings.max_requests,
+            max_watchers: self.settings.max_watchers,
             header_timeout: self.settings.header_timeout,
             body_timeout: self.settings.body_timeout,
             idle_timeout: self.settings.idle_timeout,

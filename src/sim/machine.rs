@@ -410,6 +410,7 @@ impl Machine {
             })),
             has_least_tokens: common.has_least_tokens,
             has_short_lists: common.has_short_lists,
+            purges_early: true,
         }
     }
 

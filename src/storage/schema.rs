@@ -8,12 +8,14 @@
 //! | `Trees` | n, partition, leaf (4, big-endian), bucket, 0, key | the record's digest and a checksum of key and digest (8 each) |
 //! | `Deletes` | as in `Records`; for a record that may be purged from a date on: 0, n, partition, the date in ms since 1970 (8, big-endian), bucket, 0, key | [`frame`](super::frame) |
 //! | `Quarantine` | as in `Records` | [`frame`](super::frame) |
+//! | `Changes` | see [`FeedRows`] | |
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
 //!
 //! All of a vnode's records adjoin, sorted by bucket, then key: a vnode is streamed, compared and
 //! dropped by one range, and a bucket within it listed by another. No layout here ever changes; a
 //! new one gets a new [`FORMAT`].
 
+mod changes;
 mod dates;
 
 use std::fmt;
@@ -25,6 +27,7 @@ use crate::types::{
 };
 
 use super::KeyRange;
+pub use changes::FeedRows;
 pub use dates::{
     Noted, dated, dated_key, dated_of, dated_prefix, dated_until, parse_noted_key, undated,
 };

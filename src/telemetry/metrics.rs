@@ -60,6 +60,7 @@ struct MetricFamilies {
     siblings: Histogram,
     access_refusals: Family<OutcomeLabel, Counter>,
     read_repairs: Family<OutcomeLabel, Counter>,
+    changed_keys_read: Counter,
     hedged_reads: Counter,
     failed_over_reads: Counter,
     actors_retired: Family<ReasonLabel, Counter>,
@@ -160,6 +161,11 @@ impl Metrics {
     /// A read found stale replicas and mended them, or failed to.
     pub fn read_repair(&self, outcome: &'static str) {
         self.shared.read_repairs.get_or_create(&OutcomeLabel { outcome }).inc();
+    }
+
+    /// Keys were read for the readers of a bucket's changes.
+    pub fn changed_keys_read(&self, keys: u64) {
+        self.shared.changed_keys_read.inc_by(keys);
     }
 
     /// A second replica was asked because the first was slow.
@@ -367,6 +373,12 @@ impl MetricFamilies {
                 r,
                 "read_repairs",
                 "Reads that found stale replicas, by what became of mending them",
+                <_>::default(),
+            ),
+            changed_keys_read: add(
+                r,
+                "changed_keys_read",
+                "Keys read at quorum for clients that follow changes",
                 <_>::default(),
             ),
             hedged_reads: add(

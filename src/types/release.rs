@@ -22,6 +22,9 @@ pub const EXPIRY_SINCE: FeatureLevel = FeatureLevel(1);
 /// The feature level from which on the cluster knows who may do what.
 pub const ACCESS_SINCE: FeatureLevel = FeatureLevel(1);
 
+/// The feature level from which on clients can wait for changes.
+pub const CHANGES_SINCE: FeatureLevel = FeatureLevel(2);
+
 /// The feature level from which on nodes follow the starts, positions and addresses of their peers.
 pub const STARTS_SINCE: FeatureLevel = FeatureLevel(2);
 

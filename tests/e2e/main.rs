@@ -16,6 +16,7 @@ mod audit;
 mod bench;
 mod bodies;
 mod bucket_keys;
+mod changes;
 mod command_line;
 mod connections;
 mod copies;

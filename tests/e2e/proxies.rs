@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::changes::{Events, switch};
 use crate::cluster::Cluster;
 use crate::http::{Client, Request, ask};
 use crate::ports::Port;
@@ -137,9 +138,21 @@ async fn send_requests(proxy: SocketAddr, number: u64, counts: Arc<Counts>) {
     }
 }
 
+/// A stream and a wait for a key outlast the proxy's usual timeout, and the event is not held back.
+async fn wait_for_changes(cluster: &Cluster, proxy: &Proxy) {
+    switch(cluster, "followed", true).await;
+    let mut events = Events::open(proxy.port.address(), Request::get("/v1/changes/followed")).await;
+    events.page().await;
+    let wait = Request::get("/v1/kv/followed/k?wait=11s");
+    ask(proxy.port.address(), &wait).await.expect("a response").expect_problem(404, "not-found");
+    cluster.ask(0, Request::put("/v1/kv/followed/k", "v")).await.expect(204);
+    events.until("k").await;
+}
+
 async fn restart_all_then_hang_one(program: &str) {
     let mut cluster = Cluster::with(3, "shutdown_delay = \"3s\"\n").await;
     let proxy = Proxy::start(program, &cluster).await;
+    wait_for_changes(&cluster, &proxy).await;
     let clients = Clients::start(&proxy);
     for i in 0..3 {
         clients.progress(100).await;

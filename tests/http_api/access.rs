@@ -72,6 +72,7 @@ fn needed(method: &Method, template: &str) -> &'static str {
         "/v1/keys/{bucket}" | "/v1/explain/{bucket}/{key}" | "/v1/explain64/{bucket}/{key}" => {
             "read"
         }
+        "/v1/changes/{bucket}" => "read",
         "/v1/batch" => "a token",
         // It shows keys of all buckets.
         "/v1/top" => "admin",

@@ -73,7 +73,7 @@ async fn cluster_ring_explain_and_buckets_are_json() {
         assert_eq!((head.status, head.header("content-length")), (200, Some(&*len)), "{target}");
     }
     let bucket = json!({
-        "n": 3, "r": "quorum", "w": 2, "resolve": "siblings", "sloppy": false
+        "n": 3, "r": "quorum", "w": 2, "resolve": "siblings", "sloppy": false, "changes": false
     });
     assert_eq!(client.ask("GET", "/v1/buckets/any", &[]).await.json(), bucket);
     let all = client.ask("GET", "/v1/buckets", &[]).await.json();

@@ -401,6 +401,7 @@ impl Service for Script {
             w: LevelView::Count(2),
             resolve: Resolve::Siblings,
             sloppy: false,
+            changes: false,
             ttl: None,
             group_by: None,
         })

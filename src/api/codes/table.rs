@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 43] = [
+pub static ABOUT: [About; 46] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -73,6 +73,17 @@ pub static ABOUT: [About; 43] = [
         [
             "The cursor is older than 24 hours, or was made for another bucket, prefix, start, end or reverse.",
             "Send `next` of the page before, unchanged, with the same selection; or begin anew without a cursor.",
+        ],
+    ),
+    about(
+        Code::InvalidPosition,
+        "invalid-position",
+        StatusCode::BAD_REQUEST,
+        "The position can't be used for these changes",
+        [
+            "The position in `since` or Last-Event-ID can't be read, or belongs to another bucket or prefix.",
+            "Send `next` of the last page, unchanged, with the same bucket and prefix; or begin again with \
+             since=beginning.",
         ],
     ),
     about(
@@ -290,6 +301,16 @@ pub static ABOUT: [About; 43] = [
         ],
     ),
     about(
+        Code::ChangesOff,
+        "changes-off",
+        StatusCode::CONFLICT,
+        "The bucket does not list its changes",
+        [
+            "Clients can follow a bucket only if its property `changes` is true.",
+            "Run `starling bucket set BUCKET --changes true`.",
+        ],
+    ),
+    about(
         Code::EpochChanged,
         "epoch-changed",
         StatusCode::CONFLICT,
@@ -391,6 +412,20 @@ pub static ABOUT: [About; 43] = [
                  all of them take long), or they hold as many bytes as they may (max_in_flight_bytes). \
                  Nothing was written.",
                 "Retry after a pause that grows, or through another node.",
+            ],
+        ),
+        1,
+    ),
+    later(
+        about(
+            Code::TooManyWatchers,
+            "too-many-watchers",
+            StatusCode::TOO_MANY_REQUESTS,
+            "Too many requests wait for changes",
+            [
+                "As many requests wait for changes on this node as max_watchers allows.",
+                "Retry after a pause, or through another node. One reader of a bucket can replace many that wait for \
+                 single keys.",
             ],
         ),
         1,

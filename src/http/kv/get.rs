@@ -1,14 +1,20 @@
 //! GET and HEAD: 200, 300, 304 or 404, by what the key holds.
 
+use std::borrow::Cow;
+use std::time::Duration;
+
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use tokio::time::Instant;
 
 use super::siblings::{self, Form};
+use crate::http::access::Reader;
 use crate::http::answer::{self, Answer, Payload};
 use crate::http::app::{App, Call};
+use crate::http::body::RequestBody;
 use crate::http::error::{Code, Failure};
 use crate::http::headers;
-use crate::http::parameters::{Kind, RawParameters};
+use crate::http::parameters::{Kind, RawParameters, give, parse_wait};
 use crate::http::preconditions::{self, Both};
 use crate::http::usage;
 use crate::node::operation::{EtagSet, Get, GetAnswer, OperationError};
@@ -21,16 +27,78 @@ pub const DEFAULT_TYPE: &str = "application/octet-stream";
 ///
 /// # Errors
 /// [`Failure`] with each status that `/openapi.json` lists for reads.
-pub async fn get(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+pub async fn get(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
     let path = call.key_path()?;
     let head = call.head;
-    let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Read)?;
+    let mut wait = None;
+    let mut own = |name: &str, is_header: bool, text| match name == "wait" && !is_header {
+        true => give(&mut wait, "wait", Cow::Borrowed(text)).map(|()| true),
+        false => Ok(false),
+    };
+    let asked =
+        RawParameters::collect_beside(head.uri.query(), &head.headers, Kind::Read, &mut own)?;
+    let wait = parse_wait(wait.as_ref())?;
     let conditions = preconditions::of_read(&head.headers)?;
     let terms = super::terms(app, call, &asked, (Kind::Read, &path.bucket))?;
     let version = asked.version().map(str::to_owned);
     let is_version = version.is_some();
-    let with_bodies = !call.is_head();
-    let mut got = usage::read(app, Get { path, version, with_bodies, terms }).await?;
+    let get = Get { path, version, with_bodies: !call.is_head(), terms };
+    if !wait.is_zero() {
+        return Box::pin(wait_for_change(app, call, body, (get, wait), &conditions)).await;
+    }
+    let got = usage::read(app, get).await?;
+    respond(app, call, got, is_version, &conditions)
+}
+
+/// Reads a key again and again until the response is news: a value, or with `If-None-Match` anything but 304.
+async fn wait_for_change(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+    (mut get, wait): (Get, Duration),
+    conditions: &Both<'_>,
+) -> Result<Answer, Failure> {
+    if get.version.is_some() {
+        let detail =
+            "wait does not go with version, because a version never changes; leave one of them out";
+        return Err(Failure::new(Code::InvalidParameter, detail));
+    }
+    let mut watch = app.service.watch_key(get.path.clone())?;
+    let watcher = app.begin_to_wait(call, body)?;
+    let (patience, timeout) =
+        (watcher.until(call.started + wait), get.terms.deadline - call.started);
+    let reader = Reader::of(app, call, &get.path.bucket);
+    loop {
+        let is_last = patience.is_over();
+        let got = usage::read(app, get.clone()).await?;
+        let shown = got.set;
+        let response = respond(app, call, got, false, conditions);
+        let is_news = match &response {
+            Ok(answer) => answer.status() != StatusCode::NOT_MODIFIED,
+            Err(failure) => failure.code() != Code::NotFound || conditions.1.is_some(),
+        };
+        if is_news || is_last {
+            return response;
+        }
+        drop(response);
+        watch.changed(shown, &patience).await;
+        reader.as_ref().map_or(Ok(()), Reader::check)?;
+        get.terms.deadline = Instant::now() + timeout;
+    }
+}
+
+/// The response to what a read has found.
+fn respond(
+    app: &App,
+    call: &Call<'_>,
+    mut got: GetAnswer,
+    is_version: bool,
+    conditions: &Both<'_>,
+) -> Result<Answer, Failure> {
     let shown = std::mem::replace(&mut got.shown, Shown::Nothing { deleted: false });
     let mut answer = match shown {
         Shown::Nothing { deleted } => return Err(not_found(deleted, got)),
@@ -38,9 +106,9 @@ pub async fn get(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
             // The ETag names the whole set of versions, so `?version=` has one only if there is no
             // other.
             let tag = (!is_version || got.siblings == 1).then_some(got.set);
-            one(version, tag, &conditions, &got)?
+            one(version, tag, conditions, &got)?
         }
-        Shown::Siblings(versions) => several(call, &versions, &conditions, &got, app)?,
+        Shown::Siblings(versions) => several(call, &versions, conditions, &got, app)?,
     };
     if let Some(share) = got.share {
         answer.body_mut().keep(share);

@@ -1,8 +1,8 @@
 //! `GET /v1/keys/{bucket}`: the keys of a bucket, as one document a page or as a key a line.
 
 mod lines;
-mod options;
-mod render;
+pub(super) mod options;
+pub(super) mod render;
 
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;

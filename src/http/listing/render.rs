@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::Serialize;
 
 use crate::api::keys::{KeyView, KeysView};
 use crate::api::siblings::Sibling;
@@ -39,19 +40,29 @@ pub fn lines(page: &ListAnswer, with_values: bool) -> Payload {
 }
 
 fn put_key(json: &mut LateJson, key: &ListedKey, with_values: bool) {
+    put_key_as(json, key, with_values, |view| view);
+}
+
+/// A key as the object that `wrap` makes of it. The key's own fields have to be the last ones of that object.
+pub fn put_key_as<T: Serialize>(
+    json: &mut LateJson,
+    key: &ListedKey,
+    with_values: bool,
+    wrap: impl Fn(KeyView) -> T,
+) {
     let view = view_of(key);
     match &key.shown {
         Shown::One(version) if with_values => match version.value() {
             Some(value) => {
                 let view = KeyView { value: Some(String::new()), ..view };
-                json.put_with_value(&view, &value.body);
+                json.put_with_value(&wrap(view), &value.body);
             }
-            None => json.put(&view),
+            None => json.put(&wrap(view)),
         },
-        Shown::One(_) | Shown::Nothing { .. } => json.put(&view),
+        Shown::One(_) | Shown::Nothing { .. } => json.put(&wrap(view)),
         Shown::Siblings(versions) => {
             let view = KeyView { versions: Some(Vec::new()), ..view };
-            json.put_with_list(&view, versions, |json, version| {
+            json.put_with_list(&wrap(view), versions, |json, version| {
                 put_version(json, version, with_values);
             });
         }

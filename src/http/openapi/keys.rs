@@ -45,7 +45,7 @@ fn batch() -> Value {
 }
 
 fn key_path(id: &str, key: &str) -> Value {
-    let read = parameters(&[
+    let mut read = parameters(&[
         "Bucket",
         key,
         "Consistency",
@@ -61,12 +61,14 @@ fn key_path(id: &str, key: &str) -> Value {
         "IfNoneMatch",
         "RequestId",
     ]);
+    let wait = "How long to wait for a value, up to 50s. With If-None-Match: for another ETag, or for the value to go";
+    read.as_array_mut().expect("a list").push(super::changes::wait(wait));
     let mut path = reading(operation(
         "keys",
         &format!("get{id}"),
         "Read a key",
         read,
-        with_errors(kv_read(), &[400, 404, 405, 406, 408, 412, 429, 500, 501, 503, 504]),
+        with_errors(kv_read(), &[400, 404, 405, 406, 408, 409, 412, 429, 500, 501, 503, 504]),
     ));
     let write = write_parameters(key);
     path.insert("put".into(), put(id, write.clone()));

@@ -4,6 +4,7 @@
 
 mod access;
 mod certificates;
+mod changes;
 mod documents;
 mod keys;
 mod lists;
@@ -40,6 +41,7 @@ pub fn describe() -> Value {
     let paths = [
         keys::keys(),
         lists,
+        changes::changes(),
         explain(),
         buckets(),
         cluster(),
@@ -158,7 +160,7 @@ fn buckets() -> Paths {
     );
     put["requestBody"] = json_body("BucketChange");
     put["description"] =
-        "A property that is left out returns to its default, except group_by".into();
+        "A property that is left out returns to its default, except group_by and changes".into();
     let mut patch = operation(
         "buckets",
         "patchBucket",

@@ -10,6 +10,7 @@ use crate::api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
 use crate::api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
 use crate::api::cluster::{ClusterView, RingView};
 use crate::api::explain::ExplainView;
+use crate::api::feed::ChangesView;
 use crate::api::health::Status;
 use crate::api::index::Index;
 use crate::api::invitations::{Certified, InvitationView, NewInvitation, Redemption, RevokedView};
@@ -39,7 +40,7 @@ pub fn schemas() -> Value {
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:
-        Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ClusterView, ErrorPage, ExplainView, Index,
+        Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ChangesView, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
         Acknowledged, LogView, Siblings, Status, TasksView, TokensView, TopView, Upgraded,
     );
@@ -78,7 +79,7 @@ mod tests {
         let node = &schemas["Cluster"]["properties"]["nodes"]["items"];
         assert_eq!(node["properties"]["state"]["enum"], json!(["up", "suspect", "down"]));
         let required = |schema: &str| schemas[schema]["required"].as_array().map_or(0, Vec::len);
-        assert_eq!(["Bucket", "BucketChange", "LayoutChange"].map(required), [5, 0, 0]);
+        assert_eq!(["Bucket", "BucketChange", "LayoutChange"].map(required), [6, 0, 0]);
         for schema in ["Bucket", "BucketChange"] {
             let n = &schemas[schema]["properties"]["n"];
             assert_eq!((&n["minimum"], &n["maximum"]), (&json!(1), &json!(16)), "{schema}");

@@ -211,10 +211,10 @@ impl Groups {
 
     /// Says until when a bucket is not empty.
     fn not_empty(&self, bucket: &Bucket, held: &Holdings) -> String {
-        let grace = self.runtime.settings.gc_grace.as_secs().div_ceil(60);
+        let grace = self.layout.grace_ms(bucket).div_ceil(60_000);
         let until = if held.has_values {
             format!(
-                "until all of its keys are deleted and purged: some {grace} min (gc_grace) after that, and a day \
+                "until all of its keys are deleted and purged: some {grace} min (gc_grace, or a day with changes on) after that, and a day \
                  more for keys that were written with an Idempotency-Key"
             )
         } else if held.has_hints {

@@ -19,9 +19,9 @@ use crate::node::view::view_of;
 use crate::node::view::{BucketView, PlanView};
 use crate::peer::messages::Candidate;
 use crate::protocol::cluster::{
-    BucketProperties, Change, ChangeError, ClusterState, Joiner, with_ttl,
+    BucketProperties, Change, ChangeError, ClusterState, Joiner, with_changes, with_ttl,
 };
-use crate::types::{Bucket, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl};
+use crate::types::{Bucket, CHANGES_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl};
 
 /// How long a candidate has to say who it is.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -105,6 +105,11 @@ impl Topology {
         if sets_ttl && layout.state.features.level() < EXPIRY_SINCE {
             return Err(TopologyError::LevelTooLow("a bucket can have a ttl".into()));
         }
+        let changes =
+            patch.as_ref().map_or(Some(None), |patch| patch.changes).map(|it| it == Some(true));
+        if changes == Some(true) && layout.state.features.level() < CHANGES_SINCE {
+            return Err(TopologyError::LevelTooLow("a bucket can list its changes".into()));
+        }
         // Reports what is wrong with the properties before the groups change.
         change_of(&layout.state, &bucket, patch.as_ref())?;
         // Without properties of its own, a bucket has no groups either.
@@ -118,7 +123,8 @@ impl Topology {
                 return Err(ChangeError::Nothing);
             }
             let (change, ttl) = change_of(state, &bucket, patch.as_ref())?;
-            with_ttl(state, &change, &bucket, ttl)
+            let is_on = changes.unwrap_or(state.features.feed(&bucket).is_some());
+            with_changes(state, with_ttl(state, &change, &bucket, ttl), &bucket, is_on)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
             // A transition that runs is another change's.
@@ -133,7 +139,9 @@ impl Topology {
         let settings = self.layout.settings_with(&bucket, buckets.get(&bucket));
         let (n, separator) = (state.next_factor_of(&bucket), state.features.separator(&bucket));
         let ttl = state.features.ttls().get(&bucket).copied();
-        Ok((view_of(n.get(), settings, (ttl, separator)), moves.is_some()))
+        let view = view_of(n.get(), settings, (ttl, separator));
+        let changes = state.features.feed(&bucket).is_some();
+        Ok((BucketView { changes, ..view }, moves.is_some()))
     }
 
     fn refuse_other_epoch(
@@ -299,7 +307,7 @@ fn change_of(
 
 /// Whether a patch names none of the properties that change only once a bucket has moved.
 fn keeps_own(patch: &BucketPatch) -> bool {
-    let BucketPatch { n, r, w, resolve, sloppy, ttl: _, group_by: _ } = patch;
+    let BucketPatch { n, r, w, resolve, sloppy, changes: _, ttl: _, group_by: _ } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()
 }
 

@@ -3,6 +3,7 @@
 //! The cores (`protocol/quorum`) decide which replica to ask for what. The drivers make the calls, keep the deadlines and
 //! race slow replicas.
 
+mod changed;
 pub(in crate::node) mod fetched;
 mod get;
 mod list;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+pub use self::changed::ChangedRecord;
 pub use self::write::WriteOutcome;
 use crate::config::ReadRepair;
 use crate::node::below::Below;

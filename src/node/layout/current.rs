@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 
@@ -16,6 +17,9 @@ use crate::protocol::cluster::{BucketProperties, StateStamp};
 use crate::protocol::merkle::Shape;
 use crate::protocol::operation::OperationError;
 use crate::types::{Bucket, KeyPath, ReplicationFactor, Ttl, VnodeId};
+
+/// How long a reader of a bucket's changes may be away without missing a deletion.
+const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// See the module's head.
 pub struct CurrentLayout {
@@ -110,6 +114,17 @@ impl CurrentLayout {
     /// How long values of a bucket live that are written without a `ttl`; `None`: without end.
     pub fn ttl_of(&self, bucket: &Bucket) -> Option<Ttl> {
         self.ttls.load().get(bucket).copied()
+    }
+
+    /// How long the deletions of a bucket are kept at least, in ms.
+    pub fn grace_ms(&self, bucket: &Bucket) -> u64 {
+        let mut grace = self.runtime.settings.gc_grace;
+        let has_readers =
+            self.get().is_some_and(|layout| layout.state.features.feed(bucket).is_some());
+        if has_readers && !self.runtime.instruments.purges_early() {
+            grace = grace.max(READERS_AWAY);
+        }
+        u64::try_from(grace.as_millis()).unwrap_or(u64::MAX)
     }
 
     /// The key that seals context tokens, once the cluster is known.

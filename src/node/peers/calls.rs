@@ -182,6 +182,7 @@ impl Request {
             Self::Upgrade(_) => ("upgrade", Lane::Control),
             Self::Batch(_) => ("batch", Lane::Data),
             Self::List(_) => ("list", Lane::Data),
+            Self::Changes(ask) => (ask.name(), Lane::Data),
             Self::Holdings { .. } => ("holdings", Lane::Data),
             Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),

@@ -114,7 +114,7 @@ impl Doubts {
                     );
                 }
                 Space::Meta | Space::Trees | Space::Deletes => {}
-                Space::Changes => {}
+                Space::Changes => self.replica.empty_feeds(&layout).await?,
                 Space::Exact | Space::Log => {}
             }
         }

@@ -208,7 +208,7 @@ impl Repair {
             }
             match deleted.kind {
                 DeletedKind::Tombstones | DeletedKind::Dated
-                    if age_ms >= grace_ms + patience_ms =>
+                    if age_ms >= self.layout.grace_ms(&path.bucket) + patience_ms =>
                 {
                     found.tombstones.push((path, deleted.digest));
                 }

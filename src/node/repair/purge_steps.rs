@@ -231,7 +231,7 @@ impl Repair {
         };
         let Ok(Some(value)) = self.disk.store.get(Space::Deletes, key).await else { return false };
         let Ok(deleted) = Deleted::decode(&value) else { return false };
-        let grace_ms = self.runtime.settings.gc_grace.as_millis() as u64;
+        let grace_ms = self.layout.grace_ms(&place.path.bucket);
         // By both clocks: the one that nobody sets may have been started with a wrong date.
         let is_due = self.runtime.shared_ms().saturating_sub(from_ms) >= grace_ms;
         let age_ms = self.runtime.time().age_ms(deleted.since_ms.max(from_ms));

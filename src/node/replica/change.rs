@@ -20,8 +20,9 @@ use crate::node::disk::Disk;
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
 use crate::node::replica::edit::{
-    ChangeTerms, Changed, Committing, Edit, Health, Stored, WhenFull,
+    ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, WhenFull,
 };
+use crate::node::replica::feed::moves::{EntryMove, EntryMoves};
 use crate::node::replica::hints::HintsOfBatch;
 use crate::node::replica::imprint::{Imprint, ImprintChange};
 use crate::node::replica::locks::KeyGuard;
@@ -31,6 +32,7 @@ use crate::node::replica::vnodes::Retirement;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::Refusal;
 use crate::protocol::causality::{Record, decode_with_digest};
+use crate::protocol::changes::Expiries;
 use crate::storage::{Batch, CommitError, Space, Syncing};
 use crate::telemetry::Scope;
 use crate::types::NodeId;
@@ -53,6 +55,7 @@ struct Changing {
     /// The batch holds a new dot, which other nodes may know of.
     is_minted: bool,
     hints: HintsOfBatch,
+    moves: EntryMoves,
     guard: KeyGuard,
 }
 
@@ -94,14 +97,17 @@ impl Replica {
         };
         let (batch, changes, hints) =
             (Batch::default(), Vec::with_capacity(count), HintsOfBatch::default());
-        let mut changing = Changing { batch, changes, is_minted: false, hints, guard };
+        let moves = EntryMoves::default();
+        let mut changing = Changing { batch, changes, is_minted: false, hints, moves, guard };
         let (mut repeated, mut all) = (repeated(&edits), Vec::with_capacity(count));
         let mut hinted: Vec<(Place, Vec<NodeId>)> = Vec::new();
         for (place, edit) in edits {
             let (targets, earlier) = (edit.hinted().to_vec(), repeated.get_mut(place.key()));
             let known = earlier.as_deref().and_then(Option::as_ref);
+            let is_repeated = known.is_some();
             all.push(self.staged(&place, edit, known, terms, &changing.guard).await.map(
-                |staged| {
+                |(staged, entry)| {
+                    entry.into_iter().for_each(|entry| changing.moves.push(*entry, is_repeated));
                     if !targets.is_empty() {
                         hinted.push((place.clone(), targets));
                     }
@@ -130,7 +136,7 @@ impl Replica {
         known: Option<&(usize, Box<Record>, Imprint)>,
         terms: &ChangeTerms,
         held: &KeyGuard,
-    ) -> Result<Staged, E::Refused> {
+    ) -> Result<(Staged, Option<Box<EntryMove>>), E::Refused> {
         let stored = match known {
             Some((_, record, imprint)) => {
                 Stored { record: record.clone(), imprint: *imprint, health: Health::Sound }
@@ -139,9 +145,12 @@ impl Replica {
         };
         let next = edit.next(&stored)?;
         self.prepare(place, &stored, &next, held).await?;
+        let stripped = matches!(next, Next::Strip)
+            .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
         let staged = self.stage(place, stored, next, terms)?;
         refuse_if_full(&self.disk, terms, &staged)?;
-        Ok(staged)
+        let entry = self.entry_move(place, &staged, stripped).await?;
+        Ok((staged, entry))
     }
 
     /// Checks the terms under a key's lock.
@@ -235,7 +244,8 @@ impl Replica {
         changing: Changing,
         syncing: Syncing,
     ) -> Result<Committing, Refusal> {
-        let Changing { mut batch, changes, is_minted, mut hints, guard } = changing;
+        let Changing { mut batch, changes, is_minted, mut hints, moves, guard } = changing;
+        let stamps = moves.add_to(&mut batch);
         batch.append(std::mem::take(&mut hints.batch));
         let mut span = Scope::begin_span(|branch| branch.part("commit"));
         let step = Scope::begin_step("commit", None);
@@ -256,6 +266,8 @@ impl Replica {
             }
             drop((span, step));
             replica.finish(&changes, is_minted, &outcome).await;
+            replica.feeds.close(stamps, &outcome);
+            changes.iter().for_each(|changed| replica.key_waiters.wake(&changed.place));
             drop((hints, guard, tracked));
             outcome
         };

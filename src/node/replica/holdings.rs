@@ -93,8 +93,8 @@ impl Replica {
 
     /// How long a deleted key is certain to stay.
     async fn grace_left_ms(&self, key: Bytes, record: &Summary) -> u64 {
-        let grace_ms = u64::try_from(self.runtime.settings.gc_grace.as_millis());
-        let grace_ms = grace_ms.unwrap_or(u64::MAX);
+        let Ok((_, path)) = parse_record_key(&key) else { return 0 };
+        let grace_ms = self.layout.grace_ms(&path.bucket);
         let (entry, from_ms) = match Imprint::of(record) {
             Imprint::Dated(_, from_ms) => (dated_key(from_ms, &key), from_ms),
             _ => (key, 0),

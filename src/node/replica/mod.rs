@@ -4,6 +4,7 @@ mod change;
 mod damaged;
 mod disposal;
 pub mod edit;
+pub mod feed;
 mod hint_store;
 pub mod hints;
 mod holdings;
@@ -33,6 +34,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::node::disk::Disk;
 use crate::node::disk::directory::DirectoryError;
 use crate::node::layout::{CurrentLayout, Place};
+use crate::node::replica::feed::Feeds;
+use crate::node::replica::feed::waiters::KeyWaiters;
 use crate::node::replica::hints::Hints;
 use crate::node::replica::locks::{KeyGuard, KeyLocks};
 use crate::node::replica::past_roots::PastRoots;
@@ -62,6 +65,9 @@ pub struct Replica {
     pub quarantine: Quarantine,
     /// Hints for other nodes.
     pub hints: Hints,
+    /// The lists of changes.
+    pub feeds: Feeds,
+    key_waiters: KeyWaiters,
     pub sending: Sending,
     /// For writes that replace whatever is there.
     pub turns: Turns,
@@ -85,6 +91,8 @@ impl Replica {
             trees: Trees::new(runtime, layout, disk),
             quarantine: Quarantine::load(directory).await?,
             hints: Hints::load(runtime, layout, disk).await?,
+            feeds: Feeds::load(disk, opened.boot.this.number.get()).await?,
+            key_waiters: KeyWaiters::default(),
             sending: Sending::default(),
             turns: Turns::default(),
             locks: KeyLocks::new(),

@@ -185,6 +185,9 @@ pub struct Instruments {
     /// Lists read few records at once, and skip short runs of deleted keys.
     #[cfg(any(test, feature = "sim"))]
     pub has_short_lists: bool,
+    /// Buckets that list their changes keep deletions only for `gc_grace`.
+    #[cfg(any(test, feature = "sim"))]
+    pub purges_early: bool,
 }
 
 impl Instruments {
@@ -267,6 +270,18 @@ impl Instruments {
     #[cfg(not(any(test, feature = "sim")))]
     pub(in crate::node) fn token_room(&self) -> TokenRoom {
         TokenRoom::default()
+    }
+
+    /// Whether buckets that list their changes keep deletions only for `gc_grace`.
+    #[cfg(any(test, feature = "sim"))]
+    pub(in crate::node) fn purges_early(&self) -> bool {
+        self.purges_early
+    }
+
+    /// Whether buckets that list their changes keep deletions only for `gc_grace`.
+    #[cfg(not(any(test, feature = "sim")))]
+    pub(in crate::node) const fn purges_early(&self) -> bool {
+        false
     }
 
     /// In which steps lists read.

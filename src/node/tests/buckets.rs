@@ -77,13 +77,13 @@ async fn a_patch_changes_only_what_it_names_and_null_returns_to_the_default() {
     patch(r#"{"ttl": "30m", "r": 1, "group_by": "/"}"#).await.expect("it fits");
     let both = view(patch(r#"{"w": "all", "resolve": "lww"}"#).await);
     let expected = json!({
-        "n": 3, "r": 1, "w": "all", "resolve": "lww", "sloppy": false, "ttl": "30m", "group_by": "/"
+        "n": 3, "r": 1, "w": "all", "resolve": "lww", "sloppy": false, "changes": false, "ttl": "30m", "group_by": "/"
     });
     assert_eq!(both, expected);
     let reset = view(patch(r#"{"ttl": null, "r": null, "group_by": null}"#).await);
     assert_eq!(
         reset,
-        json!({"n": 3, "r": "quorum", "w": "all", "resolve": "lww", "sloppy": false})
+        json!({"n": 3, "r": "quorum", "w": "all", "resolve": "lww", "sloppy": false, "changes": false})
     );
     let epoch = world.state(1).epoch;
     assert_eq!(view(patch("{}").await), reset);
@@ -116,7 +116,7 @@ async fn patches_of_different_properties_at_the_same_time_all_count() {
         let view = world.member(i).node.bucket_view(&bucket).expect("it serves");
         let view = serde_json::to_value(view).expect("JSON");
         let expected = json!({
-            "n": 3, "r": 1, "w": 3, "resolve": "lww", "sloppy": false, "ttl": "30m"
+            "n": 3, "r": 1, "w": 3, "resolve": "lww", "sloppy": false, "changes": false, "ttl": "30m"
         });
         assert_eq!(view, expected, "{i}");
     }

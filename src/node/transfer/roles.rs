@@ -71,6 +71,8 @@ impl Transfer {
                 }
             }
         }
+        let begun: Vec<VnodeId> = fresh.iter().map(|(vnode, _)| *vnode).collect();
+        self.replica.feeds.adopt(&mut batch, layout, &begun);
         // The progress of vnodes needs no fsync of its own: the first durable record of a vnode makes it
         // durable too, and without records it is written anew.
         let syncing = match dropped.is_empty() && emptied.is_empty() {

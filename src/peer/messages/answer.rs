@@ -110,6 +110,8 @@ pub enum Answer {
     PurgeNumbers(Box<PurgeNumbers>),
     /// To [`Request::Survey`](super::Request::Survey). Since version 13.
     Newcomer(Box<Newcomer>),
+    /// To [`Request::Changes`](super::Request::Changes). Since version 13.
+    Changes(Box<super::ChangesAnswer>),
 }
 
 /// A node's keys in some leaves of a vnode.

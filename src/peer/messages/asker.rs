@@ -62,6 +62,7 @@ impl Request {
             | Self::Mint(_)
             | Self::Batch(_)
             | Self::List(_)
+            | Self::Changes(_)
             | Self::Holdings { .. }
             | Self::Turn { .. }
             | Self::Status => Asker::Member,

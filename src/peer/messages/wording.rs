@@ -120,6 +120,7 @@ impl Versioned for Request {
             | Self::Turn { .. }
             | Self::Status => 12,
             Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
+            Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Recover(recovery) => recovery.state.since(),
             Self::Vote(ask) => match &**ask {
@@ -174,6 +175,7 @@ impl Versioned for Reply {
             | Err(Refusal::LateByClock(_) | Refusal::Closed | Refusal::Stranger) => 12,
             Ok(Answer::Greeted(_) | Answer::PurgeNumbers(_) | Answer::Newcomer(_))
             | Err(Refusal::OtherStart) => 13,
+            Ok(Answer::Changes(_)) => 13,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Vote(vote)) => match &**vote {
                 Vote::Promised(Some((_, state))) => state.since(),

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::feeds::FEEDS;
 use super::tokens::{TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
+use crate::protocol::changes::FeedId;
 use crate::protocol::tagged::Tagged;
 use crate::types::{ACCESS_SINCE, Bucket, FeatureLevel, Separator, Ttl};
 
@@ -30,6 +32,7 @@ const CLOSED: u32 = 4;
 pub struct Features {
     fields: Tagged,
     /// As in the fields; every request needs them.
+    pub(super) feeds: BTreeMap<Bucket, FeedId>,
     separators: BTreeMap<Bucket, Separator>,
     closed: BTreeSet<Bucket>,
     pub(super) tokens: Arc<Tokens>,
@@ -38,6 +41,7 @@ pub struct Features {
 impl From<Tagged> for Features {
     fn from(fields: Tagged) -> Self {
         Self {
+            feeds: fields.get(FEEDS).unwrap_or_default(),
             separators: fields.get(SEPARATORS).unwrap_or_default(),
             closed: fields.get(CLOSED).unwrap_or_default(),
             tokens: fields.get(TOKENS).unwrap_or_default(),

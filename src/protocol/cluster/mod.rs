@@ -9,6 +9,7 @@
 mod bucket;
 pub mod change;
 mod features;
+mod feeds;
 pub mod formation;
 pub mod groups;
 mod invitations;
@@ -25,6 +26,7 @@ mod written;
 pub use bucket::BucketProperties;
 pub use change::{Change, ChangeError, Joiner};
 pub use features::{Features, edited, raised, with_ttl};
+pub use feeds::with_changes;
 pub use invitations::{INVITED_FOR_MS, InvitationError, Invited};
 pub use losses::refuse_loss;
 pub use moves::Moves;

@@ -1,0 +1,60 @@
+//! `GET /v1/changes/{bucket}`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::keys::KeyView;
+
+/// A page of a bucket's changes.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Changes")]
+pub struct ChangesView {
+    /// The latest state of each key that has changed. A state may come again in a later page.
+    pub changes: Vec<ChangeView>,
+    /// The position after this page: `since` of the next request, on any node.
+    pub next: String,
+    /// This page begins a copy of all keys that have values. The copy ends with `caught_up`.
+    pub reset: bool,
+    /// Nothing more is there.
+    pub caught_up: bool,
+}
+
+/// The latest state of one key.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(rename = "Change")]
+pub enum ChangeView {
+    /// The key has a value.
+    Written(Box<WrittenKeyView>),
+    /// The key was deleted, or its value has expired.
+    Deleted(DeletedKeyView),
+}
+
+/// A key that has a value.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WrittenKey")]
+pub struct WrittenKeyView {
+    /// Always false.
+    pub deleted: bool,
+    /// The fields of a listed key.
+    #[serde(flatten)]
+    pub listed: KeyView,
+}
+
+/// A key that has no value.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DeletedKey")]
+pub struct DeletedKeyView {
+    /// The key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub key: Option<String>,
+    /// In place of `key`, the base64url of a key that is no UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub key64: Option<String>,
+    /// Always true.
+    pub deleted: bool,
+    /// The token for a write that follows the deletion.
+    pub context: String,
+}

@@ -1,0 +1,110 @@
+//! Changes as server-sent events: a page an event, for as long as the client stays.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use http_body_util::BodyExt;
+use tokio::time::Instant;
+
+use super::render;
+use super::watchers::Watcher;
+use crate::http::access::Reader;
+use crate::http::answer::{Answer, Payload};
+use crate::http::app::{App, Call, Observer};
+use crate::http::error::{ErrorContext, Failure};
+use crate::http::parameters::MAX_TIMEOUT;
+use crate::http::usage;
+use crate::node::memory::SMALL_BYTES;
+use crate::node::operation::{ChangesPage, Follower, Service};
+use crate::types::{Bucket, RequestId};
+
+/// After this time without a change the client gets its position. That keeps proxies from closing the connection, and
+/// shows whether the client is still there.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// Marks a response that may send nothing for this long, on top of the usual limit.
+#[derive(Clone, Copy, Debug)]
+pub struct LongPauses(pub Duration);
+
+/// Where the pages of a stream come from.
+pub struct EventSource {
+    pub follower: Box<dyn Follower>,
+    pub watcher: Watcher,
+    /// `None`: anybody may have the changes.
+    pub reader: Option<Reader>,
+    pub bucket: Bucket,
+    pub with_values: bool,
+}
+
+/// The rest of a stream.
+struct EventStream {
+    source: EventSource,
+    service: Arc<dyn Service>,
+    observer: Arc<dyn Observer>,
+    request_id: RequestId,
+    /// `caught_up` of the last event.
+    caught_up: bool,
+}
+
+/// The response that begins with this page.
+pub fn stream(app: &App, call: &Call<'_>, source: EventSource, first: ChangesPage) -> Answer {
+    let (service, observer) = (Arc::clone(&app.service), Arc::clone(&app.observer));
+    let mut events = EventStream {
+        source,
+        service,
+        observer,
+        request_id: call.request_id.clone(),
+        caught_up: false,
+    };
+    let first = events.event_of(&first);
+    let rest = stream::unfold(Some(events), |events| async move {
+        let mut events = events?;
+        match events.next_event().await {
+            Ok(event) => Some((event?, Some(events))),
+            Err(failure) => Some((events.problem(&failure), None)),
+        }
+    });
+    let parts = stream::iter([first]).chain(rest);
+    let mut answer = Answer::new(Payload::stream(parts.flat_map(|part| part.into_data_stream())));
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    answer.extensions_mut().insert(LongPauses(KEEP_ALIVE + MAX_TIMEOUT));
+    answer
+}
+
+impl EventStream {
+    /// `None` when the server stops.
+    async fn next_event(&mut self) -> Result<Option<Payload>, Failure> {
+        let patience = self.source.watcher.until(Instant::now() + KEEP_ALIVE);
+        if patience.is_over() {
+            return Ok(None);
+        }
+        let page = self.source.follower.next(&patience).await?;
+        self.source.reader.as_ref().map_or(Ok(()), Reader::check)?;
+        if page.changes.is_empty() && !page.reset && page.caught_up == self.caught_up {
+            return Ok(Some(Payload::from(format!("id: {}\n\n", page.next))));
+        }
+        Ok(Some(self.event_of(&page)))
+    }
+
+    fn event_of(&mut self, page: &ChangesPage) -> Payload {
+        self.caught_up = page.caught_up;
+        usage::note_changes(&*self.observer, &self.source.bucket, page);
+        let mut event = render::event(page, self.source.with_values);
+        let bytes = usize::try_from(event.len()).unwrap_or(usize::MAX);
+        if bytes > SMALL_BYTES {
+            event.keep(Arc::new(self.service.memory().clients.take_anyway(bytes)));
+        }
+        event
+    }
+
+    /// The last event of a stream that fails.
+    fn problem(&self, failure: &Failure) -> Payload {
+        let problem =
+            failure.problem(ErrorContext { request_id: &self.request_id, is_write: false });
+        let problem = serde_json::to_string(&problem).expect("it has string keys only");
+        Payload::from(format!("event: problem\ndata: {problem}\n\n"))
+    }
+}

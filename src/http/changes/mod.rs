@@ -1,0 +1,72 @@
+//! `GET /v1/changes/{bucket}`: the changes of a bucket, as one page or as server-sent events.
+
+mod events;
+mod options;
+mod render;
+mod watchers;
+
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use tokio::time::Instant;
+
+pub use self::events::LongPauses;
+pub use self::watchers::Watchers;
+use super::access::Reader;
+use super::answer::Answer;
+use super::app::{App, Call};
+use super::body::RequestBody;
+use super::error::{Code, Failure};
+use super::{accept, usage};
+use crate::node::operation::FollowError;
+
+/// What changes can be sent as.
+const FORMS: [(&str, &str); 2] = [("application", "json"), ("text", "event-stream")];
+
+/// Responds with the next changes.
+///
+/// # Errors
+/// `invalid-bucket`, `invalid-parameter`, `invalid-position`, `changes-off`, `upgrade-unfinished`, `too-many-watchers`, and
+/// those of reads.
+pub async fn follow(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let is_stream = accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head();
+    let (follow, wait) = options::parse(app, call)?;
+    let (bucket, with_values) = (follow.bucket.clone(), follow.with_values);
+    let reader = Reader::of(app, call, &bucket);
+    let mut follower = app.service.follow(follow)?;
+    let mut answer = if is_stream {
+        let watcher = app.begin_to_wait(call, body)?;
+        // An error before the first page still gets its own status.
+        let first = follower.next(&watcher.until(Instant::now())).await?;
+        let source = events::EventSource { follower, watcher, reader, bucket, with_values };
+        events::stream(app, call, source, first)
+    } else {
+        let watcher = (!wait.is_zero()).then(|| app.begin_to_wait(call, body)).transpose()?;
+        let page = follower.next(&app.watchers.patience(call.started + wait)).await?;
+        drop(watcher);
+        reader.map_or(Ok(()), |reader| reader.check())?;
+        usage::note_changes(&*app.observer, &bucket, &page);
+        let mut answer = Answer::new(render::page(&page, with_values));
+        answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        answer
+    };
+    // Otherwise nginx holds events back until its buffer is full.
+    answer.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    Ok(answer)
+}
+
+impl From<FollowError> for Failure {
+    fn from(error: FollowError) -> Self {
+        let code = match error {
+            FollowError::Operation(error) => return error.into(),
+            FollowError::Position(_) => Code::InvalidPosition,
+            FollowError::Off(_) => Code::ChangesOff,
+            FollowError::LevelTooLow => Code::UpgradeUnfinished,
+            FollowError::NoMajority => Code::Unavailable,
+        };
+        Self::new(code, error.to_string())
+    }
+}

@@ -1,0 +1,76 @@
+//! The limit on requests that wait for changes. They cost next to nothing while they wait, so they don't count as requests
+//! in flight.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::http::app::{App, Call};
+use crate::http::body::RequestBody;
+use crate::http::error::{Code, Failure};
+use crate::node::operation::Patience;
+
+/// The requests that wait on this node.
+#[derive(Debug)]
+pub struct Watchers {
+    places: Arc<Semaphore>,
+    stop: CancellationToken,
+}
+
+/// One request's place among them.
+#[derive(Debug)]
+pub struct Watcher {
+    _place: OwnedSemaphorePermit,
+    stop: CancellationToken,
+}
+
+impl Watchers {
+    /// Has places for so many requests.
+    pub fn new(most: usize) -> Self {
+        let places = Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS)));
+        Self { places, stop: CancellationToken::new() }
+    }
+
+    /// Ends all waits, now and from now on: a stop must not wait for them.
+    pub fn stop(&self) {
+        self.stop.cancel();
+    }
+
+    /// A wait that ends at this time, or when the server stops.
+    pub fn patience(&self, until: Instant) -> Patience {
+        Patience { until, stop: self.stop.clone() }
+    }
+}
+
+impl Watcher {
+    /// See [`Watchers::patience`].
+    pub fn until(&self, until: Instant) -> Patience {
+        Patience { until, stop: self.stop.clone() }
+    }
+}
+
+impl App {
+    /// Counts a request as a watcher, and no longer as a request in flight.
+    ///
+    /// # Errors
+    /// `too-many-watchers`.
+    pub fn begin_to_wait(
+        &self,
+        call: &mut Call<'_>,
+        body: &mut RequestBody<'_>,
+    ) -> Result<Watcher, Failure> {
+        let place = Arc::clone(&self.watchers.places).try_acquire_owned().map_err(|_| {
+            let detail = format!(
+                "{} requests wait for changes on this node, which is its max_watchers; retry after a pause, or through \
+                 another node",
+                self.limits.max_watchers
+            );
+            Failure::new(Code::TooManyWatchers, detail)
+        })?;
+        body.leave_place();
+        call.has_waited = true;
+        Ok(Watcher { _place: place, stop: self.watchers.stop.clone() })
+    }
+}

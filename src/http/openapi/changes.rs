@@ -1,0 +1,62 @@
+//! The description of a bucket's changes.
+
+use serde_json::{Value, json};
+
+use super::parts::{parameters, schema, with_errors};
+use super::{Paths, operation, reading};
+
+/// `/v1/changes/{bucket}`.
+pub fn changes() -> Paths {
+    let mut parameters = parameters(&["Bucket", "Timeout", "TimeoutHeader", "RequestId"]);
+    if let Some(parameters) = parameters.as_array_mut() {
+        parameters.extend(own_parameters());
+    }
+    let found = json!({"200": {
+        "description": "The latest state of each key that has changed, a page at a time. As text/event-stream: a page \
+            an event, with `next` as its id. An event named `problem` holds a Problem, and ends the stream",
+        "headers": {"Starling-Request-Id": {"$ref": "#/components/headers/Starling-Request-Id"}},
+        "content": {
+            "application/json": {"schema": schema("Changes")},
+            "text/event-stream": {"schema": {"type": "string"}}
+        }
+    }});
+    let get = operation(
+        "keys",
+        "getChanges",
+        "Follow the changes of a bucket",
+        parameters,
+        with_errors(found, &[400, 405, 409, 429, 500, 503, 504]),
+    );
+    vec![("/v1/changes/{bucket}".into(), reading(get).into())]
+}
+
+/// The parameter `wait`.
+pub fn wait(description: &str) -> Value {
+    let schema = json!({"type": "string", "pattern": "^(0|[1-9][0-9]*)(ms|s)$", "default": "0s"});
+    json!({"name": "wait", "in": "query", "description": description, "schema": schema})
+}
+
+fn own_parameters() -> Vec<Value> {
+    let text = json!({"type": "string"});
+    let since = json!({"type": "string", "default": "now"});
+    let flag = json!({"enum": ["true", "false"], "default": "false"});
+    let limit = json!({"type": "integer", "minimum": 1, "maximum": 1_000, "default": 100});
+    let own = [
+        ("since", "query", "`now`, `beginning`, or `next` of the page before", &since),
+        ("Last-Event-ID", "header", "A position; wins over `since`", &text),
+        (
+            "prefix",
+            "query",
+            "Only keys that begin with this. + is a space here, %XX any byte",
+            &text,
+        ),
+        ("limit", "query", "At most so many changes a page", &limit),
+        ("values", "query", "Whether the values come too", &flag),
+    ];
+    let own = own.map(|(name, place, description, schema)| {
+        json!({"name": name, "in": place, "description": description, "schema": schema})
+    });
+    own.into_iter()
+        .chain([wait("How long to wait for a change, up to 50s. It comes on top of `timeout`")])
+        .collect()
+}

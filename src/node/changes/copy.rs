@@ -1,0 +1,105 @@
+//! How a reader begins: it takes the stamps of all nodes, and then may copy all keys, page by page.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::lists::Asking;
+use crate::node::operation::{
+    Follow, FollowError, KeyChange, List, ListError, ListedKey, Selection, Terms,
+};
+use crate::peer::messages::ChangesAsk;
+use crate::protocol::causality::{Shown, Version};
+use crate::protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
+use crate::types::{Level, Order};
+
+impl Asking<'_> {
+    /// The stamps after which a new reader gets changes.
+    pub async fn present_stamps(&self) -> Result<Stamps, FollowError> {
+        let lists = self.lists(|_| ChangesAsk::Begin(self.bucket.clone())).await;
+        if !(Coverage { partitions: &self.partitions, lists: &lists }).has_majority(|_| true) {
+            return Err(FollowError::NoMajority);
+        }
+        Ok(Stamps(lists.into_iter().map(|(disk, list)| (disk, list.until)).collect()))
+    }
+
+    /// The next keys of a copy; moves the position past them. `None` if the position's cursor can no longer be used.
+    pub async fn copy(
+        &self,
+        follow: &Follow,
+        position: &mut FeedPosition,
+    ) -> Result<Option<Vec<Arc<KeyChange>>>, FollowError> {
+        let Follow { bucket, prefix, limit, with_values, request_id, .. } = follow.clone();
+        let selection =
+            Selection { bucket, prefix, start: Bytes::new(), end: None, order: Order::Ascending };
+        let cursor = match &position.phase {
+            FeedPhase::Copying(cursor) => Some(cursor.clone()),
+            FeedPhase::CaughtUp | FeedPhase::Behind => None,
+        };
+        let terms = Terms {
+            level: Some(Level::Quorum),
+            sloppy: Some(false),
+            deadline: self.terms.deadline,
+            request_id,
+        };
+        let page = match self
+            .changes
+            .coordinator
+            .list(List { selection, limit, with_values, cursor, terms })
+            .await
+        {
+            Ok(page) => page,
+            Err(ListError::Operation(error)) => return Err(error.into()),
+            Err(ListError::OldNodes) => return Err(FollowError::LevelTooLow),
+            Err(ListError::Cursor(_) | ListError::Unsorted) => return Ok(None),
+        };
+        self.go_back_before_marks(&page.keys, &mut position.stamps).await?;
+        position.phase = page.next.map_or(FeedPhase::Behind, FeedPhase::Copying);
+        Ok(Some(
+            page.keys.into_iter().map(|key| Arc::new(KeyChange::Written(Box::new(key)))).collect(),
+        ))
+    }
+
+    /// A replica whose clock is ahead may have listed the expiry of a value that the copy still shows. The reader has to
+    /// get that entry.
+    async fn go_back_before_marks(
+        &self,
+        shown: &[ListedKey],
+        stamps: &mut Stamps,
+    ) -> Result<(), FollowError> {
+        let expiring = || {
+            shown.iter().filter_map(|listed| Some((&listed.key, first_expiry_ms(&listed.shown)?)))
+        };
+        let mut keys: BTreeMap<_, _> =
+            expiring().map(|(key, _)| (key.clone(), self.round_key(key))).collect();
+        self.look(&mut keys, |_| true).await;
+        for (key, date_ms) in expiring() {
+            let key = &keys[key];
+            let answered =
+                key.replicas[..key.holders.present].iter().filter(|replica| replica.held.is_some());
+            if answered.count() < key.holders.majority {
+                return Err(FollowError::NoMajority);
+            }
+            for ((disk, _), replica) in key.holders.places.iter().zip(&key.replicas) {
+                let marked = replica.held.as_ref().filter(|held| held.state.expired_ms >= date_ms);
+                if let (Some(since), Some(stamp)) =
+                    (marked.and_then(|held| held.since), stamps.0.get_mut(disk))
+                {
+                    *stamp = since.previous().min(*stamp);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// When the first of the shown values expires, in ms since 1970.
+fn first_expiry_ms(shown: &Shown) -> Option<u64> {
+    let versions = match shown {
+        Shown::Nothing { .. } => &[],
+        Shown::One(version) => std::slice::from_ref(version),
+        Shown::Siblings(versions) => versions.as_slice(),
+    };
+    versions.iter().filter(|version| !version.is_tombstone()).filter_map(Version::expires_ms).min()
+}

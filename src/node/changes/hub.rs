@@ -1,0 +1,244 @@
+//! Makes the rounds of one bucket for all its readers on this node, and tells them when there is something new.
+//!
+//! A reader only gets a round that began after it had asked. An earlier read could be older than what the reader has seen
+//! through another node.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::lists::{Asking, holders_of};
+use super::round::{FinishedRound, RoundPlan};
+use super::{Changes, origin_of};
+use crate::node::layout::{Layout, Peer};
+use crate::node::operation::FollowError;
+use crate::node::peers::calls::CallTerms;
+use crate::node::replica::feed::ANSWER_MARGIN;
+use crate::node::runtime::watched::Watched;
+use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
+use crate::protocol::changes::{ChangeStamp, DiskId, Holders, Stamps};
+use crate::protocol::cluster::StateStamp;
+use crate::types::{Bucket, PartitionId};
+
+/// The least time from one round to the next.
+const APART: Duration = Duration::from_millis(25);
+
+/// How long the next round waits for each reader of the last one to come back. Readers that miss a round need its keys
+/// read again.
+const FOR_EACH_READER: Duration = Duration::from_micros(500);
+
+/// The longest that a round waits for readers, or for the round before it.
+const LONGEST_DELAY: Duration = Duration::from_millis(400);
+
+/// How many keys a round reads at most.
+pub(super) const MOST_KEYS: usize = 1_000;
+
+/// Readers share a round if their stamps differ by so many changes at most.
+const NEAR: u64 = 400;
+
+/// After this time without a change, an open call is answered and made again.
+const LONGEST_CALL: Duration = Duration::from_secs(30);
+
+/// How soon a node is called again that is down or has refused.
+const CALL_AGAIN: Duration = Duration::from_millis(250);
+
+/// How long the other replicas get to commit a write that the first one has reported.
+const SETTLE: Duration = Duration::from_millis(5);
+
+/// How long a hub stays without readers. Readers of pages come back with their next request.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// What one reader needs of the next round.
+pub(super) struct RoundAsk {
+    pub stamps: Stamps,
+    pub prefix: Bytes,
+    pub most_keys: usize,
+    pub deadline: Instant,
+}
+
+type RoundOutcome = Result<Arc<FinishedRound>, FollowError>;
+
+type Waiting = (RoundAsk, oneshot::Sender<RoundOutcome>);
+
+/// See the module's head.
+pub(super) struct Hub {
+    bucket: Bucket,
+    waiting: Watched<Vec<Waiting>>,
+    /// Counts the signs that a round would find something new.
+    pub news: Watched<u64>,
+    partitions: Mutex<Option<(StateStamp, Arc<[Holders]>)>>,
+}
+
+impl Hub {
+    pub fn start(changes: &Arc<Changes>, bucket: Bucket) -> Arc<Self> {
+        let (waiting, news) = (Watched::new(Vec::new()), Watched::new(0));
+        let hub = Arc::new(Self { bucket, waiting, news, partitions: Mutex::default() });
+        let (running, all) = (Arc::clone(&hub), Arc::clone(changes));
+        changes.runtime.tasks.spawn_untracked(async move {
+            tokio::select! {
+                biased;
+                () = running.make_rounds(&all) => {}
+                () = running.listen(&all) => {}
+            }
+        });
+        hub
+    }
+
+    /// Waits for the next round. `None` if it was cut off.
+    pub async fn round(&self, ask: RoundAsk) -> Option<RoundOutcome> {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.change(|waiting| {
+            waiting.push((ask, sender));
+            true
+        });
+        receiver.await.ok()
+    }
+
+    /// The calls about this bucket in a layout.
+    pub fn asking<'a>(
+        &'a self,
+        changes: &'a Changes,
+        layout: &'a Layout,
+        deadline: Instant,
+    ) -> Asking<'a> {
+        let mut known = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        known.take_if(|(stamp, _)| *stamp != layout.stamp);
+        let (_, partitions) = known.get_or_insert_with(|| {
+            let holders =
+                |number| holders_of(&layout.set_in(&self.bucket, PartitionId::new(number)));
+            (layout.stamp, (0..layout.state.partitions.get()).map(holders).collect())
+        });
+        let terms = CallTerms { at: layout.stamp, deadline, request_id: None };
+        Asking { changes, layout, bucket: &self.bucket, partitions: Arc::clone(partitions), terms }
+    }
+
+    /// Makes rounds until no reader is left.
+    async fn make_rounds(self: &Arc<Self>, changes: &Arc<Changes>) {
+        loop {
+            if timeout(LINGER, self.waiting.wait_for(|waiting| !waiting.is_empty())).await.is_err()
+            {
+                let mut hubs = changes.hubs();
+                // The table of hubs and this task.
+                if Arc::strong_count(self) == 2 {
+                    hubs.remove(&self.bucket);
+                    return;
+                }
+                continue;
+            }
+            let begun = Instant::now();
+            let mut groups = self.take_groups(changes);
+            groups.sort_by_key(Vec::len);
+            let readers = groups.last().map_or(0, Vec::len);
+            let serve = |group| {
+                let (hub, all) = (Arc::clone(self), Arc::clone(changes));
+                changes.runtime.tasks.spawn(async move { hub.serve(&all, group).await })
+            };
+            let mut rounds: Vec<_> = groups.into_iter().map(serve).collect();
+            if let Some(largest) = rounds.pop() {
+                drop(timeout(LONGEST_DELAY, largest).await);
+            }
+            let until = Instant::now() + (FOR_EACH_READER * readers as u32).min(LONGEST_DELAY);
+            sleep_until(begun + APART).await;
+            drop(
+                timeout_at(until, self.waiting.wait_for(|waiting| waiting.len() >= readers)).await,
+            );
+        }
+    }
+
+    /// Takes the waiting readers, in groups that can share a round.
+    fn take_groups(&self, changes: &Changes) -> Vec<Vec<Waiting>> {
+        let mut all = Vec::new();
+        self.waiting.change(|waiting| {
+            all = std::mem::take(waiting);
+            false
+        });
+        let layout = changes.layout.get().expect("only a serving node has readers");
+        let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
+        let disks: Vec<DiskId> = up.map(|peer| peer.incarnation.into()).collect();
+        let mut groups: Vec<Vec<Waiting>> = Vec::new();
+        for reader in all {
+            let is_near = |group: &&mut Vec<Waiting>| {
+                disks.iter().all(|disk| {
+                    let (one, other) = (group[0].0.stamps.of(*disk), reader.0.stamps.of(*disk));
+                    one.start == other.start && one.count.abs_diff(other.count) <= NEAR
+                })
+            };
+            match groups.iter_mut().find(is_near) {
+                Some(group) => group.push(reader),
+                None => groups.push(vec![reader]),
+            }
+        }
+        groups
+    }
+
+    async fn serve(&self, changes: &Changes, group: Vec<Waiting>) {
+        let (first, _) = &group[0];
+        let most_keys = if group.len() == 1 { first.most_keys } else { MOST_KEYS };
+        let prefixes = group.iter().map(|(ask, _)| ask.prefix.clone()).collect();
+        let mut plan = RoundPlan { after: first.stamps.clone(), prefixes, most_keys };
+        group.iter().for_each(|(ask, _)| plan.after.lower_to(&ask.stamps));
+        let deadline = group.iter().map(|(ask, _)| ask.deadline).max().unwrap_or(first.deadline);
+        let round = async {
+            let news = *self.news.borrow();
+            let layout = changes.layout.serving()?;
+            let origin = origin_of(&layout, &self.bucket)?;
+            Ok(Arc::new(self.asking(changes, &layout, deadline).round(&plan, origin, news).await))
+        };
+        let outcome: RoundOutcome = round.await;
+        // A reader may have given up.
+        group.into_iter().for_each(|(_, reader)| drop(reader.send(outcome.clone())));
+    }
+
+    fn announce(&self) {
+        self.news.change(|news| {
+            *news += 1;
+            true
+        });
+    }
+
+    /// Keeps a call open at each node. A new epoch ends all calls, and is news itself. Never returns.
+    async fn listen(&self, changes: &Changes) {
+        loop {
+            let layout = changes.layout.get().expect("only a serving node has readers");
+            let calls =
+                join_all(layout.peers.iter().map(|peer| self.listen_to(changes, &layout, peer)));
+            tokio::select! {
+                biased;
+                () = changes.layout.present.wait_for(|present| *present != Some(layout.stamp)) => {}
+                _ = calls => {}
+            }
+            self.announce();
+            // The layout is set a moment before its stamp.
+            sleep(SETTLE).await;
+        }
+    }
+
+    async fn listen_to(&self, changes: &Changes, layout: &Layout, peer: &Arc<Peer>) {
+        let mut heard = ChangeStamp::default();
+        loop {
+            let request = Request::Changes(Box::new(ChangesAsk::Wait(self.bucket.clone(), heard)));
+            let deadline = Instant::now() + LONGEST_CALL + ANSWER_MARGIN;
+            let answer = match layout.is_up(peer) {
+                true => changes.peers.call(&layout.stamp, peer, request, deadline, None).await.ok(),
+                false => None,
+            };
+            let reached = match answer {
+                Some(Answer::Changes(answer)) if let ChangesAnswer::Reached(stamp) = *answer => {
+                    stamp
+                }
+                // Rounds may miss this node's entries meanwhile, so its next response is news in any case.
+                _ => ChangeStamp::default(),
+            };
+            if std::mem::replace(&mut heard, reached) != reached {
+                sleep(SETTLE).await;
+                self.announce();
+            }
+            sleep(if reached == ChangeStamp::default() { CALL_AGAIN } else { APART - SETTLE })
+                .await;
+        }
+    }
+}

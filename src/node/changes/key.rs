@@ -1,0 +1,118 @@
+//! Waits for one key, with a call open at each of its live replicas.
+//!
+//! A call names the versions that its replica had, so a change between the read and the call is not missed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep};
+
+use super::Changes;
+use crate::node::layout::{Layout, ReplicaSet};
+use crate::node::operation::{BoxFuture, EtagSet, KeyWatch, Patience};
+use crate::node::peers::calls::CallTerms;
+use crate::node::replica::feed::ANSWER_MARGIN;
+use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
+use crate::protocol::changes::DiskId;
+use crate::protocol::quorum::{Places, ReplicaIndex};
+use crate::types::KeyPath;
+
+/// How soon a replica is called again that is down or has refused.
+const CALL_AGAIN: Duration = Duration::from_millis(500);
+
+/// How long the read may take that includes a certain replica.
+const READ_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// See the module's head.
+pub(super) struct KeyWait {
+    changes: Arc<Changes>,
+    path: KeyPath,
+    /// The versions that replicas have reported. The others are expected to have what the last read has shown.
+    reported: BTreeMap<DiskId, u128>,
+    /// The replica whose report has caused the last read.
+    reporter: Option<DiskId>,
+}
+
+impl KeyWatch for KeyWait {
+    fn changed<'a>(&'a mut self, shown: EtagSet, patience: &'a Patience) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Ok(layout) = self.changes.layout.serving() else { return };
+            let set = layout.replica_set(&self.path);
+            if let Some(disk) = self.reporter.take().filter(|disk| self.reported[disk] != shown.0) {
+                return self.read_with(&layout, &set, disk).await;
+            }
+            let report = {
+                let this = &*self;
+                let calls = (0..set.n()).map(|replica| {
+                    this.listen_to(&layout, &set, ReplicaIndex(replica), shown, patience)
+                });
+                let mut calls: FuturesUnordered<_> = calls.collect();
+                tokio::select! {
+                    biased;
+                    () = patience.end() => None,
+                    () = this.changes.layout.present.wait_for(|present| *present != Some(layout.stamp)) => None,
+                    report = calls.next() => report,
+                }
+            };
+            self.reporter = report.map(|(disk, _)| disk);
+            self.reported.extend(report);
+        })
+    }
+}
+
+impl KeyWait {
+    pub fn new(changes: &Arc<Changes>, path: KeyPath) -> Self {
+        Self { changes: Arc::clone(changes), path, reported: BTreeMap::new(), reporter: None }
+    }
+
+    /// Resolves when a replica has other versions than it had.
+    async fn listen_to(
+        &self,
+        layout: &Layout,
+        set: &ReplicaSet,
+        replica: ReplicaIndex,
+        shown: EtagSet,
+        patience: &Patience,
+    ) -> (DiskId, u128) {
+        let (peer, deadline) = (set.peer(replica), patience.until + ANSWER_MARGIN);
+        let disk = DiskId::from(peer.incarnation);
+        let versions = self.reported.get(&disk).copied().unwrap_or(shown.0);
+        loop {
+            let ask = ChangesAsk::WaitForKey {
+                path: self.path.clone(),
+                table: set.vnode.table,
+                versions,
+            };
+            let request = Request::Changes(Box::new(ask));
+            if set.is_up(replica)
+                && let Ok(Answer::Changes(answer)) =
+                    self.changes.peers.call(&layout.stamp, peer, request, deadline, None).await
+                && let ChangesAnswer::Versions(held) = *answer
+                && held != versions
+            {
+                return (disk, held);
+            }
+            sleep(CALL_AGAIN).await;
+        }
+    }
+
+    /// Reads the key with a replica that the last read may have lacked. Afterwards a majority has its record. If this
+    /// fails, the other replicas report the record once they get it.
+    async fn read_with(&self, layout: &Layout, set: &ReplicaSet, disk: DiskId) {
+        let mut included = Places::default();
+        let is_it = |replica: &ReplicaIndex| DiskId::from(set.peer(*replica).incarnation) == disk;
+        set.indices().find(is_it).into_iter().for_each(|replica| included.insert(replica));
+        let terms = CallTerms {
+            at: layout.stamp,
+            deadline: Instant::now() + READ_TIMEOUT,
+            request_id: None,
+        };
+        self.changes
+            .coordinator
+            .read_changed(layout, &terms, &[(self.path.clone(), included)])
+            .await;
+    }
+}

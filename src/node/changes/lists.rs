@@ -1,0 +1,137 @@
+//! Asks all nodes about one bucket, and waits for as many responses as are worth waiting for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Changes;
+use crate::node::layout::{Layout, Peer, ReplicaSet};
+use crate::node::peers::calls::CallTerms;
+use crate::node::reach::Calls;
+use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
+use crate::protocol::changes::{Coverage, DiskId, Holders, ListedChanges, RoundKey};
+use crate::protocol::quorum::majority;
+use crate::types::{Bucket, Key, KeyPath};
+
+/// How long silent nodes are waited for, if the others are a majority in each partition.
+const SILENCE: Duration = Duration::from_millis(250);
+
+/// The replicas of a set, as rounds name them.
+pub(super) fn holders_of(set: &ReplicaSet) -> Holders {
+    let place = |replica| (set.peer(replica).incarnation.into(), set.vnode_at(replica));
+    Holders {
+        places: set.indices().map(place).collect(),
+        present: set.n().into(),
+        majority: majority(set.n()).into(),
+    }
+}
+
+/// The calls about one bucket in one cluster state.
+pub(super) struct Asking<'a> {
+    pub changes: &'a Changes,
+    pub layout: &'a Layout,
+    pub bucket: &'a Bucket,
+    /// The replicas of each partition.
+    pub partitions: Arc<[Holders]>,
+    pub terms: CallTerms,
+}
+
+impl Asking<'_> {
+    pub fn path(&self, key: &Key) -> KeyPath {
+        KeyPath { bucket: self.bucket.clone(), key: key.clone() }
+    }
+
+    /// A key of which nothing is known yet.
+    pub fn round_key(&self, key: &Key) -> RoundKey {
+        RoundKey::new(holders_of(&self.layout.replica_set(&self.path(key))))
+    }
+
+    /// The nodes that are up.
+    pub fn nodes(&self) -> impl Iterator<Item = (DiskId, &Arc<Peer>)> {
+        let up = self.layout.peers.iter().filter(|peer| self.layout.is_up(peer));
+        up.map(|peer| (peer.incarnation.into(), peer))
+    }
+
+    /// The lists of the nodes that answer.
+    pub async fn lists(
+        &self,
+        ask: impl Fn(DiskId) -> ChangesAsk,
+    ) -> BTreeMap<DiskId, ListedChanges> {
+        let mut calls = self.calls(self.nodes().map(|(disk, peer)| (peer, ask(disk))));
+        let (mut lists, silent_at) = (BTreeMap::new(), Instant::now() + SILENCE);
+        loop {
+            let is_enough =
+                || Coverage { partitions: &self.partitions, lists: &lists }.has_majority(|_| true);
+            match self.next(&mut calls, silent_at, is_enough).await {
+                Some((disk, Some(ChangesAnswer::Listed(listed)))) => {
+                    drop(lists.insert(disk, listed))
+                }
+                Some(_) => {}
+                None => return lists,
+            }
+        }
+    }
+
+    /// Asks those replicas of these keys for which `is_asked` holds what they have.
+    pub async fn look(
+        &self,
+        keys: &mut BTreeMap<Key, RoundKey>,
+        is_asked: impl Fn(DiskId) -> bool,
+    ) {
+        let mut asked: BTreeMap<DiskId, Vec<_>> = BTreeMap::new();
+        for (key, RoundKey { holders, .. }) in keys.iter() {
+            for (place, (disk, vnode)) in holders.places.iter().enumerate() {
+                asked.entry(*disk).or_default().push((place, (*vnode, key.clone())));
+            }
+        }
+        let ask = |(disk, peer)| {
+            let keys =
+                asked.get(&disk).filter(|_| is_asked(disk))?.iter().map(|(_, key)| key.clone());
+            Some((peer, ChangesAsk::Look(self.bucket.clone(), keys.collect())))
+        };
+        let mut calls = self.calls(self.nodes().filter_map(ask));
+        let (mut answered, silent_at) = (BTreeSet::new(), Instant::now() + SILENCE);
+        loop {
+            let has_majority = |RoundKey { holders, .. }: &RoundKey| {
+                let present = holders.places[..holders.present].iter();
+                present.filter(|(disk, _)| answered.contains(disk)).count() >= holders.majority
+            };
+            let is_enough = || keys.values().all(has_majority);
+            let Some((disk, answer)) = self.next(&mut calls, silent_at, is_enough).await else {
+                return;
+            };
+            let Some(ChangesAnswer::Held(all)) = answer else { continue };
+            answered.insert(disk);
+            for ((place, (_, key)), held) in asked[&disk].iter().zip(all) {
+                keys.get_mut(key).expect("it was asked for").replicas[*place].held = held;
+            }
+        }
+    }
+
+    fn calls<'p>(&self, asks: impl Iterator<Item = (&'p Arc<Peer>, ChangesAsk)>) -> Calls<DiskId> {
+        let mut calls = Calls::new(&self.changes.peers, self.terms.clone(), 1);
+        for (peer, ask) in asks {
+            calls.ask_alone(peer, peer.incarnation.into(), Request::Changes(Box::new(ask)));
+        }
+        calls
+    }
+
+    /// The next response, or a node whose call has failed. `None` when no call is worth waiting for.
+    async fn next(
+        &self,
+        calls: &mut Calls<DiskId>,
+        silent_at: Instant,
+        is_enough: impl FnOnce() -> bool,
+    ) -> Option<(DiskId, Option<ChangesAnswer>)> {
+        let mut next = calls.next_until(silent_at.min(self.terms.deadline)).await;
+        if next.is_none() && !calls.is_empty() && !is_enough() {
+            next = calls.next_until(self.terms.deadline).await;
+        }
+        next.map(|(disk, answer)| match answer {
+            Ok(Answer::Changes(answer)) => (disk, Some(*answer)),
+            _ => (disk, None),
+        })
+    }
+}

@@ -1,0 +1,86 @@
+//! Serves readers that follow a bucket or wait for a key (correctness, section 13).
+//!
+//! ```text
+//! reader   one request: begins, copies, takes pages of rounds, and waits in between
+//!   ▼
+//! hub      one for each watched bucket: joins readers into rounds, and keeps a call open at each node
+//!   ▼
+//! round    asks all nodes for their lists, and reads the listed keys
+//! ```
+//!
+//! The lists themselves belong to the replica (`replica/feed/`), and the decisions are in `protocol/changes/`.
+
+mod copy;
+mod hub;
+mod key;
+mod lists;
+mod reader;
+mod round;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use self::hub::Hub;
+use self::key::KeyWait;
+use self::reader::FeedReader;
+use crate::node::below::Below;
+use crate::node::coordinator::Coordinator;
+use crate::node::layout::{CurrentLayout, Layout};
+use crate::node::operation::{Follow, FollowError, Follower, KeyWatch};
+use crate::node::peers::Peers;
+use crate::node::runtime::Runtime;
+use crate::protocol::changes::FeedOrigin;
+use crate::types::{Bucket, CHANGES_SINCE, KeyPath};
+
+/// See the module's head.
+pub struct Changes {
+    runtime: Arc<Runtime>,
+    layout: Arc<CurrentLayout>,
+    peers: Arc<Peers>,
+    coordinator: Arc<Coordinator>,
+    hubs: Mutex<BTreeMap<Bucket, Arc<Hub>>>,
+}
+
+impl Changes {
+    pub fn new(below: &Below, coordinator: &Arc<Coordinator>) -> Self {
+        let Below { runtime, layout, peers, .. } = below.clone();
+        Self {
+            runtime,
+            layout,
+            peers,
+            coordinator: Arc::clone(coordinator),
+            hubs: Mutex::default(),
+        }
+    }
+
+    /// Begins to follow a bucket.
+    pub fn follow(self: &Arc<Self>, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
+        origin_of(&*self.layout.serving()?, &follow.bucket)?;
+        Ok(Box::new(FeedReader::new(self, follow)?))
+    }
+
+    /// Begins to wait for a key.
+    pub fn watch_key(self: &Arc<Self>, path: KeyPath) -> Result<Box<dyn KeyWatch>, FollowError> {
+        refuse_low_level(&*self.layout.serving()?)?;
+        Ok(Box::new(KeyWait::new(self, path)))
+    }
+
+    /// The hub of a bucket. It ends some time after the last reader has dropped it.
+    fn hub(self: &Arc<Self>, bucket: &Bucket) -> Arc<Hub> {
+        let mut hubs = self.hubs();
+        Arc::clone(hubs.entry(bucket.clone()).or_insert_with(|| Hub::start(self, bucket.clone())))
+    }
+
+    fn hubs(&self) -> MutexGuard<'_, BTreeMap<Bucket, Arc<Hub>>> {
+        self.hubs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn refuse_low_level(layout: &Layout) -> Result<(), FollowError> {
+    (layout.state.features.level() >= CHANGES_SINCE).then_some(()).ok_or(FollowError::LevelTooLow)
+}
+
+fn origin_of(layout: &Layout, bucket: &Bucket) -> Result<FeedOrigin, FollowError> {
+    refuse_low_level(layout)?;
+    FeedOrigin::of(&layout.state, bucket).ok_or_else(|| FollowError::Off(bucket.clone()))
+}

@@ -1,0 +1,242 @@
+//! One reader of a bucket: where it stands, and when it gets a page.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::hub::{Hub, MOST_KEYS, RoundAsk};
+use super::round::FinishedRound;
+use super::{Changes, origin_of};
+use crate::node::layout::Layout;
+use crate::node::operation::{
+    BoxFuture, ChangesPage, Follow, FollowError, Follower, KeyChange, Patience, Since,
+};
+use crate::protocol::changes::{DiskId, FeedPhase, FeedPosition};
+
+/// How soon a round is made again that could not read all lists.
+const TRY_AGAIN: Duration = Duration::from_millis(250);
+
+/// How long after its deadline a round may report why it has failed.
+const REPORT_MARGIN: Duration = Duration::from_millis(100);
+
+/// Where a reader stands.
+enum Standpoint {
+    Now,
+    /// A copy begins, with a reset.
+    Beginning,
+    At(FeedPosition),
+}
+
+/// When the next step is worth taking.
+#[derive(Clone, Copy)]
+enum Resume {
+    AtOnce,
+    /// Once the hub's news have another count than this.
+    OnNews(u64),
+    /// The same, or after a moment.
+    Soon(u64),
+}
+
+/// What one step has brought.
+struct Stride {
+    position: FeedPosition,
+    changes: Vec<Arc<KeyChange>>,
+    reset: bool,
+    /// The reader gets this page even if it is empty.
+    is_due: bool,
+    resume: Resume,
+}
+
+/// See the module's head.
+pub(super) struct FeedReader {
+    changes: Arc<Changes>,
+    hub: Arc<Hub>,
+    follow: Follow,
+    standpoint: Standpoint,
+    resume: Resume,
+    /// A round that has more for this reader than the last page took.
+    rest: Option<Arc<FinishedRound>>,
+    /// Whether the request has had a page. A stream takes larger rounds from then on.
+    is_stream: bool,
+}
+
+impl Follower for FeedReader {
+    fn next<'a>(
+        &'a mut self,
+        patience: &'a Patience,
+    ) -> BoxFuture<'a, Result<ChangesPage, FollowError>> {
+        Box::pin(async move {
+            loop {
+                if let (false, Standpoint::At(position)) =
+                    (self.wait(patience).await, &self.standpoint)
+                {
+                    return Ok(self.page(position, Vec::new(), false));
+                }
+                let Stride { position, changes, reset, is_due, resume } = self.step().await?;
+                let is_due = is_due || !changes.is_empty() || patience.is_over();
+                let page = is_due.then(|| self.page(&position, changes, reset));
+                (self.standpoint, self.resume) = (Standpoint::At(position), resume);
+                if let Some(page) = page {
+                    self.is_stream = true;
+                    return Ok(page);
+                }
+            }
+        })
+    }
+}
+
+impl FeedReader {
+    pub fn new(changes: &Arc<Changes>, follow: Follow) -> Result<Self, FollowError> {
+        let standpoint = match &follow.since {
+            Since::Now => Standpoint::Now,
+            Since::Beginning => Standpoint::Beginning,
+            Since::Position(text) => {
+                Standpoint::At(FeedPosition::open(text, &follow.bucket, &follow.prefix)?)
+            }
+        };
+        let (hub, changes) = (changes.hub(&follow.bucket), Arc::clone(changes));
+        Ok(Self {
+            changes,
+            hub,
+            follow,
+            standpoint,
+            resume: Resume::AtOnce,
+            rest: None,
+            is_stream: false,
+        })
+    }
+
+    fn page(
+        &self,
+        position: &FeedPosition,
+        changes: Vec<Arc<KeyChange>>,
+        reset: bool,
+    ) -> ChangesPage {
+        let next = position.seal(&self.follow.bucket, &self.follow.prefix);
+        ChangesPage { changes, next, reset, caught_up: position.phase == FeedPhase::CaughtUp }
+    }
+
+    /// Waits until the next step is worth taking. False if the reader's patience ends first.
+    async fn wait(&self, patience: &Patience) -> bool {
+        let (Resume::OnNews(seen) | Resume::Soon(seen)) = self.resume else { return true };
+        tokio::select! {
+            biased;
+            () = self.hub.news.wait_for(|news| *news != seen) => true,
+            () = sleep(TRY_AGAIN), if matches!(self.resume, Resume::Soon(_)) => true,
+            () = patience.end() => false,
+        }
+    }
+
+    /// Takes one step. It starts over if the epoch passes, or if the position turns out to be lost.
+    async fn step(&mut self) -> Result<Stride, FollowError> {
+        let deadline = Instant::now() + self.follow.timeout;
+        loop {
+            let layout = self.changes.layout.serving()?;
+            let stride = self.step_in(&layout, deadline).await;
+            let may_start_over =
+                self.changes.layout.is_past(&layout.stamp) && Instant::now() < deadline;
+            match stride {
+                Ok(Some(stride)) if !(may_start_over && is_blocked(&stride)) => return Ok(stride),
+                Err(error) if !may_start_over => return Err(error),
+                // A node in an older epoch may not know the position's origin yet.
+                _ if may_start_over => {}
+                _ => self.standpoint = Standpoint::Beginning,
+            }
+        }
+    }
+
+    /// `None` if the position is lost.
+    async fn step_in(
+        &mut self,
+        layout: &Layout,
+        deadline: Instant,
+    ) -> Result<Option<Stride>, FollowError> {
+        let origin = origin_of(layout, &self.follow.bucket)?;
+        let asking = self.hub.asking(&self.changes, layout, deadline);
+        let (mut position, reset) = match &self.standpoint {
+            Standpoint::At(position) if position.origin == origin => (position.clone(), false),
+            other => {
+                let stamps = asking.present_stamps().await?;
+                let position = FeedPosition { origin, stamps, phase: FeedPhase::CaughtUp };
+                if matches!(other, Standpoint::Now) {
+                    let changes = Vec::new();
+                    return Ok(Some(Stride {
+                        position,
+                        changes,
+                        reset: false,
+                        is_due: false,
+                        resume: Resume::AtOnce,
+                    }));
+                }
+                (position, true)
+            }
+        };
+        if !reset && !matches!(position.phase, FeedPhase::Copying(_)) {
+            return self.read_on(layout, position, deadline).await;
+        }
+        let copied = asking.copy(&self.follow, &mut position).await?;
+        Ok(copied.map(|changes| Stride {
+            position,
+            changes,
+            reset,
+            is_due: true,
+            resume: Resume::AtOnce,
+        }))
+    }
+
+    /// Takes a page of a round. `None` if the position is lost.
+    async fn read_on(
+        &mut self,
+        layout: &Layout,
+        position: FeedPosition,
+        deadline: Instant,
+    ) -> Result<Option<Stride>, FollowError> {
+        let Follow { prefix, limit, .. } = &self.follow;
+        let finished = match self.rest.take() {
+            Some(finished) => finished,
+            None => {
+                let most_keys = if self.is_stream { MOST_KEYS } else { *limit };
+                let ask = RoundAsk {
+                    stamps: position.stamps.clone(),
+                    prefix: prefix.clone(),
+                    most_keys,
+                    deadline,
+                };
+                let round = timeout_at(deadline + REPORT_MARGIN, self.hub.round(ask)).await;
+                round.ok().flatten().ok_or(FollowError::NoMajority)??
+            }
+        };
+        let page = finished.round.page(&position.stamps, prefix, *limit);
+        let Some(mut page) = page.filter(|_| finished.origin == position.origin) else {
+            return Ok(None);
+        };
+        // Keys that can be read are delivered first.
+        if let Some(key) = page.unread.as_ref().filter(|_| page.keys.is_empty() && !page.has_more) {
+            finished.reads[key].clone()?;
+        }
+        let changes =
+            page.keys.iter().map(|key| finished.reads[key].clone()).collect::<Result<_, _>>()?;
+        let listed = || layout.state.nodes.iter().chain(layout.state.joining());
+        page.stamps
+            .0
+            .retain(|disk, _| listed().any(|node| DiskId::from(node.incarnation) == *disk));
+        let phase = if page.caught_up { FeedPhase::CaughtUp } else { FeedPhase::Behind };
+        let resume = match () {
+            () if page.has_more => Resume::AtOnce,
+            () if page.is_stuck || !page.caught_up || !finished.has_all_lists => {
+                Resume::Soon(finished.news)
+            }
+            () => Resume::OnNews(finished.news),
+        };
+        let is_due = phase != position.phase && !page.has_more;
+        self.rest = page.is_full.then_some(finished);
+        let position = FeedPosition { origin: position.origin, stamps: page.stamps, phase };
+        Ok(Some(Stride { position, changes, reset: false, is_due, resume }))
+    }
+}
+
+/// Whether a step has brought nothing, because too few nodes have answered.
+fn is_blocked(Stride { position, changes, resume, .. }: &Stride) -> bool {
+    changes.is_empty() && position.phase == FeedPhase::Behind && matches!(resume, Resume::Soon(_))
+}

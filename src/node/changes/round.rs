@@ -1,0 +1,189 @@
+//! One round: lists the changes after a position, asks the replicas what they hold of those keys, and reads the keys that
+//! are news.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::lists::Asking;
+use crate::node::coordinator::ChangedRecord;
+use crate::node::operation::{KeyChange, OperationError};
+use crate::node::peers::calls::CallTerms;
+use crate::peer::messages::ChangesAsk;
+use crate::protocol::causality::{Summary, decode_summary};
+use crate::protocol::changes::{
+    Expiries, FeedOrigin, FeedRound, HeldKey, KeyRead, KeyState, RoundKey, Stamps,
+};
+use crate::protocol::quorum::{Places, ReplicaIndex};
+use crate::types::Key;
+
+/// A round reads no more keys once their records have so many bytes.
+const VALUE_BYTES: usize = 2 << 20;
+
+/// How long a second read may take that includes a replica which the first one lacked.
+const SECOND_READ: Duration = Duration::from_millis(400);
+
+/// What the readers of a round need.
+pub(super) struct RoundPlan {
+    /// For each node, the earliest of their stamps.
+    pub after: Stamps,
+    /// The prefixes that they follow.
+    pub prefixes: BTreeSet<Bytes>,
+    /// How many keys are read at most.
+    pub most_keys: usize,
+}
+
+impl RoundPlan {
+    /// What all prefixes begin with.
+    fn common_prefix(&self) -> Bytes {
+        let (Some(first), Some(last)) = (self.prefixes.first(), self.prefixes.last()) else {
+            return Bytes::new();
+        };
+        first.slice(..first.iter().zip(last.iter()).take_while(|(one, other)| one == other).count())
+    }
+
+    fn is_followed(&self, key: &Key) -> bool {
+        self.prefixes.iter().any(|prefix| key.as_bytes().starts_with(prefix))
+    }
+}
+
+/// A round that has ended.
+pub(super) struct FinishedRound {
+    pub origin: FeedOrigin,
+    pub round: FeedRound,
+    /// For each key that was read.
+    pub reads: BTreeMap<Key, Result<Arc<KeyChange>, OperationError>>,
+    /// The count of the hub's news before the round began.
+    pub news: u64,
+    /// Whether every node that is up has sent its list.
+    pub has_all_lists: bool,
+    /// They hold the memory of the values.
+    _records: Vec<ChangedRecord>,
+}
+
+impl Asking<'_> {
+    pub async fn round(&self, plan: &RoundPlan, origin: FeedOrigin, news: u64) -> FinishedRound {
+        // Most entries may be left out, so a small page does not make the lists short.
+        let most =
+            plan.most_keys.max(self.changes.runtime.instruments.list_steps().least_records) as u32;
+        let (bucket, prefix) = (self.bucket, plan.common_prefix());
+        let list = |disk| {
+            let after = plan.after.of(disk);
+            ChangesAsk::List { bucket: bucket.clone(), after, prefix: prefix.clone(), most }
+        };
+        let mut round = FeedRound::new(Arc::clone(&self.partitions), self.lists(list).await);
+        let lists = round.coverage().lists;
+        let has_all_lists = self.nodes().all(|(disk, _)| lists.contains_key(&disk));
+        let mut keys = BTreeMap::new();
+        for entry in lists.values().flat_map(|list| &list.entries) {
+            if !keys.contains_key(&entry.key) && plan.is_followed(&entry.key) {
+                keys.insert(entry.key.clone(), self.round_key(&entry.key));
+            }
+        }
+        self.look(&mut keys, |disk| lists.contains_key(&disk)).await;
+        round.keys = keys;
+        let (mut reads, mut records) = (BTreeMap::new(), Vec::new());
+        let chosen = to_read(&round, plan);
+        self.changes.runtime.metrics.changed_keys_read(chosen.len() as u64);
+        for (key, read) in self.read(&mut round.keys, chosen).await {
+            let change = read.map(|read| {
+                let change =
+                    self.changes.coordinator.change_of(self.layout, self.path(&key), &read);
+                records.push(read);
+                Arc::new(change)
+            });
+            reads.insert(key, change);
+        }
+        FinishedRound { origin, round, reads, news, has_all_lists, _records: records }
+    }
+
+    /// Reads keys at quorum. Where a read lacks the record of a replica that has listed the key, the key is read again with
+    /// that replica.
+    async fn read(
+        &self,
+        keys: &mut BTreeMap<Key, RoundKey>,
+        listers: BTreeMap<Key, Places>,
+    ) -> BTreeMap<Key, Result<ChangedRecord, OperationError>> {
+        let coordinator = &self.changes.coordinator;
+        let first: Vec<_> = listers.keys().map(|key| (self.path(key), Places::default())).collect();
+        let found = coordinator.read_changed(self.layout, &self.terms, &first).await;
+        let (mut reads, mut second) = (BTreeMap::new(), Vec::new());
+        for ((key, listers), read) in listers.into_iter().zip(found) {
+            let round_key = keys.get_mut(&key).expect("it was listed");
+            let lacked = note_read(round_key, &read, Places::default()).among(listers);
+            second.extend((lacked.count() > 0).then(|| (self.path(&key), lacked)));
+            reads.insert(key, read);
+        }
+        let deadline = self.terms.deadline.min(Instant::now() + SECOND_READ);
+        let terms = CallTerms { deadline, ..self.terms.clone() };
+        let found = coordinator.read_changed(self.layout, &terms, &second).await;
+        for ((path, included), read) in
+            second.into_iter().zip(found).filter(|(_, read)| read.is_ok())
+        {
+            note_read(keys.get_mut(&path.key).expect("it was listed"), &read, included);
+            reads.insert(path.key, read);
+        }
+        reads
+    }
+}
+
+/// The keys that are news for some reader, each with the replicas that have listed it. The first such key of each list is
+/// always among them, so that every list gets further.
+fn to_read(round: &FeedRound, plan: &RoundPlan) -> BTreeMap<Key, Places> {
+    let (mut chosen, mut served, mut bytes) = (BTreeMap::<Key, Places>::new(), BTreeSet::new(), 0);
+    for (disk, entry) in round.entries(&plan.after) {
+        let Some(key) = round.keys.get(&entry.key) else { continue };
+        let Some(place) = key.place_of(disk, entry) else { continue };
+        let held = key.replicas[place].held.as_ref();
+        let Some(held) = held.filter(|held| !key.is_known(held.state, &plan.after)) else {
+            continue;
+        };
+        let has_room =
+            served.insert(disk) || (chosen.len() < plan.most_keys && bytes < VALUE_BYTES);
+        if !chosen.contains_key(&entry.key) {
+            if !has_room {
+                continue;
+            }
+            bytes += held.bytes as usize;
+        }
+        chosen.entry(entry.key.clone()).or_default().insert(ReplicaIndex(place as u8));
+    }
+    chosen
+}
+
+/// Notes a key's read, which has asked the replicas `included`. Returns the replicas whose records it lacks.
+fn note_read(
+    key: &mut RoundKey,
+    read: &Result<ChangedRecord, OperationError>,
+    included: Places,
+) -> Places {
+    let mut lacked = Places::default();
+    let Ok(ChangedRecord { record, time_ms, .. }) = read else {
+        key.read = KeyRead::Failed;
+        return lacked;
+    };
+    let (summary, expiries) = (Summary::from(record), Expiries::of(record, *time_ms));
+    let state = KeyState { digest: summary.digest(), expired_ms: expiries.expired_ms };
+    key.read = KeyRead::Shows(state);
+    for (place, replica) in key.replicas.iter_mut().enumerate() {
+        let (place, Some(held)) = (ReplicaIndex(place as u8), &replica.held) else { continue };
+        let has_record =
+            included.has(place) || held.state.digest == state.digest || covers(&summary, held);
+        if !has_record {
+            lacked.insert(place);
+        }
+        let shows_expired =
+            expiries.next_ms.is_some_and(|date_ms| date_ms <= held.state.expired_ms);
+        replica.is_in_read = has_record && !shows_expired;
+    }
+    lacked
+}
+
+/// Whether a record has seen all that a replica holds.
+fn covers(record: &Summary, held: &HeldKey) -> bool {
+    let Some(heads) = &held.heads else { return true };
+    decode_summary(heads).is_ok_and(|theirs| !record.clone().merge(&theirs).changed)
+}

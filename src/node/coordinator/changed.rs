@@ -1,0 +1,85 @@
+//! The quorum reads of keys that have changed. Each can be made to include certain replicas.
+
+use std::borrow::Cow;
+
+use crate::node::coordinator::Coordinator;
+use crate::node::coordinator::fetched::ReadRecord;
+use crate::node::coordinator::read::Reading;
+use crate::node::layout::Layout;
+use crate::node::memory::Share;
+use crate::node::operation::{KeyChange, ListedKey};
+use crate::node::peers::calls::CallTerms;
+use crate::protocol::causality::{
+    BodyLengths, ContextToken, Liveness, Record, Shown, token_cover_for_get,
+};
+use crate::protocol::operation::{EtagSet, OperationError};
+use crate::protocol::quorum::{Group, Places, RepairMode};
+use crate::types::{KeyPath, Level};
+
+/// A record that a majority holds.
+pub struct ChangedRecord {
+    pub record: Record,
+    /// The time by which to judge what has expired, in ms since 1970.
+    pub time_ms: u64,
+    /// The memory reserved for its values.
+    pub _share: Option<Share>,
+}
+
+impl Coordinator {
+    /// Reads keys at quorum, each also from the replicas named with it. The results have the order of the keys.
+    pub async fn read_changed(
+        &self,
+        layout: &Layout,
+        terms: &CallTerms,
+        keys: &[(KeyPath, Places)],
+    ) -> Vec<Result<ChangedRecord, OperationError>> {
+        let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(keys.len());
+        let mut prepared = Vec::with_capacity(keys.len());
+        for (path, members) in keys {
+            let set = layout.replica_set(path);
+            let mut groups = self.read_groups(&set, Level::Quorum);
+            groups.extend(
+                (members.count() > 0)
+                    .then(|| Group { members: *members, required: members.count() }),
+            );
+            // Whatever `read_repair` says: a later read must not show a reader less.
+            let reading = self.reading(
+                path,
+                Cow::Owned(set),
+                groups,
+                RepairMode::Blocking,
+                Places::default(),
+            );
+            prepared.push(reading.map(|reading| readings.push(reading)));
+        }
+        self.read(terms, &mut readings).await;
+        let mut readings = readings.iter_mut();
+        let outcome = |prepared: Result<(), OperationError>| {
+            prepared?;
+            let reading = readings.next().expect("it was prepared");
+            let found = reading.take_outcome()?;
+            let (record, time_ms) = (found.finished.merged.record, found.time_ms);
+            Ok(ChangedRecord { record, time_ms, _share: reading.share.take_share() })
+        };
+        prepared.into_iter().map(outcome).collect()
+    }
+
+    /// What a reader is shown of a changed record.
+    pub fn change_of(&self, layout: &Layout, path: KeyPath, read: &ChangedRecord) -> KeyChange {
+        let record = &*read.record.at(read.time_ms);
+        let policy = self.layout.bucket_settings(layout, &path.bucket).resolve;
+        let cover = token_cover_for_get(record, self.runtime.instruments.token_room());
+        let context = ContextToken::seal(&cover, &path, self.layout.token_key_of(layout));
+        match record.shown(policy) {
+            Shown::Nothing { .. } => KeyChange::Deleted { key: path.key, context },
+            shown => KeyChange::Written(Box::new(ListedKey {
+                key: path.key,
+                shown,
+                lengths: BodyLengths::default(),
+                expires_ms: record.expires_ms(policy),
+                set: EtagSet(record.etag_set()),
+                context,
+            })),
+        }
+    }
+}

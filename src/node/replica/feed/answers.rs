@@ -1,0 +1,253 @@
+//! Answers what coordinators ask about changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::moves::ROW_FORMAT;
+use super::{Feed, Listing};
+use crate::node::layout::{Layout, Place};
+use crate::node::replica::Replica;
+use crate::node::replica::reading::warm;
+use crate::peer::messages::{ChangesAnswer, ChangesAsk, Refusal};
+use crate::protocol::causality::{Liveness, Summary, encode_summary};
+use crate::protocol::changes::{
+    ChangeStamp, Expiries, FeedEntry, HeldKey, KeyState, ListedChanges,
+};
+use crate::protocol::cluster::StateStamp;
+use crate::storage::schema::FeedRows;
+use crate::storage::{ReadError, ScanLimit, Space, frame};
+use crate::types::{Bucket, KeyPath};
+
+/// A call that waits is answered this long before its deadline.
+pub const ANSWER_MARGIN: Duration = Duration::from_secs(2);
+
+/// How long a list waits for the batches that are open. The other replicas have listed their changes already, and a
+/// reader would get them twice.
+const OPEN_BATCHES: Duration = Duration::from_millis(150);
+
+/// The most that one call reads of a list.
+const LOOKED_AT: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
+
+/// How many records are loaded into memory at once.
+const WARMED: usize = 64;
+
+impl Replica {
+    /// Answers a question about changes in the cluster state `at`.
+    pub async fn answer_changes(
+        self: &Arc<Self>,
+        at: &StateStamp,
+        ask: ChangesAsk,
+        deadline: Instant,
+    ) -> Result<ChangesAnswer, Refusal> {
+        let layout = self.layout.serving_at(at)?;
+        let feed = |bucket| self.feeds.of(&layout, bucket).ok_or(Refusal::NoReplica);
+        let until = deadline.checked_sub(ANSWER_MARGIN).unwrap_or(deadline);
+        let answer = match &ask {
+            ChangesAsk::Begin(bucket) => {
+                ChangesAnswer::Listed(self.beginning(&layout, &*feed(bucket)?, bucket).await?)
+            }
+            ChangesAsk::List { bucket, after, prefix, most } => ChangesAnswer::Listed(
+                self.entries(&*feed(bucket)?, *after, prefix, *most as usize).await?,
+            ),
+            ChangesAsk::Look(bucket, keys) => {
+                let path = |key| KeyPath { bucket: bucket.clone(), key };
+                let places = keys.iter().map(|(vnode, key)| Place::new(*vnode, path(key.clone())));
+                ChangesAnswer::Held(self.held_keys(&*feed(bucket)?, places.collect()).await?)
+            }
+            ChangesAsk::Wait(bucket, after) => {
+                let feed = feed(bucket)?;
+                let later = feed.state.wait_for(|state| feed.stamp(state.horizon()) > *after);
+                self.wait_in(at, until, later).await?;
+                let horizon = feed.state.borrow().horizon();
+                ChangesAnswer::Reached(feed.stamp(horizon))
+            }
+            ChangesAsk::WaitForKey { path, table, versions } => {
+                let place = self.layout.place(path.clone(), *table)?;
+                ChangesAnswer::Versions(self.other_versions(at, &place, *versions, until).await?)
+            }
+        };
+        // Vnodes may have been dropped meanwhile.
+        self.layout.refuse_stale(at)?;
+        Ok(answer)
+    }
+
+    /// Waits for something, at most until a time. A new epoch and a stop end the wait with a refusal.
+    async fn wait_in(
+        &self,
+        at: &StateStamp,
+        until: Instant,
+        awaited: impl Future<Output = ()>,
+    ) -> Result<(), Refusal> {
+        tokio::select! {
+            biased;
+            () = self.runtime.phase.wait_for(|phase| phase.is_over()) => Err(Refusal::NotServing),
+            () = self.layout.present.wait_for(|present| *present != Some(*at)) => Err(Refusal::StaleEpoch),
+            () = awaited => Ok(()),
+            () = sleep_until(until) => Ok(()),
+        }
+    }
+
+    /// A list without entries that ends below the oldest open batch.
+    async fn horizon(&self, feed: &Feed) -> ListedChanges {
+        let (drawn, ended) = feed.with(|state| (state.count, state.ended));
+        drop(timeout(OPEN_BATCHES, feed.state.wait_for(|state| state.horizon() >= drawn)).await);
+        let horizon = feed.state.borrow().horizon();
+        ListedChanges {
+            until: feed.stamp(horizon),
+            is_held_up: horizon < ended,
+            ..ListedChanges::default()
+        }
+    }
+
+    /// Adds the limits after a stamp, and the vnodes that don't count. This has to follow the scan: a limit rises before
+    /// its entry goes.
+    fn complete(
+        &self,
+        feed: &Feed,
+        after: ChangeStamp,
+        mut listed: ListedChanges,
+    ) -> Result<ListedChanges, Refusal> {
+        listed.uncounted = self.vnodes.incomplete();
+        let state = feed.state.borrow();
+        let later = state.limits.iter().filter(|(_, limit)| **limit > after);
+        listed.limits = later.map(|(vnode, limit)| (*vnode, *limit)).collect();
+        let unlisted = state.listings.iter().filter(|(_, listing)| **listing == Listing::Again);
+        listed.uncounted.extend(unlisted.map(|(vnode, _)| *vnode));
+        listed.uncounted.sort_unstable();
+        if state.is_damaged { Err(Refusal::Incomplete) } else { Ok(listed) }
+    }
+
+    /// Where a new reader begins. Its reads don't see what new vnodes have received, so it begins at their limits.
+    async fn beginning(
+        &self,
+        layout: &Layout,
+        feed: &Feed,
+        bucket: &Bucket,
+    ) -> Result<ListedChanges, Refusal> {
+        let mut listed = self.horizon(feed).await;
+        let (now, next) = (layout.state.factor_of(bucket), layout.state.next_factor_of(bucket));
+        for vnode in layout.next_vnodes() {
+            if vnode.table == next && (now != next || layout.is_incoming(vnode)) {
+                listed.until = listed.until.min(feed.state.borrow().limit(vnode));
+            }
+        }
+        self.complete(feed, listed.until, listed)
+    }
+
+    async fn entries(
+        &self,
+        feed: &Feed,
+        after: ChangeStamp,
+        prefix: &[u8],
+        most: usize,
+    ) -> Result<ListedChanges, Refusal> {
+        let mut listed = self.horizon(feed).await;
+        if listed.until <= after {
+            return self.complete(feed, after, listed);
+        }
+        let most = most.clamp(1, LOOKED_AT.entries);
+        let limit =
+            if prefix.is_empty() { ScanLimit { entries: most, ..LOOKED_AT } } else { LOOKED_AT };
+        let page = self
+            .disk
+            .store
+            .scan(Space::Changes, feed.rows.entries(after, listed.until), limit)
+            .await;
+        let page = page.map_err(|error| {
+            if matches!(error, ReadError::Corrupt { .. }) {
+                feed.note_damage();
+            }
+            Refusal::StoreFailed
+        })?;
+        let (mut rows, mut last) = (page.entries.iter(), after);
+        while listed.entries.len() < most
+            && let Some((row, value)) = rows.next()
+        {
+            let (Some(stamp), Ok((vnode, key))) =
+                (FeedRows::parse_entry(row), frame::decode(value, ROW_FORMAT))
+            else {
+                feed.note_damage();
+                return Err(Refusal::Incomplete);
+            };
+            let entry = FeedEntry { stamp, vnode, key };
+            listed.entries.extend(entry.key.as_bytes().starts_with(prefix).then_some(entry));
+            last = stamp;
+        }
+        if rows.len() > 0 || page.next.is_some() {
+            (listed.until, listed.is_cut) = (last, true);
+        }
+        self.complete(feed, after, listed)
+    }
+
+    async fn held_keys(
+        self: &Arc<Self>,
+        feed: &Feed,
+        places: Vec<Place>,
+    ) -> Result<Vec<Option<HeldKey>>, Refusal> {
+        let mut held = Vec::with_capacity(places.len());
+        for places in places.chunks(WARMED) {
+            warm(self, places.iter()).await;
+            for place in places {
+                held.push(self.held_key(feed, place).await.ok());
+            }
+        }
+        if feed.state.borrow().is_damaged { Err(Refusal::Incomplete) } else { Ok(held) }
+    }
+
+    /// Reads the record, then its row, then the limit. So if the key changes in between, `since` is too late, never too
+    /// early.
+    async fn held_key(self: &Arc<Self>, feed: &Feed, place: &Place) -> Result<HeldKey, Refusal> {
+        let (record, bytes) = self.summary(place).await?;
+        let row = self.key_row(feed, place).await?;
+        let state = feed.state.borrow();
+        let is_listed =
+            state.listing(place.vnode) != Listing::Again && !record.versions().is_empty();
+        Ok(HeldKey {
+            heads: (!record.is_absent()).then(|| encode_summary(&record)),
+            bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
+            state: KeyState { digest: record.digest(), expired_ms: row.expiries.expired_ms },
+            since: is_listed.then(|| row.stamp.unwrap_or(state.limit(place.vnode))),
+        })
+    }
+
+    /// A record without its values, and its stored length. Does not count towards R.
+    pub(super) async fn summary(
+        self: &Arc<Self>,
+        place: &Place,
+    ) -> Result<(Summary, usize), Refusal> {
+        let decode =
+            |bytes: Bytes| Summary::from_stored_bytes(&bytes).map(|record| (record, bytes.len()));
+        let loaded = self.load(place, decode).await;
+        loaded.map(Option::unwrap_or_default).map_err(|why| self.unreadable(place, why))
+    }
+
+    /// Waits until a key has other versions than these, by a change or by an expiry. Returns the versions that it has.
+    async fn other_versions(
+        self: &Arc<Self>,
+        at: &StateStamp,
+        place: &Place,
+        known: u128,
+        until: Instant,
+    ) -> Result<u128, Refusal> {
+        let waiter = self.key_waiters.enter(place);
+        loop {
+            let seen = *waiter.changes.borrow();
+            let (record, _) = self.summary(place).await?;
+            let now_ms = self.runtime.shared_ms();
+            let versions = record.at(now_ms).etag_set();
+            let left = until.saturating_duration_since(Instant::now());
+            if versions != known || left.is_zero() {
+                return Ok(versions);
+            }
+            let expires_in = Expiries::of(&record, now_ms)
+                .next_ms
+                .map(|date_ms| Duration::from_millis(date_ms - now_ms));
+            let look_at =
+                Instant::now() + expires_in.map_or(left, |expires_in| expires_in.min(left));
+            self.wait_in(at, look_at, waiter.changes.wait_for(|changes| *changes != seen)).await?;
+        }
+    }
+}

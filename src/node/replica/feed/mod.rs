@@ -1,0 +1,231 @@
+//! This node's lists of changes, one for each bucket that has `changes` on (correctness, section 13).
+//!
+//! `moves` changes a list in the batch of a record, `answers` reads it for coordinators, and `upkeep` does the
+//! recurring work. This file has what a node keeps of a list in memory.
+
+mod answers;
+pub(super) mod moves;
+mod upkeep;
+pub(super) mod waiters;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::node::disk::Disk;
+use crate::node::layout::Layout;
+use crate::node::runtime::watched::Watched;
+use crate::protocol::changes::{ChangeStamp, FeedId};
+use crate::protocol::cluster::TransitionPhase;
+use crate::protocol::quorum::majority;
+use crate::storage::schema::FeedRows;
+use crate::storage::{Batch, KeyRange, ReadError, ScanLimit, Space};
+use crate::types::{Bucket, Level, VnodeId};
+
+pub use answers::ANSWER_MARGIN;
+pub use upkeep::FeedUpkeep;
+
+/// How far the records of a vnode are listed. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Listing {
+    /// Records from before `changes` was on may hold values whose expiry is not noted.
+    #[default]
+    ExpiriesUnknown = 0,
+    /// Every record needs a new entry. Until then the vnode counts in no majority.
+    Again = 1,
+    Done = 2,
+}
+
+/// One bucket's list.
+pub struct Feed {
+    rows: FeedRows,
+    /// The number of this start of the node.
+    start: u64,
+    state: Watched<FeedState>,
+}
+
+#[derive(Debug, Default)]
+struct FeedState {
+    /// The count of the last stamp that was drawn.
+    count: u64,
+    /// The first count of each batch that has not ended.
+    open: BTreeSet<u64>,
+    /// The greatest count of a batch that has ended.
+    ended: u64,
+    /// Never lower than on disk: a limit is raised here before its batch is queued.
+    limits: BTreeMap<VnodeId, ChangeStamp>,
+    listings: BTreeMap<VnodeId, Listing>,
+    /// How often vnodes were told to list their records again. A scan that began before the last time starts over.
+    restarts: u64,
+    /// No value expires before this date, in ms since 1970.
+    earliest_ms: u64,
+    /// A row could not be read. The list is not served until it is emptied.
+    is_damaged: bool,
+}
+
+impl FeedState {
+    /// The count up to which all batches have ended.
+    fn horizon(&self) -> u64 {
+        self.open.first().map_or(self.count, |first| first - 1)
+    }
+
+    fn limit(&self, vnode: VnodeId) -> ChangeStamp {
+        self.limits.get(&vnode).copied().unwrap_or_default()
+    }
+
+    fn listing(&self, vnode: VnodeId) -> Listing {
+        self.listings.get(&vnode).copied().unwrap_or_default()
+    }
+}
+
+impl Feed {
+    fn stamp(&self, count: u64) -> ChangeStamp {
+        ChangeStamp { start: self.start, count }
+    }
+
+    /// Changes the state without waking anybody.
+    fn with<T>(&self, work: impl FnOnce(&mut FeedState) -> T) -> T {
+        let mut result = None;
+        self.state.change(|state| {
+            result = Some(work(state));
+            false
+        });
+        result.expect("the change has run")
+    }
+
+    fn note_damage(&self) {
+        if !self.with(|state| std::mem::replace(&mut state.is_damaged, true)) {
+            tracing::error!("a list of changes is damaged; all its records will be listed again");
+        }
+    }
+
+    fn raise_limit(&self, batch: &mut Batch, vnode: VnodeId, stamp: ChangeStamp) {
+        let before = self.with(|state| {
+            let limit = state.limits.entry(vnode).or_default();
+            std::mem::replace(limit, stamp.max(*limit))
+        });
+        // Written even if memory had it: the batch that raised it there may have failed.
+        batch.put(Space::Changes, self.rows.limit(vnode, stamp.max(before)), &[][..]);
+        if before < stamp {
+            batch.delete(Space::Changes, self.rows.limit(vnode, before));
+        }
+    }
+
+    fn list_again(&self, batch: &mut Batch, vnode: VnodeId) {
+        batch.put(Space::Changes, self.rows.scan(vnode), vec![Listing::Again as u8]);
+        self.with(|state| {
+            state.listings.insert(vnode, Listing::Again);
+            state.restarts += 1;
+        });
+    }
+
+    /// Gives vnodes a new limit: their lists say nothing about earlier changes. No record may be changing.
+    fn renew(&self, batch: &mut Batch, vnodes: impl Iterator<Item = VnodeId>) {
+        let mut drawn = None;
+        for vnode in vnodes {
+            let draw = |state: &mut FeedState| {
+                state.count += 1;
+                state.count
+            };
+            let count = *drawn.get_or_insert_with(|| self.with(draw));
+            self.raise_limit(batch, vnode, self.stamp(count));
+            self.list_again(batch, vnode);
+        }
+    }
+}
+
+/// All lists of a node.
+pub struct Feeds {
+    start: u64,
+    all: Mutex<BTreeMap<FeedId, Arc<Feed>>>,
+    /// The stamps of batches that have failed, but may still become visible.
+    unsettled: Mutex<Vec<moves::OpenStamps>>,
+}
+
+impl Feeds {
+    /// Reads the limits of all lists on disk.
+    pub async fn load(disk: &Disk, start: u64) -> Result<Self, ReadError> {
+        let feeds = Self { start, all: Mutex::default(), unsettled: Mutex::default() };
+        let mut range = KeyRange::all();
+        loop {
+            let page = disk.store.scan(Space::Changes, range.clone(), ScanLimit::ONE).await?;
+            let Some((row, _)) = page.entries.first() else { return Ok(feeds) };
+            range = range.resume_behind(row);
+            let Some(rows) = FeedRows::of_row(row) else { continue };
+            range = range.resume_at(rows.all().1);
+            let ranges = vec![rows.limits(), rows.scans()];
+            let found = disk.store.scan_each(Space::Changes, ranges, usize::MAX).await?;
+            feeds.named(rows.0).with(|state| {
+                // The greatest limit of a vnode comes last.
+                state
+                    .limits
+                    .extend(found[0].iter().filter_map(|(row, _)| FeedRows::parse_limit(row)));
+                state.listings.extend(found[1].iter().filter_map(|(row, value)| {
+                    let is_done = **value == [Listing::Done as u8];
+                    Some((
+                        FeedRows::parse_scan(row)?,
+                        if is_done { Listing::Done } else { Listing::Again },
+                    ))
+                }));
+            });
+        }
+    }
+
+    /// A bucket's list; `None` if `changes` is off.
+    fn of(&self, layout: &Layout, bucket: &Bucket) -> Option<Arc<Feed>> {
+        layout.state.features.feed(bucket).map(|id| self.named(id))
+    }
+
+    fn named(&self, id: FeedId) -> Arc<Feed> {
+        let new = || {
+            let state = Watched::new(FeedState::default());
+            Arc::new(Feed { rows: FeedRows(id), start: self.start, state })
+        };
+        Arc::clone(self.lock().entry(id).or_insert_with(new))
+    }
+
+    /// Adds to a batch what a new layout means for the lists. `fresh` are the vnodes that begin to receive data. No record
+    /// may be changing.
+    pub fn adopt(&self, batch: &mut Batch, layout: &Layout, fresh: &[VnodeId]) {
+        let Some(transition) = &layout.state.transition else { return };
+        for (bucket, id) in layout.state.features.feeds() {
+            let feed = self.named(id);
+            let (now, next) = (layout.state.factor_of(bucket), layout.state.next_factor_of(bucket));
+            let is_new = |vnode: &VnodeId| {
+                vnode.table == next && (now != next || layout.is_incoming(*vnode))
+            };
+            feed.renew(batch, fresh.iter().copied().filter(is_new));
+            if transition.phase == TransitionPhase::Switch && now == next {
+                // A record that only a minority had may be on a majority of a smaller set. Readers that began meanwhile
+                // have not seen it.
+                let shrinks = |vnode: &VnodeId| {
+                    let set = layout.replicas_of(*vnode);
+                    let mut groups = set.write_groups(Level::Quorum).into_iter();
+                    vnode.table == now && groups.any(|group| group.required < majority(set.n()))
+                };
+                layout
+                    .next_vnodes()
+                    .into_iter()
+                    .filter(shrinks)
+                    .for_each(|it| feed.list_again(batch, it));
+            }
+        }
+    }
+
+    /// Adds to a batch new limits for vnodes that are emptied and filled again. No record may be changing.
+    pub fn renew(&self, batch: &mut Batch, layout: &Layout, vnodes: &BTreeSet<VnodeId>) {
+        for (_, id) in layout.state.features.feeds() {
+            self.named(id).renew(batch, vnodes.iter().copied());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<FeedId, Arc<Feed>>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The vnodes in which this node holds or receives keys of a bucket.
+fn vnodes_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<VnodeId> {
+    let (now, next) = (layout.state.factor_of(bucket), layout.state.next_factor_of(bucket));
+    let own = layout.own_vnodes().into_iter().filter(|vnode| vnode.table == now);
+    own.chain(layout.next_vnodes().into_iter().filter(|vnode| vnode.table == next)).collect()
+}

@@ -1,0 +1,213 @@
+//! Moves a key's entry to the end of its list, in the batch that changes the record.
+
+use std::sync::{Arc, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Feed, Feeds};
+use crate::node::layout::Place;
+use crate::node::replica::Replica;
+use crate::node::replica::staged::{Act, Staged};
+use crate::peer::messages::Refusal;
+use crate::protocol::changes::{ChangeStamp, Expiries};
+use crate::storage::{Batch, CommitError, ReadError, Space, frame};
+use crate::types::{Key, VnodeId};
+
+/// The format of entries and of [`KeyRow`].
+pub(super) const ROW_FORMAT: u8 = 1;
+
+/// The row that finds a key's entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeyRow {
+    /// `None` for an expiring value that was written before `changes` was on.
+    pub stamp: Option<ChangeStamp>,
+    pub expiries: Expiries,
+}
+
+/// What becomes of a key's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RowChange {
+    /// The entry gets a new stamp.
+    Listed(Expiries),
+    /// The entry stays, and the next expiry is noted.
+    Dated(Option<u64>),
+    /// The record becomes a husk. The limit rises now, so it has risen on all replicas before any loses the entry.
+    Stripped,
+    /// The record is removed.
+    Purged,
+    /// This node no longer holds the key.
+    Forgotten,
+}
+
+/// The change of one key's rows.
+pub(in crate::node::replica) struct EntryMove {
+    pub(super) feed: Arc<Feed>,
+    pub(super) vnode: VnodeId,
+    pub(super) key: Key,
+    pub(super) before: KeyRow,
+    pub(super) change: RowChange,
+}
+
+/// The stamps of a batch that has not ended. No reader gets past them until this is dropped.
+pub(in crate::node::replica) struct OpenStamps {
+    feed: Arc<Feed>,
+    first: u64,
+    last: u64,
+    /// The earliest expiry that the batch notes.
+    earliest_ms: u64,
+}
+
+impl Drop for OpenStamps {
+    fn drop(&mut self) {
+        self.feed.state.change(|state| {
+            state.earliest_ms = state.earliest_ms.min(self.earliest_ms);
+            if self.first > self.last {
+                return false;
+            }
+            state.ended = state.ended.max(self.last);
+            state.open.remove(&self.first)
+        });
+    }
+}
+
+/// The changes of lists that go into one batch. Their keys have to be locked.
+#[derive(Default)]
+pub(in crate::node::replica) struct EntryMoves(Vec<EntryMove>);
+
+impl EntryMoves {
+    /// `may_repeat`: the batch may have changed this key already.
+    pub fn push(&mut self, next: EntryMove, may_repeat: bool) {
+        let is_same = |earlier: &&mut EntryMove| {
+            Arc::ptr_eq(&earlier.feed, &next.feed)
+                && (earlier.vnode, &earlier.key) == (next.vnode, &next.key)
+        };
+        match may_repeat.then(|| self.0.iter_mut().find(is_same)).flatten() {
+            Some(earlier) => earlier.change = next.change,
+            None => self.0.push(next),
+        }
+    }
+
+    /// Draws the stamps, and adds the rows to the batch. The result has to be kept until the batch has ended.
+    pub fn add_to(mut self, batch: &mut Batch) -> Vec<OpenStamps> {
+        self.0.sort_by_key(|one| one.feed.rows.0);
+        let of_feed = |moves: &[EntryMove]| {
+            let feed = Arc::clone(&moves[0].feed);
+            let listed = moves.iter().filter(|one| matches!(one.change, RowChange::Listed(_)));
+            let count = listed.count() as u64;
+            let first = feed.with(|state| {
+                let first = state.count + 1;
+                state.count += count;
+                state.open.extend((count > 0).then_some(first));
+                first
+            });
+            let mut open = OpenStamps { feed, first, last: first - 1, earliest_ms: u64::MAX };
+            moves.iter().for_each(|one| one.add_to(batch, &mut open));
+            open
+        };
+        self.0.chunk_by(|one, other| Arc::ptr_eq(&one.feed, &other.feed)).map(of_feed).collect()
+    }
+}
+
+impl EntryMove {
+    fn add_to(&self, batch: &mut Batch, open: &mut OpenStamps) {
+        let Self { feed, vnode, key, before, change } = self;
+        let (rows, vnode) = (feed.rows, *vnode);
+        if let (RowChange::Stripped | RowChange::Purged, Some(stamp)) = (change, before.stamp) {
+            feed.raise_limit(batch, vnode, stamp);
+        }
+        let after = match *change {
+            RowChange::Listed(expiries) => {
+                open.last += 1;
+                let stamp = feed.stamp(open.last);
+                batch.put(
+                    Space::Changes,
+                    rows.entry(stamp),
+                    frame::encode(ROW_FORMAT, &(vnode, key)),
+                );
+                KeyRow { stamp: Some(stamp), expiries }
+            }
+            RowChange::Dated(next_ms) => {
+                KeyRow { expiries: Expiries { next_ms, ..before.expiries }, ..*before }
+            }
+            RowChange::Stripped => return,
+            RowChange::Purged | RowChange::Forgotten => KeyRow::default(),
+        };
+        if let Some(stamp) = before.stamp.filter(|stamp| after.stamp != Some(*stamp)) {
+            batch.delete(Space::Changes, rows.entry(stamp));
+        }
+        if let Some(date_ms) = before.expiries.next_ms {
+            batch.delete(Space::Changes, rows.expiry(date_ms, vnode, key));
+        }
+        if let Some(date_ms) = after.expiries.next_ms {
+            batch.put(Space::Changes, rows.expiry(date_ms, vnode, key), &[][..]);
+            open.earliest_ms = open.earliest_ms.min(date_ms);
+        }
+        match after == KeyRow::default() {
+            true => batch.delete(Space::Changes, rows.key(vnode, key)),
+            false => {
+                batch.put(Space::Changes, rows.key(vnode, key), frame::encode(ROW_FORMAT, &after))
+            }
+        }
+    }
+}
+
+impl Feeds {
+    /// Lets readers pass the stamps of a batch that has ended. A batch whose outcome is unknown may become visible later,
+    /// so its stamps stay open until the store has synced again.
+    pub(in crate::node::replica) fn close(
+        &self,
+        stamps: Vec<OpenStamps>,
+        outcome: &Result<(), CommitError>,
+    ) {
+        if outcome.as_ref().is_err_and(CommitError::may_be_applied) {
+            self.unsettled.lock().unwrap_or_else(PoisonError::into_inner).extend(stamps);
+        }
+    }
+}
+
+impl Replica {
+    /// What a change of a record means for its bucket's list. `stripped` has the expiries of a record that the change
+    /// turns into a husk.
+    pub(in crate::node::replica) async fn entry_move(
+        &self,
+        place: &Place,
+        staged: &Staged,
+        stripped: Option<Expiries>,
+    ) -> Result<Option<Box<EntryMove>>, Refusal> {
+        let record = &*staged.changed.record;
+        // If the loss of a damaged record is accepted, readers have to hear that the key is gone.
+        let is_lost = staged.ends_quarantine && record.is_absent();
+        if matches!(staged.act, Act::Nothing) && !is_lost {
+            return Ok(None);
+        }
+        let feed = self.layout.get().and_then(|layout| self.feeds.of(&layout, &place.path.bucket));
+        let Some(feed) = feed else { return Ok(None) };
+        let before = Box::pin(self.key_row(&feed, place)).await?;
+        let change = match (&staged.act, stripped) {
+            (Act::Delete, _) => RowChange::Purged,
+            // An expiry that was not listed yet must not vanish with its value.
+            (_, Some(expiries)) if expiries.expired_ms > before.expiries.expired_ms => {
+                RowChange::Listed(expiries)
+            }
+            (_, Some(_)) => RowChange::Stripped,
+            (_, None) => RowChange::Listed(Expiries::of(record, self.runtime.shared_ms())),
+        };
+        let (vnode, key) = (place.vnode, place.path.key.clone());
+        Ok(Some(Box::new(EntryMove { feed, vnode, key, before, change })))
+    }
+
+    /// A key's row; the default if it has none. A damaged row counts as none, and marks the list as damaged.
+    pub(super) async fn key_row(&self, feed: &Feed, place: &Place) -> Result<KeyRow, Refusal> {
+        let row = feed.rows.key(place.vnode, &place.path.key);
+        let decoded = match self.disk.store.get(Space::Changes, row).await {
+            Ok(None) => Some(KeyRow::default()),
+            Ok(Some(value)) => frame::decode(&value, ROW_FORMAT).ok(),
+            Err(ReadError::Corrupt { .. }) => None,
+            Err(ReadError::Io { .. } | ReadError::Closed) => return Err(Refusal::StoreFailed),
+        };
+        Ok(decoded.unwrap_or_else(|| {
+            feed.note_damage();
+            KeyRow::default()
+        }))
+    }
+}

@@ -1,0 +1,72 @@
+//! The calls that wait for one key of this node to change. They work in any bucket, and need no list.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use crate::node::layout::Place;
+use crate::node::runtime::watched::Watched;
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub struct KeyWaiters {
+    /// Spares writes the lock while nobody waits.
+    count: AtomicUsize,
+    keys: Mutex<BTreeMap<Bytes, AwaitedKey>>,
+}
+
+#[derive(Debug)]
+struct AwaitedKey {
+    waiters: usize,
+    changes: Watched<u64>,
+}
+
+/// One call's place among the waiters.
+pub(super) struct KeyWaiter<'a> {
+    all: &'a KeyWaiters,
+    key: Bytes,
+    /// Counts the changes of the record.
+    pub changes: Watched<u64>,
+}
+
+impl KeyWaiters {
+    /// Counts the changes of a record from now on.
+    pub(super) fn enter(&self, place: &Place) -> KeyWaiter<'_> {
+        let mut keys = self.lock();
+        let new = || AwaitedKey { waiters: 0, changes: Watched::new(0) };
+        let awaited = keys.entry(place.key().clone()).or_insert_with(new);
+        awaited.waiters += 1;
+        self.count.fetch_add(1, Ordering::SeqCst);
+        KeyWaiter { all: self, key: place.key().clone(), changes: awaited.changes.clone() }
+    }
+
+    /// Wakes the waiters of a record whose batch has ended.
+    pub fn wake(&self, place: &Place) {
+        if self.count.load(Ordering::SeqCst) > 0
+            && let Some(awaited) = self.lock().get(place.key())
+        {
+            awaited.changes.change(|changes| {
+                *changes += 1;
+                true
+            });
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, AwaitedKey>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for KeyWaiter<'_> {
+    fn drop(&mut self) {
+        let mut keys = self.all.lock();
+        self.all.count.fetch_sub(1, Ordering::SeqCst);
+        let awaited = keys.get_mut(&self.key).expect("it stays while it has waiters");
+        awaited.waiters -= 1;
+        if awaited.waiters == 0 {
+            keys.remove(&self.key);
+        }
+    }
+}

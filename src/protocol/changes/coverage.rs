@@ -1,0 +1,83 @@
+//! Whether the lists of some nodes stand for all changes of a bucket: they have to be a majority in each partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smallvec::SmallVec;
+
+use super::{DiskId, ListedChanges, Stamps};
+use crate::types::VnodeId;
+
+/// The replicas of a partition or of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holders {
+    /// First the present replicas, then those that only the running transition brings.
+    pub places: SmallVec<[(DiskId, VnodeId); 3]>,
+    /// How many of them are present replicas.
+    pub present: usize,
+    /// A majority of the present replicas.
+    pub majority: usize,
+}
+
+impl Holders {
+    fn count(&self, is: impl Fn(DiskId, VnodeId) -> bool) -> usize {
+        self.places[..self.present].iter().filter(|(disk, vnode)| is(*disk, *vnode)).count()
+    }
+}
+
+/// The lists that nodes have sent, and the partitions that they are to cover.
+#[derive(Clone, Copy, Debug)]
+pub struct Coverage<'a> {
+    /// The replicas of each partition.
+    pub partitions: &'a [Holders],
+    /// The nodes that have answered.
+    pub lists: &'a BTreeMap<DiskId, ListedChanges>,
+}
+
+impl Coverage<'_> {
+    /// Whether the nodes for which `is` holds are a majority in each partition.
+    pub fn has_majority(self, is: impl Fn(DiskId) -> bool) -> bool {
+        let counts = |disk, vnode| is(disk) && self.counts(disk, vnode);
+        self.partitions.iter().all(|holders| holders.count(counts) >= holders.majority)
+    }
+
+    /// The nodes whose lists a position must not move on in. `None` if the position is lost: in some partition it can't
+    /// have reached the limits of a majority.
+    ///
+    /// A position that passes a limit looks as if it had always reached it. So it may pass one only while a majority of
+    /// that partition shows that the reader has missed nothing.
+    pub fn left_out(self, position: &Stamps) -> Option<BTreeSet<DiskId>> {
+        let mut left_out = BTreeSet::new();
+        if !self.has_unreached_limits(position) {
+            return Some(left_out);
+        }
+        let is_short = |disk, vnode| self.is_short(position, disk, vnode);
+        for holders in self.partitions {
+            if holders.present - holders.count(is_short) < holders.majority {
+                return None;
+            }
+            let vouches = |disk, vnode| self.counts(disk, vnode) && !is_short(disk, vnode);
+            if holders.count(vouches) < holders.majority {
+                let short = holders.places.iter().filter(|(disk, vnode)| is_short(*disk, *vnode));
+                left_out.extend(short.map(|(disk, _)| *disk));
+            }
+        }
+        Some(left_out)
+    }
+
+    fn has_unreached_limits(self, position: &Stamps) -> bool {
+        let mut lists = self.lists.iter();
+        lists.any(|(disk, list)| list.limits.iter().any(|(_, limit)| *limit > position.of(*disk)))
+    }
+
+    fn counts(self, disk: DiskId, vnode: VnodeId) -> bool {
+        self.lists.get(&disk).is_some_and(|list| list.uncounted.binary_search(&vnode).is_err())
+    }
+
+    /// Whether a node has answered, and the position has not reached the limit of its vnode.
+    fn is_short(self, position: &Stamps, disk: DiskId, vnode: VnodeId) -> bool {
+        self.lists.get(&disk).is_some_and(|ListedChanges { limits, .. }| {
+            let found = limits.binary_search_by_key(&vnode, |(vnode, _)| *vnode);
+            found.is_ok_and(|at| limits[at].1 > position.of(disk))
+        })
+    }
+}

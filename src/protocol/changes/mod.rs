@@ -1,0 +1,94 @@
+//! The decisions behind following a bucket (correctness, section 13).
+//!
+//! Each node lists the latest change of each key of its own replicas, in the order of its *stamps*. A reader's
+//! *position* says how far it has read each node's list. A *round* holds what the nodes have listed and what a quorum read
+//! shows of those keys. From a round and a position follow a page and the next position.
+
+mod coverage;
+mod position;
+mod round;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub use coverage::{Coverage, Holders};
+pub use position::{
+    ChangeStamp, DiskId, FeedId, FeedOrigin, FeedPhase, FeedPosition, PositionError, Stamps,
+};
+pub use round::{FeedRound, KeyRead, KeyReplica, RoundKey, RoundPage};
+
+use crate::protocol::causality::{Entry, Survivors};
+use crate::types::{Key, VnodeId};
+
+/// An entry of a node's list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedEntry {
+    /// When the key changed last on this node.
+    pub stamp: ChangeStamp,
+    /// The vnode that holds the record.
+    pub vnode: VnodeId,
+    /// Which key.
+    pub key: Key,
+}
+
+/// A part of one node's list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedChanges {
+    /// In the order of their stamps.
+    pub entries: Vec<FeedEntry>,
+    /// The list was read up to this stamp. No other entry up to it will ever appear.
+    pub until: ChangeStamp,
+    /// More entries follow.
+    pub is_cut: bool,
+    /// A batch that is still open hides the entries of finished ones.
+    pub is_held_up: bool,
+    /// The limits that lie after the stamp from which the list was read, sorted by vnode.
+    pub limits: Vec<(VnodeId, ChangeStamp)>,
+    /// The vnodes whose lists may lack changes, sorted. They count in no majority.
+    pub uncounted: Vec<VnodeId>,
+}
+
+/// A record, and which of its values count as expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyState {
+    /// The record's digest.
+    pub digest: u64,
+    /// See [`Expiries::expired_ms`].
+    pub expired_ms: u64,
+}
+
+/// What a replica holds of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldKey {
+    /// The record without its values; `None` if there is none.
+    pub heads: Option<Bytes>,
+    /// The length of the stored record.
+    pub bytes: u32,
+    /// The record with its mark.
+    pub state: KeyState,
+    /// The replica has had this state since this stamp. `None` if that is unknown, or if the key is purged.
+    pub since: Option<ChangeStamp>,
+}
+
+/// Which values of a record have expired at some time. Dates are in ms since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiries {
+    /// The *mark*: the date of the value that expired last; 0 if none has.
+    pub expired_ms: u64,
+    /// The date of the value that expires next.
+    pub next_ms: Option<u64>,
+}
+
+impl Expiries {
+    /// The expiries of a record at a time.
+    pub fn of<E: Entry>(record: &Survivors<E>, now_ms: u64) -> Self {
+        let dates = || {
+            let values = record.heads().filter(|head| !head.deleted);
+            values.map(|head| head.expires_ms).filter(|date| *date > 0)
+        };
+        Self {
+            expired_ms: dates().filter(|date| *date <= now_ms).max().unwrap_or(0),
+            next_ms: dates().filter(|date| *date > now_ms).min(),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! How far a reader has read the changes of a bucket: an opaque text in the hands of a client.
+//!
+//! A position is not signed, so that it outlives a change of the cluster's secret, and so that a cluster restored from a
+//! backup can tell it from a mistyped one. A forged position only misleads its own reader.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::protocol::cluster::ClusterState;
+use crate::types::{Bucket, DataIncarnation};
+
+const VERSION: u8 = 1;
+
+/// A place in one node's list of a bucket. The default comes before all entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ChangeStamp {
+    /// The number of the node's start.
+    pub start: u64,
+    /// Counts the changes of that start, from 1.
+    pub count: u64,
+}
+
+impl ChangeStamp {
+    /// The stamp right before an entry's stamp.
+    #[must_use]
+    pub const fn previous(self) -> Self {
+        Self { count: self.count.saturating_sub(1), ..self }
+    }
+}
+
+/// Names a bucket from when `changes` is switched on until it is switched off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FeedId(pub [u8; 8]);
+
+/// Names a node's data directory in few bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DiskId([u8; 8]);
+
+impl From<DataIncarnation> for DiskId {
+    fn from(incarnation: DataIncarnation) -> Self {
+        Self(xxh3_64(&incarnation.get().to_be_bytes()).to_be_bytes())
+    }
+}
+
+/// Names the history that stamps belong to: a cluster, its forced recoveries and a [`FeedId`]. A position of another
+/// origin leads to a reset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedOrigin([u8; 8]);
+
+impl FeedOrigin {
+    /// The origin of a bucket's positions; `None` if `changes` is off.
+    pub fn of(state: &ClusterState, bucket: &Bucket) -> Option<Self> {
+        let named = (state.cluster, state.recovery, state.features.feed(bucket)?);
+        let bytes = postcard::to_stdvec(&named).expect("plain data always encodes");
+        Some(Self(xxh3_64(&bytes).to_be_bytes()))
+    }
+}
+
+/// For each disk, the stamp up to which its list was read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamps(pub BTreeMap<DiskId, ChangeStamp>);
+
+impl Stamps {
+    /// A disk that is not named is read from its first entry.
+    pub fn of(&self, disk: DiskId) -> ChangeStamp {
+        self.0.get(&disk).copied().unwrap_or_default()
+    }
+
+    /// Goes back to the other position wherever that one is behind.
+    pub fn lower_to(&mut self, other: &Self) {
+        self.0.iter_mut().for_each(|(disk, stamp)| *stamp = other.of(*disk).min(*stamp));
+    }
+}
+
+/// What a reader gets next.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FeedPhase {
+    /// Changes. The last page had `caught_up`.
+    CaughtUp,
+    /// Changes. The reader has yet to get a page with `caught_up`.
+    Behind,
+    /// The rest of a copy, from this cursor of a list.
+    Copying(String),
+}
+
+/// See the module's head.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedPosition {
+    /// The history that the stamps belong to.
+    pub origin: FeedOrigin,
+    /// How far each list was read.
+    pub stamps: Stamps,
+    /// What comes next.
+    pub phase: FeedPhase,
+}
+
+/// A text is no position for this bucket and prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "since is neither now, beginning, nor a position of this bucket and prefix; send `next` of the last page unchanged"
+)]
+pub struct PositionError;
+
+impl FeedPosition {
+    /// The text for the client.
+    pub fn seal(&self, bucket: &Bucket, prefix: &[u8]) -> String {
+        let mut bytes =
+            postcard::to_extend(self, vec![VERSION]).expect("plain data always encodes");
+        bytes.extend(check_of(bucket, prefix, &bytes));
+        URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    /// Reads a text that was made for this bucket and prefix.
+    ///
+    /// # Errors
+    /// [`PositionError`].
+    pub fn open(text: &str, bucket: &Bucket, prefix: &[u8]) -> Result<Self, PositionError> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| PositionError)?;
+        match bytes.split_last_chunk() {
+            Some((payload @ [VERSION, body @ ..], check))
+                if *check == check_of(bucket, prefix, payload) =>
+            {
+                postcard::from_bytes(body).map_err(|_| PositionError)
+            }
+            _ => Err(PositionError),
+        }
+    }
+}
+
+fn check_of(bucket: &Bucket, prefix: &[u8], payload: &[u8]) -> [u8; 8] {
+    let bytes = postcard::to_stdvec(&(bucket, prefix, payload));
+    xxh3_64(&bytes.expect("plain data always encodes")).to_be_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_comes_back_for_its_own_bucket_and_prefix_only() {
+        let [bucket, other] = ["b", "c"].map(|name| Bucket::new(name).expect("valid"));
+        let stamp = ChangeStamp { start: 7, count: 50_000_000 };
+        let stamps = (0..5).map(|disk| (DataIncarnation::new(disk).into(), stamp)).collect();
+        let (origin, phase) = (FeedOrigin([1; 8]), FeedPhase::Behind);
+        let position = FeedPosition { origin, stamps: Stamps(stamps), phase };
+        let text = position.seal(&bucket, b"a/");
+        assert!(text.len() <= 30 + 5 * 20, "{text}");
+        assert_eq!(FeedPosition::open(&text, &bucket, b"a/"), Ok(position));
+        assert_eq!(FeedPosition::open(&text, &other, b"a/"), Err(PositionError));
+        assert_eq!(FeedPosition::open(&text, &bucket, b"a"), Err(PositionError));
+        for wrong in ["", "null", "%", &text[1..], &text[..text.len() - 4]] {
+            assert_eq!(FeedPosition::open(wrong, &bucket, b"a/"), Err(PositionError), "{wrong}");
+        }
+    }
+}

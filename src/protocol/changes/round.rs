@@ -1,0 +1,207 @@
+//! What a reader gets of a round, and how far its position moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{Coverage, DiskId, FeedEntry, HeldKey, Holders, KeyState, ListedChanges, Stamps};
+use crate::types::Key;
+
+/// What one replica has said of a listed key.
+#[derive(Clone, Debug, Default)]
+pub struct KeyReplica {
+    /// What it held after the lists were read; `None` if it did not say.
+    pub held: Option<HeldKey>,
+    /// Whether the key's read includes that record, and shows as expired what the replica has marked.
+    pub is_in_read: bool,
+}
+
+/// How the quorum read of a listed key has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyRead {
+    /// The round did not read the key.
+    Skipped,
+    /// No quorum was reached.
+    Failed,
+    /// The read shows this state.
+    Shows(KeyState),
+}
+
+/// A key that some node has listed.
+#[derive(Clone, Debug)]
+pub struct RoundKey {
+    /// Its replicas.
+    pub holders: Holders,
+    /// For each of the holders' places.
+    pub replicas: Vec<KeyReplica>,
+    /// Its read.
+    pub read: KeyRead,
+}
+
+impl RoundKey {
+    /// A key of which nothing is known yet.
+    pub fn new(holders: Holders) -> Self {
+        let replicas = vec![KeyReplica::default(); holders.places.len()];
+        Self { holders, replicas, read: KeyRead::Skipped }
+    }
+
+    /// The place of the replica that has listed an entry; `None` if the node no longer holds the key there.
+    pub fn place_of(&self, disk: DiskId, entry: &FeedEntry) -> Option<usize> {
+        self.holders.places.iter().position(|place| *place == (disk, entry.vnode))
+    }
+
+    /// Whether a majority had this state before the position. The reader knows it then.
+    pub fn is_known(&self, state: KeyState, position: &Stamps) -> bool {
+        let present = self.holders.places.iter().zip(&self.replicas).take(self.holders.present);
+        let had_it = present.filter(|((disk, _), replica)| {
+            let held = replica.held.as_ref().filter(|held| held.state == state);
+            held.and_then(|held| held.since).is_some_and(|since| since <= position.of(*disk))
+        });
+        had_it.count() >= self.holders.majority
+    }
+}
+
+/// See the module's head.
+#[derive(Clone, Debug)]
+pub struct FeedRound {
+    partitions: Arc<[Holders]>,
+    lists: BTreeMap<DiskId, ListedChanges>,
+    /// Whether the nodes that have answered are a majority in each partition.
+    has_majority: bool,
+    /// The listed keys that some reader of the round follows.
+    pub keys: BTreeMap<Key, RoundKey>,
+}
+
+/// One reader's page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoundPage {
+    /// The keys whose reads the reader gets.
+    pub keys: Vec<Key>,
+    /// The next position.
+    pub stamps: Stamps,
+    /// The round has more for this reader than fits into the page.
+    pub is_full: bool,
+    /// Another round or page would get further at once.
+    pub has_more: bool,
+    /// Some list can't be read on now, but perhaps in a moment.
+    pub is_stuck: bool,
+    /// A key that holds the position back, because its read has failed.
+    pub unread: Option<Key>,
+    /// The reader has all changes that were acknowledged before the round.
+    pub caught_up: bool,
+}
+
+/// What an entry means for a reader.
+enum EntryFate {
+    /// The position passes it.
+    Passed,
+    /// The position passes it if the key is in the page.
+    Told,
+    /// The position stays before it until the key is read.
+    Postponed,
+    /// The position stays before it.
+    Stuck,
+}
+
+impl FeedRound {
+    /// A round with these lists, whose keys are yet to be added.
+    pub fn new(partitions: Arc<[Holders]>, lists: BTreeMap<DiskId, ListedChanges>) -> Self {
+        let has_majority =
+            Coverage { partitions: &partitions, lists: &lists }.has_majority(|_| true);
+        Self { partitions, lists, has_majority, keys: BTreeMap::new() }
+    }
+
+    /// The lists of the nodes that have answered.
+    pub fn coverage(&self) -> Coverage<'_> {
+        Coverage { partitions: &self.partitions, lists: &self.lists }
+    }
+
+    /// The entries after a position: the first of each list, then the second of each, and so on. So the entries of one
+    /// change lie close together, and a long list does not hold up the others.
+    pub fn entries(
+        &self,
+        position: &Stamps,
+    ) -> impl Iterator<Item = (DiskId, &FeedEntry)> + use<'_> {
+        let mut rests: Vec<(DiskId, &[FeedEntry])> = Vec::with_capacity(self.lists.len());
+        for (disk, ListedChanges { entries, .. }) in &self.lists {
+            let read = entries.partition_point(|entry| entry.stamp <= position.of(*disk));
+            rests.push((*disk, &entries[read..]));
+        }
+        let longest = rests.iter().map(|(_, rest)| rest.len()).max().unwrap_or(0);
+        (0..longest * rests.len()).filter_map(move |at| {
+            let (disk, rest) = rests[at % rests.len()];
+            Some((disk, rest.get(at / rests.len())?))
+        })
+    }
+
+    /// The page for a reader that asked before the round began. `None` if its position is lost.
+    pub fn page(&self, position: &Stamps, prefix: &[u8], limit: usize) -> Option<RoundPage> {
+        let mut stopped = self.coverage().left_out(position)?;
+        let mut page = RoundPage { stamps: position.clone(), ..RoundPage::default() };
+        page.is_stuck = !stopped.is_empty();
+        let mut told = BTreeSet::new();
+        for (disk, entry) in self.entries(position) {
+            if stopped.contains(&disk) {
+                continue;
+            }
+            match self.fate_of(disk, entry, position, prefix) {
+                EntryFate::Passed => continue,
+                EntryFate::Told if told.contains(&entry.key) => continue,
+                EntryFate::Told if told.len() < limit => {
+                    told.insert(&entry.key);
+                    page.keys.push(entry.key.clone());
+                    continue;
+                }
+                EntryFate::Told => (page.is_full, page.has_more) = (true, true),
+                EntryFate::Postponed => page.has_more = true,
+                EntryFate::Stuck => {
+                    page.is_stuck = true;
+                    if self.keys[&entry.key].read == KeyRead::Failed {
+                        page.unread = Some(entry.key.clone());
+                    }
+                }
+            }
+            stopped.insert(disk);
+            page.stamps.0.insert(disk, entry.stamp.previous());
+        }
+        for (disk, list) in &self.lists {
+            if !stopped.contains(disk) {
+                page.stamps.0.insert(*disk, list.until.max(position.of(*disk)));
+                page.has_more |= list.is_cut;
+            }
+            if list.is_held_up {
+                stopped.insert(*disk);
+            }
+        }
+        let is_read_out = || match stopped.is_empty() {
+            true => self.has_majority,
+            false => self.coverage().has_majority(|disk| !stopped.contains(&disk)),
+        };
+        page.caught_up = !page.has_more && is_read_out();
+        Some(page)
+    }
+
+    fn fate_of(
+        &self,
+        disk: DiskId,
+        entry: &FeedEntry,
+        position: &Stamps,
+        prefix: &[u8],
+    ) -> EntryFate {
+        let key = self.keys.get(&entry.key).filter(|_| entry.key.as_bytes().starts_with(prefix));
+        // A former holder sends its records to the new replicas, which list them.
+        let Some((key, place)) = key.and_then(|key| Some((key, key.place_of(disk, entry)?))) else {
+            return EntryFate::Passed;
+        };
+        let KeyReplica { held: Some(held), is_in_read } = &key.replicas[place] else {
+            return EntryFate::Stuck;
+        };
+        match key.read {
+            _ if key.is_known(held.state, position) => EntryFate::Passed,
+            KeyRead::Skipped => EntryFate::Postponed,
+            KeyRead::Failed => EntryFate::Stuck,
+            KeyRead::Shows(_) if !is_in_read => EntryFate::Stuck,
+            KeyRead::Shows(state) if key.is_known(state, position) => EntryFate::Passed,
+            KeyRead::Shows(_) => EntryFate::Told,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The rows of `Space::Changes`.
+
+use bytes::Bytes;
+
+use super::{VNODE_PREFIX_BYTES, parse_vnode_key, vnode_key};
+use crate::protocol::changes::{ChangeStamp, FeedId};
+use crate::storage::KeyRange;
+use crate::types::{Key, VnodeId};
+
+/// The id and the letter.
+const HEAD_BYTES: usize = 9;
+
+/// Makes and reads the keys of one bucket's rows. Each begins with the id of the bucket's list (8 bytes) and a letter.
+///
+/// | letter | rest of the key | value |
+/// |---|---|---|
+/// | `e` | stamp (start and count, 8 bytes each) | [`frame`](crate::storage::frame): vnode and key of an entry |
+/// | `k` | n, partition, key | [`frame`](crate::storage::frame): the stamp of the key's entry, and its expiries |
+/// | `x` | date (8), n, partition, key | empty: a value of the key expires then |
+/// | `l` | n, partition, stamp | empty: the greatest stamp is the vnode's limit |
+/// | `s` | n, partition | one byte: how far the vnode's records are listed |
+#[derive(Clone, Copy, Debug)]
+pub struct FeedRows(pub FeedId);
+
+impl FeedRows {
+    /// The rows to which a key belongs.
+    pub fn of_row(row: &[u8]) -> Option<Self> {
+        row.first_chunk().map(|id| Self(FeedId(*id)))
+    }
+
+    /// All rows.
+    pub fn all(self) -> (Bytes, Bytes) {
+        (self.row(0, &[]), self.row(0xff, &[]))
+    }
+
+    /// The entry with this stamp.
+    pub fn entry(self, stamp: ChangeStamp) -> Bytes {
+        self.row(b'e', &[&stamp_bytes(stamp)])
+    }
+
+    /// The entries after the first stamp, up to and including the second.
+    pub fn entries(self, after: ChangeStamp, until: ChangeStamp) -> KeyRange {
+        let behind = |stamp| self.row(b'e', &[&stamp_bytes(stamp), &[0]]);
+        KeyRange::new(behind(after), behind(until))
+    }
+
+    /// The stamp in what [`Self::entry`] returned.
+    pub fn parse_entry(row: &[u8]) -> Option<ChangeStamp> {
+        parse_stamp(row.get(HEAD_BYTES..)?)
+    }
+
+    /// The row that finds a key's entry.
+    pub fn key(self, vnode: VnodeId, key: &Key) -> Bytes {
+        self.row(b'k', &[&vnode_key(vnode), key.as_bytes()])
+    }
+
+    /// All rows that find entries.
+    pub fn keys(self) -> KeyRange {
+        KeyRange::prefix(self.row(b'k', &[]))
+    }
+
+    /// The rows that find the entries of one vnode.
+    pub fn keys_of(self, vnode: VnodeId) -> KeyRange {
+        KeyRange::prefix(self.row(b'k', &[&vnode_key(vnode)]))
+    }
+
+    /// The reverse of [`Self::key`].
+    pub fn parse_key(row: &[u8]) -> Option<(VnodeId, Key)> {
+        parse_place(row.get(HEAD_BYTES..)?)
+    }
+
+    /// The row of a value that expires at this date, in ms since 1970.
+    pub fn expiry(self, date_ms: u64, vnode: VnodeId, key: &Key) -> Bytes {
+        self.row(b'x', &[&date_ms.to_be_bytes(), &vnode_key(vnode), key.as_bytes()])
+    }
+
+    /// The rows of the values that expire at this date or later.
+    pub fn expiries_from(self, date_ms: u64) -> KeyRange {
+        KeyRange::prefix(self.row(b'x', &[])).resume_at(self.row(b'x', &[&date_ms.to_be_bytes()]))
+    }
+
+    /// The reverse of [`Self::expiry`].
+    pub fn parse_expiry(row: &[u8]) -> Option<(u64, VnodeId, Key)> {
+        let (date, place) = row.get(HEAD_BYTES..)?.split_first_chunk()?;
+        let (vnode, key) = parse_place(place)?;
+        Some((u64::from_be_bytes(*date), vnode, key))
+    }
+
+    /// A limit of a vnode. The stamp is in the key, so that two batches may raise the limit in either order.
+    pub fn limit(self, vnode: VnodeId, stamp: ChangeStamp) -> Bytes {
+        self.row(b'l', &[&vnode_key(vnode), &stamp_bytes(stamp)])
+    }
+
+    /// All limits.
+    pub fn limits(self) -> KeyRange {
+        KeyRange::prefix(self.row(b'l', &[]))
+    }
+
+    /// The reverse of [`Self::limit`].
+    pub fn parse_limit(row: &[u8]) -> Option<(VnodeId, ChangeStamp)> {
+        let (vnode, stamp) = row.get(HEAD_BYTES..)?.split_at_checked(VNODE_PREFIX_BYTES)?;
+        Some((parse_vnode_key(vnode)?, parse_stamp(stamp)?))
+    }
+
+    /// The row that says how far a vnode's records are listed.
+    pub fn scan(self, vnode: VnodeId) -> Bytes {
+        self.row(b's', &[&vnode_key(vnode)])
+    }
+
+    /// All such rows.
+    pub fn scans(self) -> KeyRange {
+        KeyRange::prefix(self.row(b's', &[]))
+    }
+
+    /// The reverse of [`Self::scan`].
+    pub fn parse_scan(row: &[u8]) -> Option<VnodeId> {
+        parse_vnode_key(row.get(HEAD_BYTES..)?)
+    }
+
+    fn row(self, letter: u8, parts: &[&[u8]]) -> Bytes {
+        let length = HEAD_BYTES + parts.iter().map(|part| part.len()).sum::<usize>();
+        let mut row = Vec::with_capacity(length);
+        row.extend_from_slice(&self.0.0);
+        row.push(letter);
+        parts.iter().for_each(|part| row.extend_from_slice(part));
+        row.into()
+    }
+}
+
+fn stamp_bytes(ChangeStamp { start, count }: ChangeStamp) -> [u8; 16] {
+    (u128::from(start) << 64 | u128::from(count)).to_be_bytes()
+}
+
+fn parse_stamp(bytes: &[u8]) -> Option<ChangeStamp> {
+    let both = u128::from_be_bytes(bytes.try_into().ok()?);
+    Some(ChangeStamp { start: (both >> 64) as u64, count: both as u64 })
+}
+
+fn parse_place(bytes: &[u8]) -> Option<(VnodeId, Key)> {
+    let (vnode, key) = bytes.split_at_checked(VNODE_PREFIX_BYTES)?;
+    Some((parse_vnode_key(vnode)?, Key::new(key.to_vec()).ok()?))
+}
