@@ -20,16 +20,13 @@ use crate::process::eventually;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Switches `changes` on or off in a bucket, and waits until all nodes know it.
+/// Switches `changes` on or off in a bucket. All nodes know it when the response comes.
 pub async fn switch(cluster: &Cluster, bucket: &str, is_on: bool) {
     let target = format!("/v1/buckets/{bucket}");
     let patch = Request::new("PATCH", &target).header("Content-Type", "application/json");
     cluster.ask(0, patch.body(json!({"changes": is_on}).to_string())).await.expect(200);
-    for i in 0..cluster.nodes.len() {
-        eventually("the node knows the property", WITHIN, || async {
-            cluster.ask(i, Request::get(&target)).await.json()["changes"] == is_on
-        })
-        .await;
+    for i in (0..cluster.nodes.len()).rev() {
+        assert_eq!(cluster.ask(i, Request::get(&target)).await.json()["changes"], is_on);
     }
 }
 

@@ -85,7 +85,7 @@ impl Access {
     }
 
     /// Waits until every other node that is up works with a state, or with a later one.
-    async fn confirm(self: &Arc<Self>, state: &ClusterState) -> Unconfirmed {
+    pub(super) async fn confirm(self: &Arc<Self>, state: &ClusterState) -> Unconfirmed {
         let Some(layout) = self.layout.get() else { return Unconfirmed(Vec::new()) };
         let deadline = Instant::now() + CONFIRM_WITHIN;
         let told = layout.others().map(|peer| async move {

@@ -101,6 +101,7 @@ pub struct Topology {
     transitions: Arc<Transitions>,
     upgrades: Arc<Upgrades>,
     groups: Arc<Groups>,
+    access: Arc<Access>,
 }
 
 /// See the module's head.
@@ -166,6 +167,7 @@ impl Cluster {
             transitions: Arc::clone(&transitions),
             upgrades: Arc::clone(&upgrades),
             groups: Arc::clone(&groups),
+            access: Arc::clone(&access),
         });
         Self {
             restoration: Arc::new(Restoration::new(below, &greetings, &epochs, &register)),

@@ -133,6 +133,10 @@ impl Topology {
             }
             begun => (begun?, true),
         };
+        // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
+        if changes.is_some() && patch.is_some() {
+            drop(self.access.confirm(&state).await);
+        }
         let moves = state.transition.as_ref().filter(|t| is_changed && t.begun == state.epoch);
         // A bucket that moves gets its other properties once it has moved.
         let buckets = moves.map_or(&state.buckets, |transition| &transition.buckets);
