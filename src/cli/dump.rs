@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -37,11 +38,12 @@ pub(super) struct Entry {
     /// In base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// The value as text, in files that are written by hand.
+    /// The value as text, in files for people.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// The value as JSON, in such files.
-    #[serde(skip_serializing, deserialize_with = "read_json")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(serialize_with = "write_json", deserialize_with = "read_json")]
     pub json: Option<String>,
     /// The siblings, in place of a value; one without a value is a deletion.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -60,6 +62,11 @@ fn read_present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<Stri
 /// JSON as it is written. `null` is a value here, too.
 fn read_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     Box::<RawValue>::deserialize(from).map(|json| Some(json.get().to_owned()))
+}
+
+fn write_json<S: Serializer>(json: &Option<String>, to: S) -> Result<S::Ok, S::Error> {
+    let json = json.as_deref().map(serde_json::from_str::<&RawValue>).transpose();
+    json.map_err(S::Error::custom)?.serialize(to)
 }
 
 impl TryFrom<KeyView> for Entry {

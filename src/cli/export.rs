@@ -16,6 +16,7 @@ use super::dump::Entry;
 use super::exit::{Outcome, WrongUsage};
 use super::level;
 use super::pages::{MOST_KEYS, Pages};
+use super::readable::{self, ExportFormat};
 use crate::cli::output::tell;
 use crate::types::{Bucket, Level};
 
@@ -24,7 +25,7 @@ const MARK_EVERY_BYTES: u64 = 16 << 20;
 const MARK_EVERY: Duration = Duration::from_secs(2);
 
 /// Writes the keys of a bucket with their values and siblings, a JSON object a line, for `starling import`. An export that was
-/// cut off goes on where it was when it is called again with the same file.
+/// cut off goes on where it was when it is called again with the same file. `--format json` and `--format csv` are for people.
 #[derive(Args, Debug)]
 pub(super) struct ExportArgs {
     /// The bucket
@@ -34,6 +35,9 @@ pub(super) struct ExportArgs {
     /// Only keys that begin with this
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
+    /// The form of the file
+    #[arg(long, value_enum, default_value_t = ExportFormat::Ndjson)]
+    format: ExportFormat,
     /// Start again, even if the file already has a part of the export
     #[arg(long)]
     fresh: bool,
@@ -60,6 +64,19 @@ struct Output {
 pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
+    let pages = Pages::new(client, &args.bucket, args.consistency)
+        .with("prefix", args.prefix.as_deref())
+        .with("values", Some("true".as_ref()));
+    let bar = ProgressBar::new_spinner();
+    bar.set_style(
+        ProgressStyle::with_template("{spinner} {msg}").expect("a template that was tried"),
+    );
+    if args.format != ExportFormat::Ndjson {
+        let written = readable::export(pages, args.format, (path, args.fresh), &bar).await;
+        bar.finish_and_clear();
+        tell!("starling: exported {} keys", HumanCount(written?));
+        return Ok(Outcome::Done);
+    }
     let (mut output, next) = match path {
         None => (Output::new(Box::new(stdout()), None), None),
         // A pipe, such as that of `>(gzip > FILE)`: there is nothing to go on with.
@@ -83,15 +100,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     if next.is_some() {
         tell!("starling: going on where the last export was cut off");
     }
-    let pages = Pages::new(client, &args.bucket, args.consistency)
-        .with("prefix", args.prefix.as_deref())
-        .with("values", Some("true".as_ref()))
-        .from(next);
-    let bar = ProgressBar::new_spinner();
-    bar.set_style(
-        ProgressStyle::with_template("{spinner} {msg}").expect("a template that was tried"),
-    );
-    let written = write_all(pages, &mut output, &bar).await;
+    let written = write_all(pages.from(next), &mut output, &bar).await;
     bar.finish_and_clear();
     written?;
     tell!("starling: exported {}", output.describe());

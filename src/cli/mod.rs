@@ -27,6 +27,7 @@ mod node_signals;
 mod output;
 mod pages;
 mod put;
+mod readable;
 mod server;
 pub mod signals;
 mod table;

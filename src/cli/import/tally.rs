@@ -35,7 +35,8 @@ impl Tally {
             self.is_whole = next.is_none();
             return Ok(false);
         }
-        self.is_export |= found.entry.is_exported();
+        // An array, as `--format json` writes it, has an end of its own.
+        self.is_export |= found.entry.is_exported() && matches!(found.place, Place::Line(_));
         self.is_whole = false;
         if found.is_trimmed {
             self.trimmed += 1;
@@ -84,7 +85,7 @@ impl Tally {
 }
 
 /// A number with what it counts.
-pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
+pub(in crate::cli) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 

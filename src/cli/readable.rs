@@ -1,0 +1,119 @@
+//! `export --format json` and `--format csv`: values as people can read them.
+
+use std::io::{BufWriter, Write, stdout};
+use std::path::Path;
+
+use anyhow::Context as _;
+use clap::ValueEnum;
+use indicatif::{HumanCount, ProgressBar};
+use serde::de::IgnoredAny;
+
+use super::dump::Entry;
+use super::exit::WrongUsage;
+use super::pages::{MOST_KEYS, Pages};
+
+/// The form of an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum ExportFormat {
+    /// A JSON object a line, with values in base64
+    Ndjson,
+    /// A JSON array. Values appear as JSON or text if they are such
+    Json,
+    /// A table with a row for each value
+    Csv,
+}
+
+/// Writes the keys to a file or to stdout, and returns their number. A file appears only when it is complete.
+pub(super) async fn export(
+    pages: Pages,
+    format: ExportFormat,
+    (path, may_overwrite): (Option<&Path>, bool),
+    bar: &ProgressBar,
+) -> anyhow::Result<u64> {
+    let Some(path) = path else { return write_all(pages, format, stdout(), bar).await };
+    let failed = || format!("can't write to {}", path.display());
+    match path.metadata() {
+        Ok(found) if !found.is_file() => {
+            let pipe = std::fs::File::options().write(true).open(path).with_context(failed)?;
+            return write_all(pages, format, pipe, bar).await;
+        }
+        Ok(found) if found.len() > 0 && !may_overwrite => {
+            let why = format!("{} exists; --fresh overwrites it", path.display());
+            return Err(WrongUsage(why).into());
+        }
+        _ => {}
+    }
+    let mut file =
+        tempfile::NamedTempFile::new_in(path.with_file_name(".")).with_context(failed)?;
+    let keys = write_all(pages, format, &mut file, bar).await?;
+    file.as_file().sync_data().with_context(failed)?;
+    file.persist(path).with_context(failed)?;
+    Ok(keys)
+}
+
+async fn write_all(
+    mut pages: Pages,
+    format: ExportFormat,
+    output: impl Write,
+    bar: &ProgressBar,
+) -> anyhow::Result<u64> {
+    let is_csv = format == ExportFormat::Csv;
+    let (head, end) = if is_csv { (CSV_HEAD, "") } else { ("[", "\n]\n") };
+    let (mut output, mut text, mut keys) = (BufWriter::new(output), Vec::from(head), 0);
+    while let Some(page) = pages.next(MOST_KEYS).await? {
+        for view in page.keys {
+            let entry = readable(Entry::try_from(view)?)?;
+            if is_csv {
+                put_rows(&mut text, &entry)?;
+            } else {
+                text.extend_from_slice(if keys == 0 { b"\n" } else { b",\n" });
+                serde_json::to_writer(&mut text, &entry)?;
+            }
+            keys += 1;
+        }
+        output.write_all(&std::mem::take(&mut text)).context("can't write the export")?;
+        bar.set_message(format!("{} keys", HumanCount(keys)));
+    }
+    let ended = output.write_all(end.as_bytes()).and_then(|()| output.flush());
+    ended.context("can't write the export").map(|()| keys)
+}
+
+/// Turns the values that are JSON or text from base64 into that.
+fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
+    entry.versions = entry.versions.into_iter().map(readable).collect::<anyhow::Result<_>>()?;
+    let is_binary =
+        |text: &str| text.chars().any(|it| it.is_control() && !it.is_ascii_whitespace());
+    let text = entry.body()?.and_then(|body| String::from_utf8(body).ok());
+    let Some(text) = text.filter(|text| !is_binary(text)) else { return Ok(entry) };
+    // Tools often store JSON under another type. A text such as `42` is JSON only if its type says so.
+    let has_json_type = entry.content_type.as_deref().is_some_and(|it| it.contains("json"));
+    let may_be_json = has_json_type || text.trim_start().starts_with(['{', '[']);
+    entry.value = None;
+    match may_be_json && serde_json::from_str::<IgnoredAny>(&text).is_ok() {
+        true => entry.json = Some(text),
+        false => entry.text = Some(text),
+    }
+    Ok(entry)
+}
+
+const CSV_HEAD: &str = "key,value,content_type,modified,expires,base64\n";
+
+/// Appends a row for each value of a key. The last column names the columns that are in base64.
+fn put_rows(text: &mut Vec<u8>, entry: &Entry) -> anyhow::Result<()> {
+    let mut rows = csv::Writer::from_writer(text);
+    for version in entry.all_versions().iter().filter(|version| version.has_value()) {
+        let encoded =
+            [entry.key64.as_ref().map(|_| "key"), version.value.as_ref().map(|_| "value")];
+        let encoded = encoded.into_iter().flatten().collect::<Vec<_>>().join(" ");
+        let cells = [
+            entry.key.as_deref().or(entry.key64.as_deref()),
+            version.text().or(version.value.as_deref()),
+            version.content_type.as_deref(),
+            version.modified.as_deref(),
+            version.expires.as_deref(),
+            Some(&encoded),
+        ];
+        rows.write_record(cells.map(Option::unwrap_or_default))?;
+    }
+    Ok(rows.flush()?)
+}
