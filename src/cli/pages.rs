@@ -1,14 +1,17 @@
-//! The keys of a bucket, page after page.
+//! The keys of a bucket, page after page, and requests that are sent again while a node is busy.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use serde_json::{Value, json};
 use starling_client::{Answer, Request};
 
 use super::client::{Client, LONGEST, json, problem, read, send};
+use crate::api::batch::{BatchResults, OperationResult};
 use crate::api::keys::KeysView;
 use crate::types::{Bucket, Level};
 
@@ -90,4 +93,37 @@ pub(super) async fn send_again(
     }
     let answer = send(request()?).await?;
     if PASSING.contains(&answer.status) { Err(problem(&answer)) } else { Ok(answer) }
+}
+
+/// Sends operations as a batch, and again those that the node can't do now. Returns their results, in their order.
+pub(super) async fn run_batch(
+    client: &Client,
+    parameters: &str,
+    operations: Vec<Value>,
+) -> anyhow::Result<Vec<OperationResult<'static>>> {
+    let path = format!("/v1/batch?timeout=30s&{parameters}");
+    let (mut results, mut waits) = (BTreeMap::new(), WAITS.iter());
+    let mut left: Vec<usize> = (0..operations.len()).collect();
+    while !left.is_empty() {
+        let body =
+            json!({"operations": left.iter().map(|at| &operations[*at]).collect::<Vec<_>>()});
+        let answer =
+            send_again(|| Ok(client.request("POST", &path).repeatable().json(&body))).await?;
+        let answer: BatchResults<'static> = read(&json(&answer)?)?;
+        anyhow::ensure!(answer.results.len() == left.len(), "the response lacks results");
+        let sent = std::mem::take(&mut left);
+        for (at, result) in sent.iter().zip(answer.results) {
+            if let OperationResult::Failed(failed) = &result
+                && PASSING.iter().any(|status| status.as_u16() == failed.status)
+            {
+                left.push(*at);
+            }
+            results.insert(*at, result);
+        }
+        if left.len() == sent.len() {
+            let Some(wait) = waits.next() else { break };
+            tokio::time::sleep(*wait).await;
+        }
+    }
+    Ok(results.into_values().collect())
 }

@@ -14,19 +14,28 @@ const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
 
 /// What a node takes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(in crate::cli) struct Limits {
     now: OffsetDateTime,
     /// Nodes of older releases don't tell.
     node: Option<LimitsView>,
+    /// Each entry must say when it was modified.
+    needs_dates: bool,
 }
 
 impl Limits {
-    pub(super) fn new(node: Option<LimitsView>) -> Self {
-        Self { now: OffsetDateTime::now_utc(), node }
+    pub(in crate::cli) fn new(node: Option<LimitsView>) -> Self {
+        Self { now: OffsetDateTime::now_utc(), node, needs_dates: false }
     }
 
-    pub(super) fn check(&self, entry: &Entry) -> anyhow::Result<()> {
+    pub(super) fn needing_dates(self, needs_dates: bool) -> Self {
+        Self { needs_dates, ..self }
+    }
+
+    pub(in crate::cli) fn check(&self, entry: &Entry) -> anyhow::Result<()> {
         entry.check()?;
+        if self.needs_dates {
+            super::newer::modified(entry)?;
+        }
         let versions = entry.all_versions();
         let mut bytes = 0;
         for version in versions {
@@ -97,7 +106,7 @@ mod tests {
     #[test]
     fn what_a_node_refuses_is_found_before() {
         let node = LimitsView { max_value_bytes: 10, max_siblings: 3, max_siblings_bytes: 25 };
-        let limits = Limits { now: OffsetDateTime::UNIX_EPOCH, node: Some(node) };
+        let limits = Limits { now: OffsetDateTime::UNIX_EPOCH, ..Limits::new(Some(node)) };
         let versions = |count, text: &str| vec![json!({"text": text}); count];
         for (fields, why) in [
             (json!({"text": "", "expires": "1979-12-29T00:00:00Z"}), None),

@@ -2,8 +2,10 @@
 
 mod batches;
 mod check;
+mod destination;
 mod form;
 mod json;
+mod newer;
 mod place;
 mod progress;
 mod reading;
@@ -15,23 +17,21 @@ mod write;
 mod writer;
 
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 
 use clap::Args;
 use encoding_rs::Encoding;
-use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Deserialize;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::batches::Batches;
-use self::check::Limits;
+pub(super) use self::check::Limits;
+pub(super) use self::destination::Destination;
+use self::destination::Stopped;
 use self::place::Place;
 use self::progress::{Progress, Target};
+pub(super) use self::reading::FoundEntry;
 use self::reading::{About, FileReading, Opened};
-use self::tally::counted;
-use self::writer::Writer;
+pub(super) use self::tally::counted;
 use super::client::{Client, NodeArgs, json as json_of};
 use super::exit::Outcome;
 use super::level;
@@ -62,6 +62,9 @@ pub(super) struct ImportArgs {
     /// Begin with the first key, even if a part was imported already
     #[arg(long)]
     fresh: bool,
+    /// Leave keys alone that were modified after their entries in the export
+    #[arg(long, conflicts_with = "key")]
+    keep_newer: bool,
     /// How many requests are sent at once, each with up to 100 keys
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = at_once())]
     jobs: u16,
@@ -94,7 +97,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let Cluster { cluster_id, limits } = cluster_of(&client).await?;
     let target = Target { cluster: &cluster_id, bucket: &args.bucket, about };
     let mut progress = Progress::of(path, target, args.fresh);
-    let limits = Limits::new(limits);
+    let limits = Limits::new(limits).needing_dates(args.keep_newer);
     let total = opened.check(&limits)?;
     let done = progress.done();
     if done > 0 {
@@ -103,41 +106,28 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         );
     }
     let FileReading { found, tally } = opened.read(limits)?;
-    let (ended, has_ended) = watch::channel(0);
-    let batches = Batches::new(found, done, has_ended.clone());
-    let writer = Writer::new(client, args.bucket, args.consistency, has_ended)?;
-    writer.look_at_node().await;
-    let batches =
-        stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
-    let writes = batches.map(|batch| async {
-        let batch = batch.map_err(|error| Stopped { error, is_within_batch: false })?;
-        let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
-        let written = writer.write(batch).await;
-        written.map_err(|error| Stopped { error, is_within_batch: true })?;
-        Ok((entries, expired, last))
-    });
-    // In the order of the file, so that all before the last one are done.
-    let mut written = pin!(writes.buffered(usize::from(args.jobs)));
+    let ImportArgs { bucket, consistency: level, jobs, keep_newer: keeps_newer, .. } = args;
     let bar = bar(total);
-    let (mut count, mut all_expired, began) = (0_u64, 0_u64, Instant::now());
+    let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let mut last_written = None;
-    while let Some(written) = written.next().await {
-        let (entries, expired, last) = written.map_err(|stopped: Stopped| {
-            bar.finish_and_clear();
-            progress.keep(count);
-            let is_kept = path.is_some() && total.is_some();
-            tell!("starling: {}", stopped.explain(last_written, is_kept));
-            stopped.error
-        })?;
-        ended.send_modify(|ended| *ended += 1);
-        count += entries;
-        all_expired += expired;
-        last_written = last;
+    let destination = Destination { client, bucket, level, jobs, keeps_newer };
+    let written = destination.write_all(found, done, |batch| {
+        count += batch.entries;
+        expired += batch.expired;
+        older += batch.older;
+        last_written = batch.last;
         progress.keep_now_and_then(count);
-        bar.inc(entries);
+        bar.inc(batch.entries);
         let per_second =
             (count - done.min(count)) as f64 / began.elapsed().as_secs_f64().max(0.001);
         bar.set_message(format!("{count} entries, {per_second:.0}/s"));
+    });
+    if let Err(stopped) = written.await {
+        bar.finish_and_clear();
+        progress.keep(count);
+        let is_kept = path.is_some() && total.is_some();
+        tell!("starling: {}", stopped.explain(last_written, is_kept));
+        return Err(stopped.error);
     }
     bar.finish_and_clear();
     progress.finish();
@@ -145,15 +135,15 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     for warning in tally.warnings() {
         tell!("starling: {warning}");
     }
-    tell!("starling: {}", sum_up(count, done, all_expired));
+    tell!("starling: {}", sum_up(count, done, expired, older));
     tally.check_end()?;
     Ok(Outcome::Done)
 }
 
 /// How many of these entries were imported now. An earlier import has written the first `done`.
-fn sum_up(count: u64, done: u64, expired: u64) -> String {
+fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
     let before = done.min(count);
-    let imported = counted(count - before - expired, "entry", "entries");
+    let imported = counted(count - before - expired - older, "entry", "entries");
     let mut text = format!("imported {imported}");
     if before > 0 {
         text += &format!(", after {before} before");
@@ -161,14 +151,10 @@ fn sum_up(count: u64, done: u64, expired: u64) -> String {
     if expired > 0 {
         text += &format!("; {expired} had expired and were left out");
     }
+    if older > 0 {
+        text += &format!("; kept {}", counted(older, "newer key", "newer keys"));
+    }
     text
-}
-
-/// Why an import ended before its file.
-struct Stopped {
-    error: anyhow::Error,
-    /// A part of the batch may be written, and of those that were sent at the same time.
-    is_within_batch: bool,
 }
 
 impl Stopped {
@@ -187,12 +173,12 @@ impl Stopped {
 
 /// What an import has to know of the cluster. Nodes of release 0.1.0 tell no limits.
 #[derive(Debug, Deserialize)]
-struct Cluster {
-    cluster_id: String,
-    limits: Option<LimitsView>,
+pub(super) struct Cluster {
+    pub cluster_id: String,
+    pub limits: Option<LimitsView>,
 }
 
-async fn cluster_of(client: &Client) -> anyhow::Result<Cluster> {
+pub(super) async fn cluster_of(client: &Client) -> anyhow::Result<Cluster> {
     let answer = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;
     Ok(serde_json::from_value(json_of(&answer)?)?)
 }

@@ -9,6 +9,8 @@ pub(super) enum Place {
     Line(u64),
     /// A row of a spreadsheet.
     Row(u64),
+    /// A key of a bucket in a backup.
+    Key(u64),
     /// A JSON object that has no line of its own.
     Object {
         /// Its number in the file.
@@ -23,6 +25,7 @@ impl fmt::Display for Place {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
             Self::Row(row) => write!(f, "row {row}"),
+            Self::Key(number) => write!(f, "key number {number}"),
             Self::Object { number, line } => write!(f, "object {number} (line {line})"),
         }
     }

@@ -26,13 +26,24 @@ const AHEAD: usize = 100;
 
 /// An entry, and where it stands.
 #[derive(Debug)]
-pub(super) struct FoundEntry {
+pub(in crate::cli) struct FoundEntry {
     pub(super) entry: Entry,
     pub(super) place: Place,
     /// About how many bytes it has in a request.
     pub(super) sent_bytes: usize,
     /// Spaces around its cells were removed.
     pub(super) is_trimmed: bool,
+}
+
+impl FoundEntry {
+    /// The key with this number among those of a bucket in a backup.
+    pub(in crate::cli) fn of_backup(entry: Entry, number: u64) -> Self {
+        // Enough for the key and the metadata, even if JSON has to escape each of their bytes.
+        const HEAD_BYTES: usize = 40 << 10;
+        let bytes = |version: &Entry| HEAD_BYTES + version.value.as_ref().map_or(0, String::len);
+        let sent_bytes = entry.all_versions().iter().map(bytes).max().unwrap_or_default();
+        Self { entry, place: Place::Key(number), sent_bytes, is_trimmed: false }
+    }
 }
 
 /// The entries of a file in their order.

@@ -30,6 +30,17 @@ pub(super) struct Write {
     version: Entry,
     /// The same whenever it is sent, or it would be another write.
     ttl: Option<String>,
+    /// When its entry was modified, if the entry says so.
+    pub(super) modified: Option<OffsetDateTime>,
+    pub(super) condition: Option<WriteCondition>,
+}
+
+/// What a key must hold for a write to be done.
+#[derive(Debug)]
+pub(super) enum WriteCondition {
+    NoValue,
+    /// The key has this entity tag.
+    Unchanged(String),
 }
 
 /// What a batch takes.
@@ -47,6 +58,10 @@ struct Operation<'a> {
     context: Option<&'static str>,
     ttl: Option<&'a str>,
     idempotency_key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_match: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    if_none_match: Option<&'a str>,
 }
 
 impl Write {
@@ -58,7 +73,9 @@ impl Write {
     ) -> anyhow::Result<VecDeque<Self>> {
         let FoundEntry { entry, place, .. } = found;
         let key = entry.name()?;
+        let modified = super::newer::modified(&entry).ok();
         let versions = if entry.versions.is_empty() { vec![entry] } else { entry.versions };
+        let had_value = versions.iter().any(Entry::has_value);
         let mut writes = VecDeque::new();
         for version in versions {
             let left_ms = version.left_ms(now)?;
@@ -75,14 +92,31 @@ impl Write {
                     key: key.clone(),
                     version,
                     ttl,
+                    modified,
+                    condition: None,
                 });
             }
+        }
+        // All values have expired. A deletion that was their sibling must not delete what the key holds now.
+        if had_value && !writes.iter().any(|write| write.version.has_value()) {
+            writes.clear();
         }
         Ok(writes)
     }
 
     fn context(&self) -> Option<&'static str> {
         (self.version_number > 0).then_some("none")
+    }
+
+    fn if_match(&self) -> Option<&str> {
+        match &self.condition {
+            Some(WriteCondition::Unchanged(etag)) => Some(etag),
+            _ => None,
+        }
+    }
+
+    fn if_none_match(&self) -> Option<&'static str> {
+        matches!(self.condition, Some(WriteCondition::NoValue)).then_some("*")
     }
 
     /// Names the write, so that it has no second effect where it is sent again.
@@ -111,6 +145,8 @@ impl Write {
             context: self.context(),
             ttl: self.ttl.as_deref().filter(|_| !is_deletion),
             idempotency_key: self.idempotency_key(import),
+            if_match: self.if_match(),
+            if_none_match: self.if_none_match(),
         };
         serde_json::to_writer(&mut *lines, &operation)?;
         lines.push(b'\n');
@@ -137,6 +173,8 @@ impl Write {
             ("content-type", self.version.type_of_value()),
             ("content-encoding", self.version.content_encoding.as_deref()),
             ("starling-context", self.context()),
+            ("if-match", self.if_match()),
+            ("if-none-match", self.if_none_match()),
             ("idempotency-key", Some(&self.idempotency_key(import))),
         ] {
             if let Some(value) = value {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
-use futures_util::{TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 use rand::rngs::{StdRng, SysRng};
 use rand::{RngExt, SeedableRng};
@@ -59,24 +59,30 @@ impl Writer {
         self.takes_batches.store(!is_old, Ordering::Relaxed);
     }
 
-    /// Writes a batch when it is its turn.
+    /// Waits for the earlier batches that write keys of this one.
+    pub(super) async fn wait_for_turn(&self, batch: &Batch) -> anyhow::Result<()> {
+        self.ended.clone().wait_for(|ended| *ended >= batch.after).await?;
+        Ok(())
+    }
+
+    /// Writes a batch when it is its turn. Returns how many keys were left alone because their conditions failed.
     ///
     /// # Errors
     /// Names the place of what can't be written. Others may be written by then.
-    pub(super) async fn write(&self, batch: Batch) -> anyhow::Result<()> {
-        self.ended.clone().wait_for(|ended| *ended >= batch.after).await?;
+    pub(super) async fn write(&self, batch: Batch) -> anyhow::Result<u64> {
+        self.wait_for_turn(&batch).await?;
         let is_large = batch.is_large();
         let mut left: Vec<VecDeque<Write>> = batch.writes.into_values().collect();
-        let mut waits = WAITS.iter();
+        let (mut waits, mut left_alone) = (WAITS.iter(), 0);
         while !left.is_empty() {
             if is_large || !self.takes_batches.load(Ordering::Relaxed) {
-                return self.write_one_by_one(left).await;
+                return Ok(left_alone + self.write_one_by_one(left).await?);
             }
             let Some(results) = self.send(&left).await? else {
                 self.takes_batches.store(false, Ordering::Relaxed);
                 continue;
             };
-            let (done, refused) = settle(&mut left, results)?;
+            let (done, refused) = settle(&mut left, results, &mut left_alone)?;
             if done > 0 {
                 waits = WAITS.iter();
             }
@@ -84,7 +90,7 @@ impl Writer {
                 tokio::time::sleep(*waits.next().ok_or(why)?).await;
             }
         }
-        Ok(())
+        Ok(left_alone)
     }
 
     /// Sends the next write of each key. Each waits for the one before to succeed: sent again after the next one, it would
@@ -116,22 +122,28 @@ impl Writer {
         Ok(Some(results))
     }
 
-    async fn write_one_by_one(&self, left: Vec<VecDeque<Write>>) -> anyhow::Result<()> {
-        let keys = stream::iter(left.into_iter().map(anyhow::Ok));
-        let written = keys.try_for_each_concurrent(AT_ONCE, |writes| async move {
+    async fn write_one_by_one(&self, left: Vec<VecDeque<Write>>) -> anyhow::Result<u64> {
+        let keys = stream::iter(left).map(|writes| async move {
             for write in writes {
-                self.write_one(&write).await.with_context(|| write.place.to_string())?;
+                if !self.write_one(&write).await.with_context(|| write.place.to_string())? {
+                    return Ok(1);
+                }
             }
-            Ok(())
+            anyhow::Ok(0)
         });
-        written.await
+        keys.buffer_unordered(AT_ONCE).try_fold(0, async |sum, one| Ok(sum + one)).await
     }
 
-    async fn write_one(&self, write: &Write) -> anyhow::Result<()> {
+    /// Returns false if the write's condition has failed.
+    async fn write_one(&self, write: &Write) -> anyhow::Result<bool> {
         let place = (&self.bucket, &*self.parameters);
         let import = (self.import, self.takes_batches.load(Ordering::Relaxed));
         let answer = send_again(|| write.request(&self.client, place, import)).await?;
-        if answer.status.is_success() { Ok(()) } else { Err(problem(&answer)) }
+        match answer.status {
+            StatusCode::PRECONDITION_FAILED if write.condition.is_some() => Ok(false),
+            status if status.is_success() => Ok(true),
+            _ => Err(problem(&answer)),
+        }
     }
 }
 
@@ -142,6 +154,7 @@ impl Writer {
 fn settle(
     left: &mut Vec<VecDeque<Write>>,
     results: BatchResults<'_>,
+    left_alone: &mut u64,
 ) -> anyhow::Result<(usize, Option<anyhow::Error>)> {
     let (mut done, mut refused) = (0, None);
     for (writes, result) in left.iter_mut().zip(results.results) {
@@ -150,6 +163,11 @@ fn settle(
             done += 1;
             continue;
         };
+        if failed.status == 412 && writes.front().is_some_and(|write| write.condition.is_some()) {
+            writes.clear();
+            *left_alone += 1;
+            continue;
+        }
         let place = writes.front().map_or_else(String::new, |write| write.place.to_string());
         let why = anyhow!("{place}: {} ({})", failed.detail, failed.code);
         if !PASSING.iter().any(|status| status.as_u16() == failed.status) {

@@ -112,7 +112,10 @@ fn without_column(first: &[Row], keys: &[String]) -> WrongUsage {
 
 fn line_of(place: Place) -> u64 {
     match place {
-        Place::Line(number) | Place::Row(number) | Place::Object { number, .. } => number,
+        Place::Line(number)
+        | Place::Row(number)
+        | Place::Key(number)
+        | Place::Object { number, .. } => number,
     }
 }
 

@@ -46,7 +46,7 @@ async fn write(client: Client, entries: &[&str]) -> anyhow::Result<()> {
             FoundEntry { entry, place: Place::Line(line), sent_bytes: 0, is_trimmed: false };
         writes.insert(key, Write::all_of(found, line, OffsetDateTime::UNIX_EPOCH)?);
     }
-    writer.write(Batch { writes, ..Batch::default() }).await
+    writer.write(Batch { writes, ..Batch::default() }).await.map(drop)
 }
 
 fn operations(body: &str) -> Vec<Value> {

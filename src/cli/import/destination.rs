@@ -1,0 +1,83 @@
+//! Writes entries into a bucket, several batches at a time.
+
+use std::pin::pin;
+
+use futures_util::{StreamExt, stream};
+use tokio::sync::{mpsc, watch};
+
+use super::batches::Batches;
+use super::newer;
+use super::place::Place;
+use super::reading::FoundEntry;
+use super::writer::Writer;
+use crate::cli::client::Client;
+use crate::types::{Bucket, Level};
+
+/// Where and how entries are written.
+pub(in crate::cli) struct Destination {
+    pub client: Client,
+    pub bucket: Bucket,
+    pub level: Option<Level>,
+    /// How many batches are sent at once.
+    pub jobs: u16,
+    /// Keys that were modified after their entries are left alone.
+    pub keeps_newer: bool,
+}
+
+/// A batch that is written, as are all before it.
+pub(in crate::cli) struct WrittenBatch {
+    /// How many entries it has, with those that were not written.
+    pub entries: u64,
+    /// How many of them have expired.
+    pub expired: u64,
+    /// How many of them were older than the bucket's keys.
+    pub older: u64,
+    /// Where the last one stands.
+    pub(super) last: Option<Place>,
+}
+
+/// Why the writing ended before the entries did.
+pub(in crate::cli) struct Stopped {
+    pub error: anyhow::Error,
+    /// A part of the batch may be written, and of those that were sent at the same time.
+    pub(super) is_within_batch: bool,
+}
+
+impl Destination {
+    /// Writes all entries except the first `done`. Tells `written` of each batch, in the order of the entries.
+    pub(in crate::cli) async fn write_all(
+        self,
+        found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
+        done: u64,
+        mut written: impl FnMut(WrittenBatch),
+    ) -> Result<(), Stopped> {
+        let before_batch = |error| Stopped { error, is_within_batch: false };
+        let (ended, has_ended) = watch::channel(0);
+        let batches = Batches::new(found, done, has_ended.clone());
+        let writer = Writer::new(self.client.clone(), self.bucket.clone(), self.level, has_ended);
+        let writer = writer.map_err(before_batch)?;
+        writer.look_at_node().await;
+        let batches =
+            stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
+        let writes = batches.map(|batch| async {
+            let mut batch = batch.map_err(before_batch)?;
+            let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
+            let writing = async {
+                let mut older = 0;
+                if self.keeps_newer {
+                    writer.wait_for_turn(&batch).await?;
+                    older = newer::leave_out(&self.client, &self.bucket, &mut batch).await?;
+                }
+                Ok(older + writer.write(batch).await?)
+            };
+            let older = writing.await.map_err(|error| Stopped { error, is_within_batch: true })?;
+            Ok(WrittenBatch { entries, expired, older, last })
+        });
+        let mut writes = pin!(writes.buffered(usize::from(self.jobs)));
+        while let Some(batch) = writes.next().await {
+            written(batch?);
+            ended.send_modify(|ended| *ended += 1);
+        }
+        Ok(())
+    }
+}
