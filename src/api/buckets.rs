@@ -11,12 +11,36 @@ use super::display_as_in_json;
 pub use crate::protocol::causality::Resolve;
 use crate::types::{Bucket, Level, Separator, Ttl};
 
-/// The buckets with properties of their own.
+/// The buckets with properties of their own, and with `all` also those that hold keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Buckets")]
 pub struct BucketsView<Policy = Resolve> {
     /// By their names.
-    pub buckets: BTreeMap<Bucket, BucketView<Policy>>,
+    pub buckets: BTreeMap<Bucket, ListedBucket<Policy>>,
+}
+
+/// A bucket in a list.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ListedBucket")]
+pub struct ListedBucket<Policy = Resolve> {
+    /// Its properties.
+    #[serde(flatten)]
+    pub properties: BucketView<Policy>,
+    /// Only with `all`.
+    #[serde(flatten)]
+    pub contents: Option<BucketContents>,
+}
+
+/// How much a bucket holds, without its replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct BucketContents {
+    /// How many keys have a value.
+    pub keys: u64,
+    /// The size of their values.
+    pub bytes: u64,
+    /// Whether both numbers are computed from a sample.
+    pub estimated: bool,
 }
 
 /// A bucket's properties. A node has a [`Resolve`] as the `Policy`; commands take any text, which may be a policy of a

@@ -41,6 +41,8 @@ pub enum Code {
     NoSuchRoute,
     /// No such token.
     NoSuchToken,
+    /// No such hold, checkpoint or file of one.
+    NoSuchCheckpoint,
     /// The path takes other methods.
     MethodNotAllowed,
     /// Neither form of siblings is acceptable.

@@ -11,6 +11,7 @@
 pub mod batch;
 pub mod buckets;
 pub mod changes;
+pub mod checkpoints;
 pub mod cluster;
 pub mod codes;
 pub mod explain;

@@ -9,7 +9,7 @@ use starling_client::Request;
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::table::{Align, Table};
-use super::{level, output};
+use super::{bucket_contents, level, output};
 use crate::api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use crate::cli::output::tell;
 use crate::types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
@@ -17,7 +17,7 @@ use crate::types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
 /// What to do with buckets.
 #[derive(Debug, Subcommand)]
 pub(super) enum BucketCommand {
-    /// Show the buckets that have properties of their own
+    /// Show the buckets that have properties of their own, or with --all every bucket and its size
     List(ListArgs),
     /// Show a bucket's properties
     Get(BucketArgs),
@@ -25,10 +25,15 @@ pub(super) enum BucketCommand {
     Set(SetArgs),
     /// Return a bucket to the defaults
     Reset(BucketArgs),
+    /// Delete all keys of a bucket
+    Clear(bucket_contents::ClearArgs),
 }
 
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {
+    /// Show every bucket that holds keys, with their number and size. ~ marks an estimate
+    #[arg(long)]
+    all: bool,
     /// Write the node's answer as JSON
     #[arg(long)]
     json: bool,
@@ -108,7 +113,11 @@ fn policy() -> impl TypedValueParser<Value = Resolve> {
 
 pub(super) async fn run(command: BucketCommand) -> anyhow::Result<Outcome> {
     match command {
+        BucketCommand::List(args) if args.all => {
+            bucket_contents::list_all(&args.node.client()?, args.json).await?;
+        }
         BucketCommand::List(args) => list(&args).await?,
+        BucketCommand::Clear(args) => bucket_contents::clear(&args).await?,
         BucketCommand::Get(args) => {
             let answer = args.node.client()?.get_json(&args.path()).await?;
             args.show(&answer)?;
@@ -125,7 +134,7 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
     let answer = args.node.client()?.get_json("/v1/buckets").await?;
     output::show(&answer, args.json, |found: &BucketsView<String>| match found.buckets.len() {
         0 => "no bucket has properties of its own\n".into(),
-        _ => render(&found.buckets),
+        _ => render(found.buckets.iter().map(|(bucket, listed)| (bucket, &listed.properties))),
     })
 }
 

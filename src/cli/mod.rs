@@ -8,6 +8,7 @@
 mod access;
 mod bench;
 mod bucket;
+mod bucket_contents;
 mod cert;
 mod check_config;
 mod client;

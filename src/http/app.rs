@@ -88,6 +88,11 @@ pub trait Observer: Send + Sync + 'static {
         TopView::default()
     }
 
+    /// What backups are made with; `None`: the node has no files.
+    fn checkpoints(&self) -> Option<&dyn super::Checkpoints> {
+        None
+    }
+
     /// Whether the process will stop after `shutdown_delay`.
     fn is_draining(&self) -> bool {
         false

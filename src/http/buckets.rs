@@ -1,22 +1,48 @@
 //! `/v1/buckets`.
 
+use std::collections::BTreeMap;
+
 use http::{Method, StatusCode};
 
 use super::answer::{self, Answer};
 use super::app::{App, Call};
 use super::body::RequestBody;
-use super::error::Failure;
+use super::error::{Code, Failure};
 use super::{audit, json, query, target};
-use crate::api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
+use crate::api::buckets::{
+    BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, ListedBucket,
+};
+use crate::types::{AuthMode, Bucket};
 
-/// `GET /v1/buckets`: those with properties of their own.
+/// `GET /v1/buckets?all=`: those with properties of their own, or all that hold keys too.
 ///
 /// # Errors
 /// `invalid-parameter`, `not-ready`.
 pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
-    query::none(call.head.uri.query())?;
-    let buckets = app.service.buckets()?.into_iter().collect();
+    let wants_all = match query::only(call.head.uri.query(), "all")?.as_deref() {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(Failure::new(Code::InvalidParameter, "all is true or false")),
+    };
+    let mut buckets = BTreeMap::new();
+    for (bucket, properties) in app.service.buckets()? {
+        let contents = (wants_all && may_count(app, call, &bucket)).then(BucketContents::default);
+        buckets.insert(bucket, ListedBucket { properties, contents });
+    }
+    if wants_all {
+        let counted = app.service.census().await?.into_iter();
+        for (bucket, contents) in counted.filter(|(bucket, _)| may_count(app, call, bucket)) {
+            let properties = app.service.bucket(&bucket)?;
+            buckets.insert(bucket, ListedBucket { properties, contents: Some(contents) });
+        }
+    }
     Ok(answer::json(&BucketsView { buckets }))
+}
+
+/// A token for some buckets must not learn what the others hold.
+fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
+    app.service.auth() != AuthMode::Enforce
+        || call.caller.as_ref().is_some_and(|caller| caller.entry.grant.is_for(bucket))
 }
 
 /// `GET /v1/buckets/{bucket}`; a bucket without properties of its own has the defaults.

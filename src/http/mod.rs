@@ -27,6 +27,7 @@ mod body;
 mod buckets;
 mod certificates;
 mod changes;
+mod checkpoints;
 mod cluster;
 mod connection;
 pub mod error;
@@ -62,6 +63,7 @@ mod wire;
 
 pub use admission::Load;
 pub use app::Observer;
+pub use checkpoints::{CheckpointError, Checkpoints};
 pub use limits::HttpLimits;
 pub use opening::Opening;
 pub use origin::Origins;

@@ -20,7 +20,8 @@ use super::body::RequestBody;
 use super::error::Failure;
 use super::target::KeyForm;
 use super::{
-    batch, buckets, certificates, changes, cluster, kv, listing, openapi, ops, tokens, ui,
+    batch, buckets, certificates, changes, checkpoints, cluster, kv, listing, openapi, ops, tokens,
+    ui,
 };
 use crate::node::operation::BoxFuture;
 use crate::types::Right;
@@ -93,6 +94,7 @@ const PUT: &[Method] = &[Method::PUT];
 const DELETE: &[Method] = &[Method::DELETE];
 const PATCH: &[Method] = &[Method::PATCH];
 const CHANGE: &[Method] = &[Method::PUT, Method::DELETE];
+const READ_OR_CHANGE: &[Method] = &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE];
 const POST: &[Method] = &[Method::POST];
 
 const TO_READ: Need = Need::Right(Right::Read);
@@ -126,7 +128,7 @@ const TOKENS: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 36] = [
+pub static ROUTES: [Route; 39] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -204,6 +206,21 @@ pub static ROUTES: [Route; 36] = [
         &[(READ, TO_RULE, |app, call, _| Box::pin(ops::top(app, call)))],
     ),
     route("/v1/log", Group::Cluster, LOG),
+    route(
+        "/v1/holds/{id}",
+        Group::Cluster,
+        &[(READ_OR_CHANGE, TO_RULE, |app, call, _| Box::pin(checkpoints::hold(app, call)))],
+    ),
+    route(
+        "/v1/checkpoints/{id}",
+        Group::Cluster,
+        &[(READ_OR_CHANGE, TO_RULE, |app, call, _| Box::pin(checkpoints::checkpoint(app, call)))],
+    ),
+    route(
+        "/v1/checkpoints/{id}/{file}",
+        Group::Cluster,
+        &[(READ, TO_RULE, |app, call, _| Box::pin(checkpoints::file(app, call)))],
+    ),
     route("/v1/tokens", Group::Access, TOKENS),
     route(
         "/v1/tokens/{id}",

@@ -341,6 +341,7 @@ impl Node {
             | Request::Lacks { .. }
             | Request::Adopt { .. }
             | Request::SameRoots(_)) => self.transfer.source.answer_receiver(receiver).await,
+            Request::Census(vnodes) => self.answer_census(at, vnodes, deadline).await,
             exchange => self.repair.answer_exchange(at, exchange, from, deadline).await,
         }
     }

@@ -16,8 +16,10 @@
 //!                 runtime
 //! ```
 
+mod backup;
 mod below;
 mod callers;
+mod census;
 mod changes;
 mod cluster;
 mod coordinator;
@@ -49,6 +51,7 @@ use std::time::Duration;
 
 pub use cluster::{Duplicate, StartError};
 pub use disk::directory::DirectoryError;
+pub use replica::hints::Hint;
 #[cfg(any(test, feature = "sim"))]
 pub use replica::hints::record_of_hint;
 pub use runtime::Phase;

@@ -18,6 +18,7 @@ pub use self::changes::{
     ChangesPage, Follow, FollowError, Follower, KeyChange, KeyWatch, Patience, Since,
 };
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
+use crate::api::buckets::BucketContents;
 pub use crate::api::buckets::{BucketChange, BucketPatch};
 pub use crate::api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
 use crate::node::memory::{Memory, Share};
@@ -317,6 +318,14 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// [`OperationError::NotReady`].
     fn buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError>;
+
+    /// The buckets that hold keys, and how many. Asks all nodes.
+    ///
+    /// # Errors
+    /// [`OperationError::NotReady`].
+    fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>> {
+        Box::pin(std::future::ready(Ok(BTreeMap::new())))
+    }
 
     /// What a change of the layout would move; changes nothing.
     ///

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::api::buckets::BucketContents;
 use crate::node::Node;
 use crate::node::memory::Memory;
 use crate::node::operation::{
@@ -114,6 +115,10 @@ impl Service for Arc<Node> {
 
     fn buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
         self.named_buckets()
+    }
+
+    fn census(&self) -> BoxFuture<'_, Result<BTreeMap<Bucket, BucketContents>, OperationError>> {
+        Box::pin(Node::census(self))
     }
 
     fn plan(&self, request: ChangeRequest) -> BoxFuture<'_, Result<PlanView, TopologyError>> {

@@ -10,6 +10,7 @@
 
 mod answer;
 mod asker;
+mod census;
 mod changes;
 mod fixed;
 mod holdings;
@@ -40,6 +41,7 @@ pub use answer::{
     WriteFailure,
 };
 pub use asker::{Asker, only_joins};
+pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use holdings::Holdings;
 pub use list::ListAsk;
@@ -286,6 +288,8 @@ pub enum Request {
     Survey(PeerAddress),
     /// About the changes of a bucket or of a key. Since version 13.
     Changes(Box<ChangesAsk>),
+    /// How many keys has each bucket in these vnodes? Since version 13.
+    Census(Vec<VnodeId>),
 }
 
 impl Request {

@@ -1,6 +1,7 @@
 //! A node on a real machine: its files, its sockets, its signals.
 
 mod admin_token;
+pub mod backup;
 mod census;
 mod controls;
 mod data_directory;
@@ -23,6 +24,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::admin_token::AdminTokenFile;
+use self::backup::NodeCheckpoints;
 use self::census::register_census;
 pub use self::controls::Controls;
 use self::data_directory::{empty, open_again, open_store, renew};
@@ -297,6 +299,7 @@ struct Running {
     settings: Arc<Settings>,
     node: Arc<Node>,
     store: Arc<RocksStore>,
+    checkpoints: Arc<NodeCheckpoints>,
     transport: Arc<HttpTransport>,
     metrics: Arc<Metrics>,
     /// The spans of traces; `None`: nothing is traced.
@@ -355,8 +358,19 @@ impl Running {
         register_repair_samples(&metrics, &node);
         register_memory_samples(&metrics, &node);
         register_time_samples(&metrics, &node);
+        let checkpoints =
+            NodeCheckpoints::open(&node, store, &settings.data_dir, background.handle()).await;
         let (settings, store) = (Arc::clone(settings), Arc::clone(store));
-        Ok(Self { settings, node, store, transport, metrics, outbox, _background: background })
+        Ok(Self {
+            settings,
+            node,
+            store,
+            checkpoints,
+            transport,
+            metrics,
+            outbox,
+            _background: background,
+        })
     }
 
     /// Serves until `stop` is done or the store is broken. Unless a damaged data file keeps it from writing, serves
@@ -375,7 +389,13 @@ impl Running {
             // An error means that the sender is gone, which is a stop too.
             drop(stopped.wait_for(|stopped| *stopped).await);
         };
-        let observer = ProcessObserver::new(&self.settings.id, &self.metrics, &self.node, controls);
+        let observer = ProcessObserver::new(
+            &self.settings.id,
+            &self.metrics,
+            &self.node,
+            controls,
+            &self.checkpoints,
+        );
         let clients = tokio::spawn(http::serve(
             listeners.clients,
             Arc::new(Arc::clone(&self.node)) as Arc<dyn Service>,

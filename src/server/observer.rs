@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Controls;
+use super::backup::NodeCheckpoints;
 use crate::api::log::LogView;
 use crate::api::top::{ManySiblingsView, RatesView, TopView};
-use crate::http::{Load, Observer};
+use crate::http::{Checkpoints, Load, Observer};
 use crate::node::Node;
 use crate::telemetry::usage::{KeyUse, Top, Traffic, Usage};
 use crate::telemetry::{AuditLog, Metrics};
@@ -19,6 +20,7 @@ pub(super) struct ProcessObserver {
     node: Arc<Node>,
     controls: Arc<Controls>,
     usage: Arc<Usage>,
+    checkpoints: Arc<NodeCheckpoints>,
 }
 
 impl ProcessObserver {
@@ -27,6 +29,7 @@ impl ProcessObserver {
         metrics: &Arc<Metrics>,
         node: &Arc<Node>,
         controls: &Arc<Controls>,
+        checkpoints: &Arc<NodeCheckpoints>,
     ) -> Self {
         let usage = Arc::new(Usage::default());
         let counted = Arc::clone(&usage);
@@ -35,6 +38,7 @@ impl ProcessObserver {
         metrics.register_samples(move || logs.audit.iter().flat_map(AuditLog::samples).collect());
         Self {
             usage,
+            checkpoints: Arc::clone(checkpoints),
             id: id.clone(),
             metrics: Arc::clone(metrics),
             node: Arc::clone(node),
@@ -113,6 +117,10 @@ impl Observer for ProcessObserver {
                 .collect(),
             many_siblings: many_siblings.collect(),
         }
+    }
+
+    fn checkpoints(&self) -> Option<&dyn Checkpoints> {
+        Some(&self.checkpoints)
     }
 
     fn is_draining(&self) -> bool {

@@ -33,7 +33,7 @@ pub use error::{CommitError, EngineError, NotAppliedCause, OpenError, ReadError}
 pub use health::{Broken, Doubtful, Health, least_free_bytes};
 pub use memory::{CommitFault, MemoryStore};
 pub use range::{Page, ScanLimit};
-pub use rocks::{Recovery, RocksOptions, RocksStore};
+pub use rocks::{CheckpointReader, Recovery, RocksOptions, RocksStore};
 
 pub use crate::types::KeyRange;
 

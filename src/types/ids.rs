@@ -74,6 +74,11 @@ random_id! {
     InvitationId, u64, 16
 }
 
+random_id! {
+    /// Names the holds and checkpoints of one backup on all nodes.
+    BackupId, u128, 32
+}
+
 macro_rules! counted_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -26,7 +26,7 @@ pub use access::{
 };
 pub use certificate::{ClientCertificate, Serial, SerialError};
 pub use ids::{
-    ActorId, BootNumber, ClusterId, DataIncarnation, Epoch, InvitationId, LayoutVersion,
+    ActorId, BackupId, BootNumber, ClusterId, DataIncarnation, Epoch, InvitationId, LayoutVersion,
     OperationId, PurgeNumber, RecoveryNumber, RequestId, RequestIdError, TokenId,
 };
 pub use key::{Key, KeyError, KeyPath, MAX_KEY_BYTES};

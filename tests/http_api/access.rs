@@ -76,6 +76,7 @@ fn needed(method: &Method, template: &str) -> &'static str {
         "/v1/batch" => "a token",
         // It shows keys of all buckets.
         "/v1/top" => "admin",
+        "/v1/holds/{id}" | "/v1/checkpoints/{id}" | "/v1/checkpoints/{id}/{file}" => "admin",
         _ if is_read => "a token",
         _ => "admin",
     }

@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 46] = [
+pub static ABOUT: [About; 47] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -190,6 +190,16 @@ pub static ABOUT: [About; 46] = [
         [
             "No token has this id: it was revoked, or never made.",
             "See GET /v1/tokens for those there are.",
+        ],
+    ),
+    about(
+        Code::NoSuchCheckpoint,
+        "no-such-checkpoint",
+        StatusCode::NOT_FOUND,
+        "There is no such hold or checkpoint",
+        [
+            "The hold has ended, the checkpoint is deleted, or the checkpoint has no such file.",
+            "Begin the backup again, with a new id.",
         ],
     ),
     about(

@@ -5,6 +5,7 @@
 mod access;
 mod certificates;
 mod changes;
+mod checkpoints;
 mod documents;
 mod keys;
 mod lists;
@@ -50,6 +51,7 @@ pub fn describe() -> Value {
         access::tokens(),
         operations(),
         operators::operators(),
+        checkpoints::checkpoints(),
         documents::documents(),
     ];
     let mut paths: serde_json::Map<String, Value> = paths.into_iter().flatten().collect();
@@ -140,8 +142,8 @@ fn buckets() -> Paths {
     let list = operation(
         "buckets",
         "getBuckets",
-        "The buckets with properties of their own",
-        parameters(&["RequestId"]),
+        "The buckets with properties of their own, or all that hold keys",
+        parameters(&["AllBuckets", "RequestId"]),
         with_errors(reply("The buckets", "Buckets"), &[400, 405, 429, 500, 503]),
     );
     let mut one = reading(operation(

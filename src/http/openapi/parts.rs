@@ -271,6 +271,14 @@ fn single_parameters() -> Map<String, Value> {
             ),
         ),
         (
+            "AllBuckets",
+            query(
+                "all",
+                "Also list the other buckets that hold keys, and count the keys and bytes of each",
+                json!({"type": "boolean", "default": false}),
+            ),
+        ),
+        (
             "RingN",
             query("n", "Of another replication factor", json!({"type": "integer", "minimum": 1})),
         ),

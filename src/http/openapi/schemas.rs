@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::api::batch::{Batch, BatchOperation, BatchResults};
 use crate::api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
 use crate::api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
+use crate::api::checkpoints::{CheckpointView, HoldView};
 use crate::api::cluster::{ClusterView, RingView};
 use crate::api::explain::ExplainView;
 use crate::api::feed::ChangesView;
@@ -43,6 +44,7 @@ pub fn schemas() -> Value {
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ChangesView, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
         Acknowledged, LogView, Siblings, Status, TasksView, TokensView, TopView, Upgraded,
+        CheckpointView, HoldView,
     );
     let mut all = requests.take_definitions(true);
     all.extend(answers.take_definitions(true));

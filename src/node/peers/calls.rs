@@ -167,6 +167,7 @@ impl Request {
             Self::Fetch { .. } => ("fetch", Lane::Background),
             Self::Lacks { .. } => ("lacks", Lane::Background),
             Self::Adopt { .. } => ("adopt", Lane::Background),
+            Self::Census(_) => ("census", Lane::Background),
             Self::SameRoots(_) => ("same-roots", Lane::Background),
             Self::State => ("state", Lane::Control),
             Self::Learn(_) => ("learn", Lane::Control),

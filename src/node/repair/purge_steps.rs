@@ -113,6 +113,7 @@ impl Repair {
                     return Err(Refusal::Incomplete);
                 }
                 self.disk.refuse_while_failing()?;
+                let _removal = self.replica.holds.removal().ok_or(Refusal::Later)?;
                 self.purge_here(at, vnode, order).await?
             }
         };

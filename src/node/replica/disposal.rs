@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use anyhow::Context as _;
+
 use crate::node::layout::{Layout, Place};
 use crate::node::replica::Replica;
 use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::node::replica::holds::HELD;
 use crate::node::replica::imprint::leaf_of;
 use crate::node::replica::vnodes::Retirement;
 use crate::node::runtime::instruments::PlantedBug;
@@ -73,6 +76,7 @@ impl Disposal {
         let replica = Arc::clone(&self.replica);
         let edits: Vec<(Place, Drop)> = places.iter().map(|place| (place.clone(), Drop)).collect();
         let dropping = async move {
+            let _removal = replica.holds.removal().context(HELD)?;
             let (dropped, done) = replica.change_all(edits, &terms).await;
             done.await?;
             dropped.into_iter().try_for_each(|dropped| Ok(dropped.map(drop)?))

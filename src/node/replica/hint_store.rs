@@ -244,6 +244,13 @@ impl HintStore {
         if gone.is_empty() {
             return true;
         }
+        // During a hold, the target's checkpoint may be older than the delivery. The hint is delivered again later.
+        let removal = self.replica.holds.removal();
+        let has_record =
+            |kept: &&KeptHint| Hint::decode(&kept.value).is_ok_and(|hint| hint.record.is_some());
+        if removal.is_none() && gone.iter().any(has_record) {
+            return false;
+        }
         let _writing = self.replica.hints.writing.read().await;
         let mut batch = Batch::default();
         gone.iter().for_each(|kept| batch.delete(Space::Hints, kept.key.clone()));

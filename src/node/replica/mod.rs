@@ -8,6 +8,7 @@ pub mod feed;
 mod hint_store;
 pub mod hints;
 mod holdings;
+pub mod holds;
 pub mod imprint;
 mod listing;
 pub mod locks;
@@ -68,6 +69,7 @@ pub struct Replica {
     /// The lists of changes.
     pub feeds: Feeds,
     key_waiters: KeyWaiters,
+    pub holds: holds::Holds,
     pub sending: Sending,
     /// For writes that replace whatever is there.
     pub turns: Turns,
@@ -93,6 +95,7 @@ impl Replica {
             hints: Hints::load(runtime, layout, disk).await?,
             feeds: Feeds::load(disk, opened.boot.this.number.get()).await?,
             key_waiters: KeyWaiters::default(),
+            holds: holds::Holds::default(),
             sending: Sending::default(),
             turns: Turns::default(),
             locks: KeyLocks::new(),

@@ -17,6 +17,7 @@ mod faults;
 mod founders;
 mod groups;
 mod handoff;
+mod holds;
 mod late_handler;
 mod lists;
 mod meeting;

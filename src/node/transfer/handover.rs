@@ -12,10 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use anyhow::Context as _;
+
 use crate::node::layout::{Layout, Peer, Place};
 use crate::node::peers::calls::PeerFailure;
 use crate::node::reach::RecordSource;
 use crate::node::replica::former_of_this;
+use crate::node::replica::holds::HELD;
 use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::pace::Pace;
 use crate::node::runtime::runner::Report;
@@ -120,6 +123,7 @@ impl Handover {
     /// come back with a crash.
     async fn drop_for_good(&self, at: &StateStamp, vnodes: &[VnodeId]) -> anyhow::Result<()> {
         if !vnodes.is_empty() {
+            let _removal = self.replica.holds.removal().context(HELD)?;
             let _gate = self.replica.locks.close_gate().await;
             self.layout.refuse_stale(at)?;
             self.disposal.drop_vnodes(vnodes).await?;

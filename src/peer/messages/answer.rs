@@ -112,6 +112,8 @@ pub enum Answer {
     Newcomer(Box<Newcomer>),
     /// To [`Request::Changes`](super::Request::Changes). Since version 13.
     Changes(Box<super::ChangesAnswer>),
+    /// To [`Request::Census`](super::Request::Census). Since version 13.
+    Census(Vec<(crate::types::Bucket, super::BucketCount)>),
 }
 
 /// A node's keys in some leaves of a vnode.

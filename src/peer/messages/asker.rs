@@ -40,6 +40,7 @@ impl Request {
             | Self::Hint { .. }
             | Self::Write(_)
             | Self::Inspect { .. }
+            | Self::Census(_)
             | Self::Page { .. }
             | Self::Digests { .. }
             | Self::Husks { .. }

@@ -122,6 +122,7 @@ impl Versioned for Request {
             Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
+            Self::Census(_) => 13,
             Self::Recover(recovery) => recovery.state.since(),
             Self::Vote(ask) => match &**ask {
                 Ask::Accept(_, state) => state.since(),
@@ -177,6 +178,7 @@ impl Versioned for Reply {
             | Err(Refusal::OtherStart) => 13,
             Ok(Answer::Changes(_)) => 13,
             Ok(Answer::State(state)) => state.since(),
+            Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {
                 Vote::Promised(Some((_, state))) => state.since(),
                 _ => FIRST_MESSAGE_VERSION,

@@ -5,6 +5,7 @@
 //! [`Syncing::Later`]. Point reads first look in memory, on the caller's thread; those that need the disk
 //! run on a bounded number of blocking threads.
 
+mod checkpoint;
 mod closing;
 mod damage;
 mod log_format;
@@ -42,6 +43,7 @@ use super::{
     KeyRange, OpenError, Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
 };
 
+pub use checkpoint::CheckpointReader;
 pub use open::Recovery;
 pub use options::RocksOptions;
 

@@ -1,0 +1,67 @@
+//! `/v1/holds` and `/v1/checkpoints`: the calls with which `starling backup create` copies a node's data.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::types::NodeId;
+
+/// The most bytes of a file that one response has.
+pub const PIECE_BYTES: u64 = 4 << 20;
+
+/// A hold that has lasted since it began.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Hold")]
+pub struct HoldView {
+    /// The node that holds.
+    pub node: NodeId,
+    /// Its cluster.
+    pub cluster_id: String,
+    /// The version of its cluster state.
+    pub epoch: u64,
+    /// How many other holds the node has.
+    pub other_holds: u64,
+}
+
+/// A checkpoint of a node's data.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Checkpoint")]
+pub struct CheckpointView {
+    /// The replicas in it, for each number of replicas that is in use.
+    pub tables: Vec<SavedTable>,
+    /// Its files; null while the node computes their hashes.
+    pub manifest: Option<Manifest>,
+}
+
+/// The replicas of one table of the ring in a checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SavedTable {
+    /// The `n` of its buckets.
+    pub n: u8,
+    /// How many replicas a partition has: `n`, or fewer in a small cluster.
+    pub replicas: u8,
+    /// The partitions of which the node has a complete replica.
+    pub complete: Vec<u32>,
+}
+
+/// The files of a checkpoint, as a Merkle tree with BLAKE3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Manifest {
+    /// The root of the tree, in hex.
+    pub hash: String,
+    /// In the order of their names.
+    pub files: Vec<SavedFile>,
+}
+
+/// One file of a checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SavedFile {
+    /// Its name.
+    pub name: String,
+    /// Its length.
+    pub bytes: u64,
+    /// The hash of its name and content, in hex.
+    pub hash: String,
+}

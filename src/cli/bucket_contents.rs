@@ -1,0 +1,98 @@
+//! `starling bucket list --all` and `starling bucket clear`.
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
+use serde_json::{Value, json};
+
+use super::client::{Client, LONGEST, NodeArgs, json as json_of};
+use super::exit::WrongUsage;
+use super::import::counted;
+use super::pages::{MOST_KEYS, Pages, run_batch, send_again};
+use super::table::{Align, Table};
+use super::{level, output};
+use crate::api::batch::OperationResult;
+use crate::api::buckets::{BucketContents, BucketsView};
+use crate::api::keys::KeyView;
+use crate::types::{Bucket, Level};
+
+/// Deletes all keys of a bucket, and keeps its properties. Keys that clients write meanwhile may stay.
+#[derive(Args, Debug)]
+pub(super) struct ClearArgs {
+    /// The bucket
+    bucket: Bucket,
+    /// Really delete them
+    #[arg(long)]
+    yes: bool,
+    /// How many replicas must answer
+    #[arg(long, value_name = "LEVEL", value_parser = level::of_reads(), default_value = "quorum")]
+    consistency: Level,
+    /// Write the result as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Shows all buckets with their sizes.
+pub(super) async fn list_all(client: &Client, as_json: bool) -> anyhow::Result<()> {
+    let request = || Ok(client.request("GET", "/v1/buckets?all=true").timeout(LONGEST));
+    output::show(&json_of(&send_again(request).await?)?, as_json, render)
+}
+
+fn render(found: &BucketsView<String>) -> String {
+    if found.buckets.is_empty() {
+        return "no bucket holds keys\n".into();
+    }
+    let columns = [("BUCKET", Align::Left), ("KEYS", Align::Right), ("SIZE", Align::Right)];
+    let mut table = Table::new(columns);
+    for (bucket, listed) in &found.buckets {
+        let [keys, size] = match listed.contents {
+            Some(BucketContents { keys, bytes, estimated }) => {
+                let about = if estimated { "~" } else { "" };
+                [format!("{about}{}", HumanCount(keys)), format!("{about}{}", HumanBytes(bytes))]
+            }
+            None => ["-".into(), "-".into()],
+        };
+        table.push([bucket.as_str().into(), keys.into(), size.into()]);
+    }
+    table.render()
+}
+
+pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
+    let (client, bucket) = (args.node.client()?, &args.bucket);
+    if !args.yes {
+        let why = format!("nothing was deleted: say --yes to delete all keys of {bucket}");
+        return Err(WrongUsage(why).into());
+    }
+    let style = ProgressStyle::with_template("{spinner} deleted {human_pos} keys");
+    let bar = ProgressBar::new_spinner().with_style(style.expect("a template that was tried"));
+    let cleared = delete_all(&client, args, &bar).await;
+    let deleted = bar.position();
+    bar.finish_and_clear();
+    let keys = counted(deleted, "key", "keys");
+    cleared.with_context(|| format!("deleted only {keys}; start the command again to continue"))?;
+    match args.json {
+        true => output::write_json(&json!({"bucket": bucket, "deleted": deleted}))?,
+        false => output::write_line(&format!("deleted {keys} of {bucket}"))?,
+    }
+    Ok(())
+}
+
+async fn delete_all(client: &Client, args: &ClearArgs, bar: &ProgressBar) -> anyhow::Result<()> {
+    let mut pages = Pages::new(client.clone(), &args.bucket, Some(args.consistency));
+    let parameters = format!("consistency={}", args.consistency);
+    let deletion = |view: KeyView| -> Value {
+        json!({"method": "DELETE", "bucket": args.bucket, "key": view.key, "key64": view.key64})
+    };
+    while let Some(page) = pages.next(MOST_KEYS).await? {
+        let deletions = page.keys.into_iter().map(deletion).collect();
+        for result in run_batch(client, &parameters, deletions).await? {
+            match result {
+                OperationResult::Failed(failed) => bail!("{} ({})", failed.detail, failed.code),
+                _ => bar.inc(1),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! The description of the calls with which backups are made.
+
+use serde_json::{Value, json};
+
+use super::parts::{bytes, one_of, parameter, reply, with_errors};
+use super::{Paths, operation, reading};
+
+/// `/v1/holds` and `/v1/checkpoints`.
+pub fn checkpoints() -> Paths {
+    let holds = [
+        "Whether a hold has lasted since it began",
+        "Stop purges, and keep delivered hints and moved vnodes, for one minute",
+        "End a hold",
+    ];
+    let checkpoints = [
+        "The files of a checkpoint",
+        "Make a checkpoint of this node's data, during the hold with the same id",
+        "Delete a checkpoint",
+    ];
+    let parameters = json!([
+        id(),
+        {"name": "file", "in": "path", "required": true, "description": "A name in the manifest", "schema": {"type": "string"}},
+        {"name": "offset", "in": "query", "description": "The first byte", "schema": {"type": "integer", "minimum": 0, "default": 0}},
+        parameter("RequestId")
+    ]);
+    let piece =
+        one_of(200, "Up to 4 MiB; empty behind the end", "application/octet-stream", bytes());
+    let summary = "A piece of a file of a checkpoint";
+    let file = operation("operations", "getCheckpointFile", summary, parameters, failing(piece));
+    vec![
+        ("/v1/holds/{id}".into(), resource("Hold", holds)),
+        ("/v1/checkpoints/{id}".into(), resource("Checkpoint", checkpoints)),
+        ("/v1/checkpoints/{id}/{file}".into(), reading(file).into()),
+    ]
+}
+
+/// GET, PUT and DELETE of what has this schema.
+fn resource(schema: &str, [get, put, delete]: [&str; 3]) -> Value {
+    let call = |method: &str, summary: &str, response: Value| {
+        let parameters = json!([id(), parameter("RequestId")]);
+        operation(
+            "operations",
+            &format!("{method}{schema}"),
+            summary,
+            parameters,
+            failing(response),
+        )
+    };
+    let mut all = reading(call("get", get, reply("It exists", schema)));
+    all.insert("put".into(), call("put", put, reply("It exists", schema)));
+    let gone = json!({"204": {"description": "It no longer exists"}});
+    all.insert("delete".into(), call("delete", delete, gone));
+    all.into()
+}
+
+fn id() -> Value {
+    json!({
+        "name": "id", "in": "path", "required": true, "description": "A random id that the caller gives the backup",
+        "schema": {"type": "string", "pattern": "^[0-9a-f]{32}$"}
+    })
+}
+
+fn failing(response: Value) -> Value {
+    with_errors(response, &[400, 404, 405, 429, 500, 503])
+}

@@ -1,0 +1,64 @@
+//! The node's part in a backup: it holds, and tells which of its replicas are complete.
+
+use std::collections::BTreeMap;
+
+use crate::api::checkpoints::{HoldView, SavedTable};
+use crate::node::Node;
+use crate::protocol::operation::OperationError;
+use crate::types::{BackupId, ReplicationFactor, VnodeId};
+
+impl Node {
+    /// Stops purges, and keeps delivered hints and moved vnodes, for a minute or until [`Node::end_hold`].
+    ///
+    /// # Errors
+    /// The node does not serve, has too many holds, or its disk fails.
+    pub async fn begin_hold(&self, id: BackupId) -> Result<(), OperationError> {
+        let at = self.layout.serving()?.stamp;
+        if !self.replica.holds.begin(id, at).await {
+            return Err(OperationError::Overloaded);
+        }
+        // A removal that was permitted before may still be in the store's queue.
+        let synced = self.disk.store.sync().await;
+        synced.map_err(|error| OperationError::NotReady(format!("its disk fails: {error}")))
+    }
+
+    /// A hold that has lasted since it began. `None` if it has ended, or if the cluster state has changed.
+    pub fn hold(&self, id: BackupId) -> Option<HoldView> {
+        let layout = self.layout.serving().ok()?;
+        Some(HoldView {
+            other_holds: self.replica.holds.beside(id, &layout.stamp)? as u64,
+            node: self.runtime.settings.id.clone(),
+            cluster_id: layout.state.cluster.to_string(),
+            epoch: layout.state.epoch.get(),
+        })
+    }
+
+    /// Ends a hold, if it exists.
+    pub fn end_hold(&self, id: BackupId) {
+        self.replica.holds.end(id);
+    }
+
+    /// For each table of the ring, the partitions of which this node has a replica that lacks nothing.
+    ///
+    /// # Errors
+    /// The node does not serve.
+    pub fn complete_replicas(&self) -> Result<Vec<SavedTable>, OperationError> {
+        let layout = self.layout.serving()?;
+        let is_complete = |vnode: &VnodeId| {
+            !self.replica.vnodes.is_incomplete(*vnode)
+                && !self.replica.quarantine.has_any_of(*vnode)
+        };
+        let mut own: BTreeMap<_, Vec<u32>> = BTreeMap::new();
+        for vnode in layout.own_vnodes().into_iter().filter(is_complete) {
+            own.entry(vnode.table).or_default().push(vnode.partition.get());
+        }
+        let state = &layout.state;
+        let tables = ReplicationFactor::all().filter_map(|n| {
+            let table = state.table(n)?;
+            let replicas = state.partitions.iter().map(|it| table.replica_count(it)).max()?;
+            let complete = own.remove(&n).unwrap_or_default();
+            Some(SavedTable { n: n.get(), replicas: replicas as u8, complete })
+        });
+        Ok(tables.collect())
+    }
+}

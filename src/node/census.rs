@@ -1,0 +1,169 @@
+//! Finds all buckets that hold keys, and counts those. One replica of each partition counts it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use crate::api::buckets::BucketContents;
+use crate::node::Node;
+use crate::node::layout::Layout;
+use crate::peer::messages::{Answer, BucketCount, Refusal, Reply, Request};
+use crate::protocol::causality::{Liveness, Record};
+use crate::protocol::cluster::StateStamp;
+use crate::protocol::operation::OperationError;
+use crate::storage::schema::{bucket_range, parse_record_key, vnode_range};
+use crate::storage::{ScanLimit, Space};
+use crate::types::{Bucket, NodeId, ReplicationFactor, VnodeId};
+
+/// How long a node may count.
+const COUNT_WITHIN: Duration = Duration::from_secs(30);
+
+const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 256 << 10 };
+
+/// When a node has counted this much of a bucket, it only looks which other vnodes have the bucket, and estimates.
+const ENOUGH: BucketCount = BucketCount { keys: 20_000, bytes: 32 << 20, is_estimated: false };
+
+/// What a node has seen of one bucket so far.
+#[derive(Debug, Default)]
+struct BucketSample {
+    count: BucketCount,
+    counted_vnodes: u64,
+    skipped_vnodes: u64,
+}
+
+impl BucketSample {
+    /// Notes one more vnode with the bucket. Returns whether its keys are to be counted.
+    fn enter_vnode(&mut self) -> bool {
+        let is_counted = self.count.keys < ENOUGH.keys && self.count.bytes < ENOUGH.bytes;
+        *if is_counted { &mut self.counted_vnodes } else { &mut self.skipped_vnodes } += 1;
+        is_counted
+    }
+
+    fn total(&self) -> BucketCount {
+        let vnodes = self.counted_vnodes + self.skipped_vnodes;
+        let scaled = |count: u64| count.saturating_mul(vnodes) / self.counted_vnodes.max(1);
+        let BucketCount { keys, bytes, .. } = self.count;
+        let is_estimated = self.skipped_vnodes > 0;
+        BucketCount { keys: scaled(keys), bytes: scaled(bytes), is_estimated }
+    }
+}
+
+impl Node {
+    /// The buckets that hold keys. The partitions of a node that fails are counted by their next replicas.
+    pub(super) async fn census(
+        self: &Arc<Self>,
+    ) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
+        let layout = self.layout.serving()?;
+        let state = &layout.state;
+        let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
+        let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
+        let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
+        let (mut failed, mut all) = (BTreeSet::new(), BTreeMap::<Bucket, BucketCount>::new());
+        while !left.is_empty() {
+            let shares = share_out(&layout, std::mem::take(&mut left), &failed)?;
+            let asked = shares.iter().map(|(id, vnodes)| async {
+                let (peer, request) = (layout.peer(id)?, Request::Census(vnodes.clone()));
+                let deadline = Instant::now() + COUNT_WITHIN;
+                self.peers.call_until_stop(&layout.stamp, peer, request, deadline).await.ok()
+            });
+            let answers = join_all(asked).await;
+            for ((id, vnodes), answer) in shares.into_iter().zip(answers) {
+                let Some(Answer::Census(counts)) = answer else {
+                    failed.insert(id);
+                    left.extend(vnodes);
+                    continue;
+                };
+                for (bucket, count) in counts {
+                    *all.entry(bucket).or_default() += count;
+                }
+            }
+        }
+        let view = |(bucket, BucketCount { keys, bytes, is_estimated })| {
+            (bucket, BucketContents { keys, bytes, estimated: is_estimated })
+        };
+        Ok(all.into_iter().map(view).collect())
+    }
+
+    /// Counts the keys in some of this node's vnodes.
+    pub(super) async fn answer_census(
+        &self,
+        at: &StateStamp,
+        vnodes: Vec<VnodeId>,
+        deadline: Instant,
+    ) -> Reply {
+        let layout = self.layout.serving_at(at)?;
+        let mut samples = BTreeMap::new();
+        for vnode in vnodes {
+            if self.replica.vnodes.is_incomplete(vnode) {
+                return Err(Refusal::Incomplete);
+            }
+            self.count_vnode(&layout, vnode, &mut samples, deadline).await?;
+        }
+        let totals = samples.into_iter().map(|(bucket, sample)| (bucket, sample.total()));
+        Ok(Answer::Census(totals.filter(|(_, count)| count.keys > 0).collect()))
+    }
+
+    async fn count_vnode(
+        &self,
+        layout: &Layout,
+        vnode: VnodeId,
+        samples: &mut BTreeMap<Bucket, BucketSample>,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let mut range = vnode_range(vnode);
+        // The bucket of the last record, and whether its keys are counted.
+        let mut last: Option<(Bucket, bool)> = None;
+        while Instant::now() < deadline {
+            let page = self.disk.store.scan(Space::Records, range.clone(), PAGE).await;
+            let (page, now_ms) =
+                (page.map_err(|_| Refusal::StoreFailed)?, self.runtime.shared_ms());
+            for (key, stored) in page.entries {
+                let Ok((_, path)) = parse_record_key(&key) else { continue };
+                let sample = samples.entry(path.bucket.clone()).or_default();
+                if last.as_ref().is_none_or(|(bucket, _)| *bucket != path.bucket) {
+                    // While a bucket's n changes, its keys are in two tables.
+                    let is_present = layout.state.factor_of(&path.bucket) == vnode.table;
+                    last = Some((path.bucket.clone(), is_present && sample.enter_vnode()));
+                }
+                if let (Some((_, true)), Ok(record)) = (&last, Record::from_stored_bytes(stored)) {
+                    let record = record.at(now_ms);
+                    if record.shows_value(self.layout.bucket_settings(layout, &path.bucket).resolve)
+                    {
+                        sample.count.keys += 1;
+                        sample.count.bytes += record.value_bytes() as u64;
+                    }
+                }
+            }
+            let Some(next) = page.next else { return Ok(()) };
+            let skipped = last.as_ref().filter(|(_, is_counted)| !is_counted);
+            let behind = skipped.and_then(|(bucket, _)| bucket_range(vnode, bucket).end);
+            range = range.resume_at(next.max(behind.unwrap_or_default()));
+        }
+        Err(Refusal::TooLate)
+    }
+}
+
+/// Gives each vnode to its first replica that is up and has not failed.
+fn share_out(
+    layout: &Layout,
+    vnodes: Vec<VnodeId>,
+    failed: &BTreeSet<NodeId>,
+) -> Result<BTreeMap<NodeId, Vec<VnodeId>>, OperationError> {
+    let mut shares: BTreeMap<NodeId, Vec<VnodeId>> = BTreeMap::new();
+    for vnode in vnodes {
+        let holders = layout.present_holders(vnode);
+        let Some(peer) = holders.iter().find(|it| layout.is_up(it) && !failed.contains(&it.id))
+        else {
+            return Err(OperationError::NotReady(format!(
+                "no replica of partition {} could count its keys: each is down, incomplete, too slow, or runs a release \
+                 before 0.3.0; try again later",
+                vnode.partition.get()
+            )));
+        };
+        shares.entry(peer.id.clone()).or_default().push(vnode);
+    }
+    Ok(shares)
+}

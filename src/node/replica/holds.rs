@@ -1,0 +1,75 @@
+//! Holds: while a backup makes its checkpoints, this node deletes nothing that has moved to another node or been purged
+//! (correctness, section 8).
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::time::Instant;
+
+use crate::protocol::cluster::StateStamp;
+use crate::types::BackupId;
+
+/// A hold ends by itself after this time, because the command that began it may have died.
+const LONGEST: Duration = Duration::from_secs(60);
+
+/// Why a removal was not permitted.
+pub const HELD: &str = "a backup is making its checkpoints";
+
+/// The most holds at once.
+const MOST_HOLDS: usize = 64;
+
+#[derive(Clone, Copy, Debug)]
+struct Hold {
+    until: Instant,
+    /// A node drops vnodes when it adopts a cluster state, and that can't wait. So a hold is valid for one state only.
+    at: StateStamp,
+}
+
+/// The holds of this node. They are in memory only: a restart ends them.
+#[derive(Debug, Default)]
+pub struct Holds {
+    held: Mutex<BTreeMap<BackupId, Hold>>,
+    /// Read-locked during each removal.
+    removing: RwLock<()>,
+}
+
+impl Holds {
+    /// Permits a removal, or returns `None` during a hold. Keep the guard until the removal is queued.
+    pub fn removal(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        let guard = self.removing.try_read().ok()?;
+        self.present().is_empty().then_some(guard)
+    }
+
+    /// Begins a hold, and waits for the removals that were permitted before. Does not extend a hold that exists.
+    /// Returns false if there are too many.
+    pub async fn begin(&self, id: BackupId, at: StateStamp) -> bool {
+        {
+            let mut held = self.present();
+            if held.len() >= MOST_HOLDS && !held.contains_key(&id) {
+                return false;
+            }
+            held.entry(id).or_insert(Hold { until: Instant::now() + LONGEST, at });
+        }
+        drop(self.removing.write().await);
+        true
+    }
+
+    /// How many other holds there are. `None` if this one has ended, or began with another cluster state.
+    pub fn beside(&self, id: BackupId, at: &StateStamp) -> Option<usize> {
+        let held = self.present();
+        held.get(&id).filter(|hold| hold.at == *at).map(|_| held.len() - 1)
+    }
+
+    /// Ends a hold, if it exists.
+    pub fn end(&self, id: BackupId) {
+        self.present().remove(&id);
+    }
+
+    fn present(&self) -> MutexGuard<'_, BTreeMap<BackupId, Hold>> {
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        held.retain(|_, hold| Instant::now() < hold.until);
+        held
+    }
+}

@@ -1,0 +1,254 @@
+//! The checkpoints of a running node, in the folder `checkpoints` of its data directory.
+//!
+//! A checkpoint keeps the space of compacted files in use. So it is deleted when nobody has read it for a while, and at
+//! the next start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use super::hashes;
+use crate::api::checkpoints::{
+    CheckpointView, HoldView, Manifest, PIECE_BYTES, SavedFile, SavedTable,
+};
+use crate::http::{CheckpointError, Checkpoints};
+use crate::node::Node;
+use crate::storage::{BoxFuture, RocksStore};
+use crate::types::BackupId;
+
+/// A checkpoint is deleted when nobody has asked for it for this long.
+const LONGEST_UNUSED: Duration = Duration::from_secs(15 * 60);
+
+/// One more checkpoint replaces the one that was unused for the longest time.
+const MOST_CHECKPOINTS: usize = 4;
+
+struct KeptCheckpoint {
+    tables: Vec<SavedTable>,
+    /// `None` while the hashes are computed.
+    manifest: Option<Result<Manifest, String>>,
+    used: Instant,
+}
+
+/// See the module's head.
+pub(in crate::server) struct NodeCheckpoints {
+    node: Arc<Node>,
+    store: Arc<RocksStore>,
+    folder: PathBuf,
+    background: Handle,
+    kept: Mutex<BTreeMap<BackupId, KeptCheckpoint>>,
+    /// Locked while a checkpoint is made.
+    making: tokio::sync::Mutex<()>,
+    /// The data files of the last manifest. They never change, so the next backup need not read them again.
+    hashed: Mutex<BTreeMap<String, SavedFile>>,
+}
+
+impl NodeCheckpoints {
+    /// Deletes the checkpoints of earlier starts. The store must be open: its lock keeps other processes out.
+    pub(in crate::server) async fn open(
+        node: &Arc<Node>,
+        store: &Arc<RocksStore>,
+        data_dir: &Path,
+        background: &Handle,
+    ) -> Arc<Self> {
+        let checkpoints = Arc::new(Self {
+            node: Arc::clone(node),
+            store: Arc::clone(store),
+            folder: data_dir.join("checkpoints"),
+            background: background.clone(),
+            kept: Mutex::default(),
+            making: tokio::sync::Mutex::default(),
+            hashed: Mutex::default(),
+        });
+        remove(checkpoints.folder.clone()).await;
+        background.spawn(delete_unused(Arc::downgrade(&checkpoints)));
+        checkpoints
+    }
+
+    fn folder_of(&self, id: BackupId) -> PathBuf {
+        self.folder.join(id.to_string())
+    }
+
+    fn kept(&self) -> MutexGuard<'_, BTreeMap<BackupId, KeptCheckpoint>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn discard(&self, id: BackupId) {
+        self.kept().remove(&id);
+        remove(self.folder_of(id)).await;
+    }
+
+    async fn make_new(self: Arc<Self>, id: BackupId) -> Result<(), CheckpointError> {
+        let _alone = self.making.lock().await;
+        if self.kept().contains_key(&id) {
+            return Ok(());
+        }
+        self.node.hold(id).ok_or(CheckpointError::NoHold)?;
+        let (count, oldest) = {
+            let kept = self.kept();
+            (kept.len(), kept.iter().min_by_key(|(_, kept)| kept.used).map(|(id, _)| *id))
+        };
+        if let Some(oldest) = oldest.filter(|_| count >= MOST_CHECKPOINTS) {
+            self.discard(oldest).await;
+        }
+        let tables = match self.link_files(id).await {
+            Ok(tables) => tables,
+            Err(error) => {
+                remove(self.folder_of(id)).await;
+                return Err(error);
+            }
+        };
+        self.kept().insert(id, KeptCheckpoint { tables, manifest: None, used: Instant::now() });
+        let this = Arc::clone(&self);
+        self.background.spawn_blocking(move || {
+            let manifest = this.manifest_of(id).map_err(|error| format!("{error:#}"));
+            if let Some(kept) = this.kept().get_mut(&id) {
+                kept.manifest = Some(manifest);
+            }
+        });
+        Ok(())
+    }
+
+    /// Makes the checkpoint's folder. Returns the replicas that were complete both before and after that.
+    async fn link_files(&self, id: BackupId) -> Result<Vec<SavedTable>, CheckpointError> {
+        let mut tables = self.node.complete_replicas()?;
+        tokio::fs::create_dir_all(&self.folder).await.map_err(of_disk)?;
+        self.store.checkpoint(self.folder_of(id)).await.map_err(of_disk)?;
+        for (table, after) in tables.iter_mut().zip(self.node.complete_replicas()?) {
+            let after: BTreeSet<u32> = after.complete.into_iter().collect();
+            table.complete.retain(|partition| after.contains(partition));
+        }
+        self.node.hold(id).ok_or(CheckpointError::NoHold)?;
+        Ok(tables)
+    }
+
+    /// Hashes the files of a checkpoint. Blocks.
+    fn manifest_of(&self, id: BackupId) -> anyhow::Result<Manifest> {
+        let mut hashed = self.hashed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = Vec::new();
+        for entry in fs::read_dir(self.folder_of(id))? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            files.push(match hashed.get(&name) {
+                Some(known) => known.clone(),
+                None => {
+                    let (bytes, hash) = (entry.metadata()?.len(), hashes::of_file(&entry.path())?);
+                    SavedFile { name, bytes, hash }
+                }
+            });
+        }
+        let data_files = files.iter().filter(|file| file.name.ends_with(".sst"));
+        *hashed = data_files.map(|file| (file.name.clone(), file.clone())).collect();
+        Ok(hashes::manifest(files))
+    }
+
+    /// Looks at a checkpoint, which counts as a use.
+    fn using<T>(
+        &self,
+        id: BackupId,
+        look: impl FnOnce(&KeptCheckpoint) -> Result<T, CheckpointError>,
+    ) -> Result<T, CheckpointError> {
+        let mut kept = self.kept();
+        let kept = kept.get_mut(&id).ok_or(CheckpointError::NoCheckpoint)?;
+        kept.used = Instant::now();
+        look(kept)
+    }
+}
+
+impl Checkpoints for Arc<NodeCheckpoints> {
+    fn begin_hold(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>> {
+        Box::pin(async move { Ok(self.node.begin_hold(id).await?) })
+    }
+
+    fn hold(&self, id: BackupId) -> Result<HoldView, CheckpointError> {
+        self.node.hold(id).ok_or(CheckpointError::NoHold)
+    }
+
+    fn end_hold(&self, id: BackupId) {
+        self.node.end_hold(id);
+    }
+
+    fn make(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>> {
+        // In a task, so that a client that disconnects leaves no folder that nobody deletes.
+        let making = tokio::spawn(Arc::clone(self).make_new(id));
+        Box::pin(async { making.await.map_err(of_disk)? })
+    }
+
+    fn show(&self, id: BackupId) -> Result<CheckpointView, CheckpointError> {
+        self.using(id, |kept| {
+            let manifest = kept.manifest.clone().transpose().map_err(CheckpointError::Disk)?;
+            Ok(CheckpointView { tables: kept.tables.clone(), manifest })
+        })
+    }
+
+    fn read<'a>(
+        &'a self,
+        id: BackupId,
+        file: &'a str,
+        offset: u64,
+    ) -> BoxFuture<'a, Result<Bytes, CheckpointError>> {
+        Box::pin(async move {
+            let (path, bytes) = self.using(id, |kept| {
+                let mut files = kept.manifest.iter().flatten().flat_map(|it| &it.files);
+                let found = files.find(|it| it.name == file).ok_or(CheckpointError::NoFile)?;
+                Ok((self.folder_of(id).join(&found.name), found.bytes))
+            })?;
+            let piece = spawn_blocking(move || read_piece(&path, offset.min(bytes))).await;
+            piece.map_err(of_disk)?.map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound => CheckpointError::NoCheckpoint,
+                _ => of_disk(error),
+            })
+        })
+    }
+
+    fn delete(&self, id: BackupId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let _alone = self.making.lock().await;
+            self.discard(id).await;
+        })
+    }
+}
+
+fn read_piece(path: &Path, offset: u64) -> io::Result<Bytes> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(offset))?;
+    let mut piece = Vec::with_capacity(PIECE_BYTES as usize);
+    file.take(PIECE_BYTES).read_to_end(&mut piece)?;
+    Ok(piece.into())
+}
+
+async fn delete_unused(checkpoints: Weak<NodeCheckpoints>) {
+    loop {
+        sleep(LONGEST_UNUSED / 15).await;
+        let Some(checkpoints) = checkpoints.upgrade() else { return };
+        let unused: Vec<BackupId> = {
+            let kept = checkpoints.kept();
+            let unused = kept.iter().filter(|(_, kept)| kept.used.elapsed() >= LONGEST_UNUSED);
+            unused.map(|(id, _)| *id).collect()
+        };
+        for id in unused {
+            tracing::info!(backup = %id, "deleting a checkpoint that nobody reads");
+            checkpoints.delete(id).await;
+        }
+    }
+}
+
+async fn remove(folder: PathBuf) {
+    match tokio::fs::remove_dir_all(&folder).await {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(folder = %folder.display(), %error, "a checkpoint can't be deleted");
+        }
+        _ => {}
+    }
+}
+
+fn of_disk(error: impl ToString) -> CheckpointError {
+    CheckpointError::Disk(error.to_string())
+}

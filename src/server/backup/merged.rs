@@ -1,0 +1,175 @@
+//! Reads the keys of a backup: all copies of each key in all checkpoints, hints included, merged as replicas merge them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+
+use crate::node::Hint;
+pub use crate::protocol::causality::Version;
+use crate::protocol::causality::{Liveness, Record, Resolve, Shown};
+use crate::storage::schema::{parse_hint_key, parse_record_key};
+use crate::storage::{CheckpointReader, KeyRange, ScanLimit, Space};
+use crate::types::{Bucket, Key, NodeId, PartitionId};
+
+const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 1 << 20 };
+
+/// How many files all checkpoints together keep open. Most systems allow 1,024.
+const OPEN_FILES: usize = 600;
+
+/// The copies of one bucket's keys in one partition that one node has: its records, or its hints for one target.
+#[derive(Clone, Debug)]
+struct Copies {
+    /// The index of the node.
+    node: usize,
+    space: Space,
+    /// What all their stored keys begin with. The rest is the key itself.
+    prefix: Bytes,
+}
+
+/// The checkpoints of a backup. All calls block on the disk.
+pub struct MergedCheckpoints {
+    nodes: Vec<(NodeId, CheckpointReader)>,
+    buckets: BTreeMap<Bucket, BTreeMap<PartitionId, Vec<Copies>>>,
+}
+
+impl MergedCheckpoints {
+    /// Opens each node's folder. `n_of` returns a bucket's number of replicas, or `None` to leave the bucket out.
+    ///
+    /// # Errors
+    /// Names the node whose checkpoint can't be read.
+    pub fn open(
+        folders: &[(NodeId, PathBuf)],
+        n_of: impl Fn(&Bucket) -> Option<u8>,
+    ) -> anyhow::Result<Self> {
+        let open_files = (OPEN_FILES / folders.len().max(1)).max(16) as i32;
+        let mut merged = Self { nodes: Vec::new(), buckets: BTreeMap::new() };
+        for (node, (id, folder)) in folders.iter().enumerate() {
+            let reader = CheckpointReader::open(folder, open_files);
+            merged.nodes.push((id.clone(), reader.with_context(|| unreadable(id))?));
+            for space in [Space::Records, Space::Hints] {
+                merged.find_copies(node, space, &n_of).with_context(|| unreadable(id))?;
+            }
+        }
+        Ok(merged)
+    }
+
+    /// Finds where a node has keys of each bucket, with one seek for each such range.
+    fn find_copies(
+        &mut self,
+        node: usize,
+        space: Space,
+        n_of: impl Fn(&Bucket) -> Option<u8>,
+    ) -> anyhow::Result<()> {
+        let mut rest = KeyRange::all();
+        while let Some((key, _)) =
+            self.nodes[node].1.scan(space, &rest, ScanLimit::ONE)?.entries.pop()
+        {
+            let (vnode, path) = match space {
+                Space::Hints => parse_hint_key(&key).map(|(_, vnode, path)| (vnode, path))?,
+                _ => parse_record_key(&key)?,
+            };
+            let prefix = key.slice(..key.len() - path.key.as_bytes().len());
+            let behind = KeyRange::prefix(prefix.clone()).end;
+            rest = rest.resume_at(behind.expect("the prefix ends with a zero"));
+            // Records in another table are on their way to or from this one, which has all acknowledged writes. Or an
+            // earlier layout has left them, and they would bring purged keys back.
+            if n_of(&path.bucket).is_some_and(|n| space == Space::Hints || n == vnode.table.get()) {
+                let partitions = self.buckets.entry(path.bucket).or_default();
+                partitions.entry(vnode.partition).or_default().push(Copies { node, space, prefix });
+            }
+        }
+        Ok(())
+    }
+
+    /// The buckets that have records, each with the partitions that have some.
+    pub fn buckets(&self) -> BTreeMap<Bucket, BTreeSet<PartitionId>> {
+        let all = self.buckets.iter();
+        all.map(|(bucket, parts)| (bucket.clone(), parts.keys().copied().collect())).collect()
+    }
+
+    /// The keys of a bucket in one partition that had a value at `now_ms`, in their order, with the versions that a read
+    /// would have shown.
+    pub fn keys(
+        &self,
+        (bucket, partition): (&Bucket, PartitionId),
+        policy: Resolve,
+        now_ms: u64,
+    ) -> impl Iterator<Item = anyhow::Result<(Key, Vec<Version>)>> {
+        let copies = self.buckets.get(bucket).and_then(|parts| parts.get(&partition));
+        let cursor = |copies: &Copies| CopyCursor {
+            copies: copies.clone(),
+            read: VecDeque::new(),
+            rest: Some(KeyRange::prefix(copies.prefix.clone())),
+        };
+        let mut cursors: Vec<CopyCursor> = copies.into_iter().flatten().map(cursor).collect();
+        let records = std::iter::from_fn(move || self.next_record(&mut cursors).transpose());
+        records.filter_map(move |found| match found {
+            Err(error) => Some(Err(error)),
+            Ok((key, record)) => match record.at(now_ms).shown(policy) {
+                Shown::Nothing { .. } => None,
+                Shown::One(version) => Some(Ok((key, vec![version]))),
+                Shown::Siblings(versions) => Some(Ok((key, versions))),
+            },
+        })
+    }
+
+    /// Takes the least key from all cursors that have it, and merges its records.
+    fn next_record(&self, cursors: &mut [CopyCursor]) -> anyhow::Result<Option<(Key, Record)>> {
+        for cursor in cursors.iter_mut() {
+            let (id, reader) = &self.nodes[cursor.copies.node];
+            cursor.fill(reader).with_context(|| unreadable(id))?;
+        }
+        let fronts = cursors.iter().filter_map(|cursor| cursor.read.front());
+        let Some(least) = fronts.map(|(key, _)| key.clone()).min() else { return Ok(None) };
+        let (key, mut merged) = (Key::new(least.clone())?, Record::absent());
+        for cursor in cursors {
+            if cursor.read.front().is_some_and(|(key, _)| *key == least)
+                && let Some((_, stored)) = cursor.read.pop_front()
+            {
+                let id = &self.nodes[cursor.copies.node].0;
+                let record = Record::from_stored_bytes(stored)
+                    .with_context(|| format!("the record of the key {key} is damaged"))
+                    .with_context(|| unreadable(id))?;
+                // Two values under one dot are settled as on every replica.
+                let _ = merged.merge(&record);
+            }
+        }
+        Ok(Some((key, merged)))
+    }
+}
+
+/// Reads [`Copies`] page by page.
+struct CopyCursor {
+    copies: Copies,
+    /// Keys, and their stored records.
+    read: VecDeque<(Bytes, Bytes)>,
+    rest: Option<KeyRange>,
+}
+
+impl CopyCursor {
+    /// Reads until it has a record, or until the range ends.
+    fn fill(&mut self, reader: &CheckpointReader) -> anyhow::Result<()> {
+        while self.read.is_empty()
+            && let Some(rest) = self.rest.take()
+        {
+            let page = reader.scan(self.copies.space, &rest, PAGE)?;
+            self.rest = page.next.map(|next| rest.resume_at(next));
+            for (key, value) in page.entries {
+                // A hint without a record refers to the node's own one.
+                let record = match self.copies.space {
+                    Space::Hints => Hint::decode(&value).context("a hint is damaged")?.record,
+                    _ => Some(value),
+                };
+                self.read
+                    .extend(record.map(|record| (key.slice(self.copies.prefix.len()..), record)));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unreadable(node: &NodeId) -> String {
+    format!("the data of {node} can't be read (--without {node} restores from the other nodes)")
+}

@@ -1,0 +1,8 @@
+//! The part of backups that knows a node's files: `checkpoints` makes and serves them, and `merged` reads the keys from
+//! the checkpoints of several nodes.
+
+mod checkpoints;
+pub mod hashes;
+pub mod merged;
+
+pub(super) use checkpoints::NodeCheckpoints;
