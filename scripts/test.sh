@@ -111,6 +111,18 @@ proxies() {
     cargo test "${BUILT[@]}" --test e2e -- --ignored --test-threads 1 proxies::
 }
 
+# `rclone serve s3` exists since 1.65. Debian 12 has an older release, so conda-forge's is installed if micromamba is there.
+has_s3_server() {
+    rclone serve s3 --help 2>/dev/null | grep -- --auth-key >/dev/null && return
+    command -v micromamba >/dev/null || return 1
+    say "installing rclone into $TOOLS_DIR"
+    rm -rf "$TOOLS_DIR/rclone"
+    timeout 300 micromamba create --yes --quiet --prefix "$TOOLS_DIR/rclone" --channel conda-forge 'rclone>=1.65' || return 1
+    mkdir -p "$TOOLS_DIR/bin"
+    ln -sf "$TOOLS_DIR/rclone/bin/rclone" "$TOOLS_DIR/bin/rclone"
+    hash -r
+}
+
 # Determinism, and that planted bugs are found.
 simulator_tests() {
     if command -v cargo-nextest >/dev/null; then
@@ -278,6 +290,11 @@ else
 fi
 step "tests" tests
 step_in_time "nginx and HAProxy" proxies
+if has_s3_server; then
+    step_in_time "backups in S3" cargo test "${BUILT[@]}" --test e2e -- --ignored backup::s3
+else
+    skip "backups in S3" "rclone 1.65 or newer is not installed, and micromamba could not install it"
+fi
 step "simulator's tests" simulator_tests
 step "simulator" simulator_seeds
 step_in_time "Rust client" rust_client

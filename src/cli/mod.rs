@@ -6,6 +6,7 @@
 #![warn(clippy::print_stderr)]
 
 mod access;
+mod backup;
 mod bench;
 mod bucket;
 mod bucket_contents;
@@ -72,6 +73,9 @@ enum Command {
     Export(export::ExportArgs),
     /// Write the keys of an export, a table (CSV, Excel) or JSON objects into a bucket
     Import(import::ImportArgs),
+    /// Make, check and restore backups of all buckets
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Show and change the properties of buckets
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
@@ -125,6 +129,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::List(args) => list::run(args).await,
         Command::Export(args) => export::run(args).await,
         Command::Import(args) => import::run(args).await,
+        Command::Backup(command) => backup::run(command).await,
         Command::Bucket(command) => bucket::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Cert(command) => cert::run(command).await,

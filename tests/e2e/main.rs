@@ -13,6 +13,7 @@ mod process;
 mod access;
 mod addresses;
 mod audit;
+mod backup;
 mod bench;
 mod bodies;
 mod bucket_keys;

@@ -1,0 +1,197 @@
+//! What is where in a target.
+//!
+//! ```text
+//! backups/NAME/plan.json          stored first
+//! backups/NAME/nodes/NODE.json    the node's manifest, stored before its files
+//! files/NODE/HASH-FILE            shared by all backups whose manifests name it
+//! backups/NAME/complete.json      stored last
+//! deleting/ID                     exists while a command deletes files
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::documents::{Document, seal, unseal};
+use super::target::BackupTarget;
+use crate::api::checkpoints::{Manifest, SavedFile};
+use crate::types::NodeId;
+
+pub(super) const BACKUPS: &str = "backups";
+pub(super) const FILES: &str = "files";
+
+pub(super) fn plan_path(backup: &str) -> Path {
+    Path::from_iter([BACKUPS, backup, "plan.json"])
+}
+
+pub(super) fn completion_path(backup: &str) -> Path {
+    Path::from_iter([BACKUPS, backup, "complete.json"])
+}
+
+pub(super) fn manifest_path(backup: &str, node: &NodeId) -> Path {
+    Path::from_iter([BACKUPS, backup, "nodes", &format!("{node}.json")])
+}
+
+pub(super) fn file_path(node: &NodeId, file: &SavedFile) -> Path {
+    Path::from_iter([FILES, node.as_str(), &format!("{}-{}", file.hash, file.name)])
+}
+
+/// The node of a path that has the form of [`file_path`].
+pub(super) fn node_of_file(path: &Path) -> Option<NodeId> {
+    let [FILES, node, file] = path.as_ref().split('/').collect::<Vec<_>>()[..] else { return None };
+    let (hash, name) = file.split_once('-')?;
+    let is_hash = hash.len() == 64 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    NodeId::new(node).ok().filter(|_| is_hash && is_plain(name))
+}
+
+/// Whether a name is safe as the name of a local file.
+pub(super) fn is_plain(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'))
+}
+
+/// Which documents a backup has.
+#[derive(Debug, Default)]
+pub(super) struct BackupFolder {
+    pub is_complete: bool,
+    pub manifests: BTreeSet<NodeId>,
+}
+
+/// The files that backups use.
+#[derive(Debug, Default)]
+pub(super) struct UsedFiles {
+    files: BTreeSet<Path>,
+    /// Nodes with a damaged manifest, which may name any of their files.
+    unknown: BTreeSet<NodeId>,
+}
+
+impl UsedFiles {
+    pub(super) fn may_have(&self, path: &Path) -> bool {
+        self.files.contains(path) || node_of_file(path).is_some_and(|it| self.unknown.contains(&it))
+    }
+}
+
+impl BackupTarget {
+    /// All objects below a folder.
+    pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<ObjectMeta>> {
+        let listed = self.store.list(Some(&folder.into())).try_collect().await;
+        listed.with_context(|| format!("can't list {}", self.name))
+    }
+
+    /// The sizes of all data files.
+    pub(super) async fn files(&self) -> anyhow::Result<BTreeMap<Path, u64>> {
+        Ok(self.list(FILES).await?.into_iter().map(|file| (file.location, file.size)).collect())
+    }
+
+    /// All backups, also unfinished ones. Their names sort by age.
+    pub(super) async fn backups(&self) -> anyhow::Result<BTreeMap<String, BackupFolder>> {
+        let mut backups: BTreeMap<String, BackupFolder> = BTreeMap::new();
+        for object in self.list(BACKUPS).await? {
+            match object.location.as_ref().split('/').collect::<Vec<_>>()[..] {
+                [_, name, "plan.json"] => drop(backups.entry(name.into()).or_default()),
+                [_, name, "complete.json"] => {
+                    backups.entry(name.into()).or_default().is_complete = true;
+                }
+                [_, name, "nodes", file] => {
+                    let node = file.strip_suffix(".json").and_then(|it| NodeId::new(it).ok());
+                    backups.entry(name.into()).or_default().manifests.extend(node);
+                }
+                _ => {}
+            }
+        }
+        Ok(backups)
+    }
+
+    /// The backup with this name, or the latest one that is complete.
+    pub(super) async fn choose(
+        &self,
+        name: Option<&str>,
+    ) -> anyhow::Result<(String, BackupFolder)> {
+        let (mut backups, target) = (self.backups().await?, &self.name);
+        let Some(name) = name else {
+            let latest = backups.into_iter().rfind(|(_, folder)| folder.is_complete);
+            return latest.with_context(|| format!("{target} has no complete backup"));
+        };
+        backups.remove_entry(name).with_context(|| {
+            format!("{target} has no backup {name}; `starling backup list` shows its backups")
+        })
+    }
+
+    /// Adds the files that a backup's manifests name.
+    pub(super) async fn add_used(
+        &self,
+        used: &mut UsedFiles,
+        name: &str,
+        folder: &BackupFolder,
+    ) -> anyhow::Result<()> {
+        for node in &folder.manifests {
+            match self.read::<Manifest>(&manifest_path(name, node)).await? {
+                Document::Sound(manifest) => {
+                    used.files.extend(manifest.files.iter().map(|file| file_path(node, file)));
+                }
+                Document::Damaged => drop(used.unknown.insert(node.clone())),
+                Document::Missing => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The bytes of an object; `None` if it does not exist.
+    pub(super) async fn get(&self, path: &Path) -> anyhow::Result<Option<Bytes>> {
+        match async { self.store.get(path).await?.bytes().await }.await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("can't read {}", self.shown(path))),
+        }
+    }
+
+    /// Stores an object. It appears whole or not at all.
+    pub(super) async fn put(&self, path: &Path, bytes: Bytes) -> anyhow::Result<()> {
+        let stored = self.store.put(path, bytes.into()).await;
+        stored.map(drop).with_context(|| format!("can't write {}", self.shown(path)))
+    }
+
+    /// Deletes an object, if it exists.
+    pub(super) async fn remove(&self, path: &Path) -> anyhow::Result<()> {
+        match self.store.delete(path).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error).with_context(|| format!("can't delete {}", self.shown(path))),
+        }
+    }
+
+    pub(super) async fn read<T: DeserializeOwned>(
+        &self,
+        path: &Path,
+    ) -> anyhow::Result<Document<T>> {
+        let Some(file) = self.get(path).await? else { return Ok(Document::Missing) };
+        unseal(&file).with_context(|| format!("can't read {}", self.shown(path)))
+    }
+
+    pub(super) async fn write(&self, path: &Path, content: &impl Serialize) -> anyhow::Result<()> {
+        self.put(path, seal(content).into()).await
+    }
+
+    /// Reads a node's manifest. It is an error if that is missing or damaged.
+    pub(super) async fn manifest(&self, backup: &str, node: &NodeId) -> anyhow::Result<Manifest> {
+        let path = manifest_path(backup, node);
+        let manifest: Manifest = match self.read(&path).await? {
+            Document::Sound(manifest) => manifest,
+            Document::Missing => bail!("{} is missing", self.shown(&path)),
+            Document::Damaged => bail!("{} is damaged", self.shown(&path)),
+        };
+        let are_plain = manifest.files.iter().all(|file| is_plain(&file.name));
+        ensure!(are_plain, "{} names a file that no checkpoint has", self.shown(&path));
+        Ok(manifest)
+    }
+
+    /// An object's path as users know it.
+    pub(super) fn shown(&self, path: &Path) -> String {
+        format!("{}/{path}", self.name.trim_end_matches('/'))
+    }
+}

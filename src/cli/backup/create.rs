@@ -1,0 +1,262 @@
+//! `starling backup create`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use indicatif::HumanBytes;
+use rand::rngs::{StdRng, SysRng};
+use rand::{RngExt, SeedableRng};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::catalog::plan_path;
+use super::copy::{Copied, Copying};
+use super::documents::{BackupPlan, Completion};
+use super::list::{describe, name_at, now_ms};
+use super::members::{BackupMember, BackupMembers, BeginAgain, describe_absent};
+use super::target::{BackupTarget, TargetArgs};
+use super::{coverage, delete};
+use crate::cli::client::NodeArgs;
+use crate::cli::exit::{Outcome, in_one_line};
+use crate::cli::output::{self, tell};
+use crate::cli::signals::StopSignals;
+use crate::types::{BackupId, NodeId};
+
+/// How often the backup is begun before the command gives up.
+const ATTEMPTS: u32 = 6;
+
+/// How long a command with `--only` waits for the holds of others. A hold lasts a minute at most.
+const LONGEST_WAIT: Duration = Duration::from_secs(180);
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct CreateBackupArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Make the backup even if so many replicas are missing that it may lack acknowledged writes
+    #[arg(long)]
+    partial: bool,
+    /// Copy only this node's files. Run the command once for each node, within 15 minutes: the last one completes the backup
+    #[arg(long, value_name = "NODE")]
+    only: Option<NodeId>,
+    /// How many files are copied at once. Each is held in memory
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = super::jobs())]
+    jobs: u16,
+    /// Write the result as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// One attempt, with checkpoints of its own.
+struct BackupAttempt<'a> {
+    args: &'a CreateBackupArgs,
+    target: &'a BackupTarget,
+    members: BackupMembers,
+    id: BackupId,
+    /// The commands for the other nodes need this attempt's checkpoints.
+    is_shared: bool,
+}
+
+/// What an attempt has done.
+struct Created {
+    name: String,
+    plan: BackupPlan,
+    copied: Copied,
+    /// `None`: other commands have yet to copy their nodes.
+    completion: Option<Completion>,
+}
+
+pub(super) async fn run(args: CreateBackupArgs) -> anyhow::Result<Outcome> {
+    let (began, target) = (Instant::now(), args.target.create()?);
+    // No node is asked for a checkpoint if the target can't be reached.
+    target.backups().await?;
+    let mut signals = StopSignals::catch()?;
+    let mut random = StdRng::try_from_rng(&mut SysRng)?;
+    let (mut failed_once, mut left_out) = (BTreeSet::new(), BTreeMap::new());
+    let mut attempts = 1;
+    loop {
+        let attempt = async {
+            sleep(Duration::from_secs(u64::from(attempts > 1))).await;
+            BackupMembers::find(&args.node, left_out.clone()).await
+        };
+        let members = tokio::select! {
+            members = attempt => members?,
+            () = signals.received() => return Ok(Outcome::Interrupted),
+        };
+        let id = BackupId::new(random.random());
+        let mut attempt =
+            BackupAttempt { args: &args, target: &target, members, id, is_shared: false };
+        let ended = tokio::select! {
+            ended = attempt.run() => Some(ended),
+            () = signals.received() => None,
+        };
+        attempt.clean_up().await;
+        let again = match ended {
+            None => return Ok(Outcome::Interrupted),
+            Some(Ok(created)) => return report(&args, &created, began.elapsed()),
+            Some(Err(error)) => error.downcast::<BeginAgain>()?,
+        };
+        if attempts == ATTEMPTS {
+            bail!("{again}; the backup has failed {ATTEMPTS} times");
+        }
+        attempts += 1;
+        tell!("starling: {again}; beginning again");
+        if let Some(node) = again.node.filter(|node| !failed_once.insert(node.clone())) {
+            left_out.insert(node, again.why);
+        }
+    }
+}
+
+impl BackupAttempt<'_> {
+    async fn run(&mut self) -> anyhow::Result<Created> {
+        let joined = match &self.args.only {
+            Some(node) => self.join(node).await?,
+            None => None,
+        };
+        let (name, plan) = match joined {
+            Some(joined) => joined,
+            None => self.begin().await?,
+        };
+        self.members.release("holds", self.id).await;
+        let nodes = match &self.args.only {
+            Some(node) => std::slice::from_ref(self.member(node)?),
+            None => &self.members.present,
+        };
+        let copying = Copying { target: self.target, name: &name, plan: &plan };
+        let copied = copying.copy(nodes, self.args.jobs).await?;
+        let completion = copying.complete().await?;
+        if self.args.only.is_some() {
+            nodes[0].release("checkpoints", plan.id).await;
+        } else if completion.is_none() {
+            bail!(
+                "another command has deleted the backup {name}, or has completed a newer one first"
+            );
+        }
+        if completion.is_some()
+            && let Err(error) = self.remove_abandoned(&name).await
+        {
+            tell!("starling: unfinished backups stay: {}", in_one_line(&error));
+        }
+        Ok(Created { name, plan, copied, completion })
+    }
+
+    /// Makes the checkpoints, and stores the plan.
+    async fn begin(&mut self) -> anyhow::Result<(String, BackupPlan)> {
+        let mut plan = self.members.make_checkpoints(self.id, now_ms()).await?;
+        plan.is_shared = self.args.only.is_some();
+        let gaps = coverage::gaps(&plan);
+        if !gaps.is_empty() && !self.args.partial {
+            let cause = match plan.absent.is_empty() {
+                true => "Replicas are incomplete, or have damaged keys".into(),
+                false => format!("These nodes take no part: {}", describe_absent(&plan.absent)),
+            };
+            bail!(
+                "the backup could lack acknowledged writes: {}. {cause}. `starling cluster status` says what to do; \
+                 --partial makes the backup anyway",
+                gaps.join("; ")
+            );
+        }
+        let name = name_at(plan.begun_ms);
+        self.target.write(&plan_path(&name), &plan).await?;
+        self.is_shared = plan.is_shared;
+        Ok((name, plan))
+    }
+
+    /// Finds the backup that a command for another node has begun, and that lacks this node's files.
+    async fn join(&self, node: &NodeId) -> anyhow::Result<Option<(String, BackupPlan)>> {
+        let member = self.member(node)?;
+        self.wait_for_turn().await?;
+        let backups = self.target.backups().await?.into_iter().rev();
+        for (name, _) in backups.take_while(|(_, folder)| !folder.is_complete) {
+            let plan = self.target.read::<BackupPlan>(&plan_path(&name)).await?.sound();
+            if let Some(plan) = plan.filter(|plan| plan.is_shared && plan.nodes.contains_key(node))
+                && member.checkpoint(plan.id).await.is_ok()
+            {
+                return Ok(Some((name, plan)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits until this attempt has the only hold on the first node. Otherwise commands that start together would each
+    /// begin a backup, and none would be completed.
+    async fn wait_for_turn(&self) -> anyhow::Result<()> {
+        let (began, mut random) = (Instant::now(), StdRng::try_from_rng(&mut SysRng)?);
+        for node in &self.members.present {
+            while let Ok(hold) = node.hold(self.id).await? {
+                if hold.other_holds == 0 {
+                    return Ok(());
+                }
+                node.release("holds", self.id).await;
+                if began.elapsed() > LONGEST_WAIT {
+                    bail!("other backups keep {} busy; try again later", node.id);
+                }
+                sleep(Duration::from_millis(random.random_range(100..1_000))).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn member(&self, node: &NodeId) -> anyhow::Result<&BackupMember> {
+        if let Some(why) = self.members.absent.get(node) {
+            bail!("{node} can't take part: {why}");
+        }
+        let found = self.members.present.iter().find(|member| member.id == *node);
+        found.with_context(|| format!("--only {node}: the cluster has no such node"))
+    }
+
+    /// Deletes the unfinished backups of this cluster that are older than this one, and their checkpoints.
+    async fn remove_abandoned(&self, completed: &str) -> anyhow::Result<()> {
+        let mut abandoned = Vec::new();
+        for (name, folder) in self.target.backups().await? {
+            if !folder.is_complete
+                && *name < *completed
+                && let Some(plan) = self.target.read::<BackupPlan>(&plan_path(&name)).await?.sound()
+                && plan.cluster_id == self.members.cluster_id
+            {
+                self.members.release("checkpoints", plan.id).await;
+                abandoned.push(name);
+            }
+        }
+        if !abandoned.is_empty() {
+            delete::remove_unfinished(self.target, &abandoned).await?;
+        }
+        Ok(())
+    }
+
+    async fn clean_up(&self) {
+        self.members.release("holds", self.id).await;
+        if !self.is_shared {
+            self.members.release("checkpoints", self.id).await;
+        }
+    }
+}
+
+fn report(args: &CreateBackupArgs, created: &Created, took: Duration) -> anyhow::Result<Outcome> {
+    let Created { name, plan, copied, completion } = created;
+    if !plan.absent.is_empty() {
+        tell!("starling: these nodes took no part: {}", describe_absent(&plan.absent));
+    }
+    for gap in coverage::gaps(plan) {
+        tell!("starling: the backup is partial: {gap}");
+    }
+    if args.json {
+        let mut result =
+            completion.as_ref().map_or_else(|| json!({"name": name}), |it| describe(name, it));
+        result["complete"] = completion.is_some().into();
+        result["copied_files"] = copied.files.into();
+        result["copied_bytes"] = copied.bytes.into();
+        result["seconds"] = took.as_secs_f64().into();
+        output::write_json(&result)?;
+        return Ok(Outcome::Done);
+    }
+    let copied = format!("copied {} in {:.1} s", HumanBytes(copied.bytes), took.as_secs_f64());
+    output::write_line(&match completion {
+        Some(done) => format!("backup {name} is complete: {}; {copied}", HumanBytes(done.bytes)),
+        None => format!("backup {name} waits for the commands of other nodes; {copied}"),
+    })?;
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,146 @@
+//! The JSON files that describe a backup. Each has a checksum of its content.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::api::checkpoints::SavedTable;
+use crate::types::{BackupId, Bucket, NodeId};
+
+/// The format of these files.
+const FORMAT: u32 = 1;
+
+/// What a backup is made of. It is stored once the nodes have their checkpoints.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct BackupPlan {
+    /// Names the checkpoints on the nodes.
+    #[serde(with = "in_hex")]
+    pub id: BackupId,
+    /// In ms since 1970.
+    pub begun_ms: u64,
+    pub cluster_id: String,
+    pub partitions: u32,
+    /// The properties of buckets as the API shows them, so that those of later releases are kept too.
+    pub buckets: BTreeMap<Bucket, Value>,
+    /// The properties of all other buckets.
+    pub defaults: Value,
+    /// The nodes that take part, with their complete replicas.
+    pub nodes: BTreeMap<NodeId, Vec<SavedTable>>,
+    /// The nodes that take no part, and why.
+    pub absent: BTreeMap<NodeId, String>,
+    /// Each node is copied by a command of its own, with `--only`.
+    pub is_shared: bool,
+}
+
+impl BackupPlan {
+    /// The properties that a bucket had.
+    pub(super) fn properties(&self, bucket: &Bucket) -> &Value {
+        self.buckets.get(bucket).unwrap_or(&self.defaults)
+    }
+}
+
+/// The last file of a backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Completion {
+    /// A second copy, so that a backup can be restored if one is damaged.
+    pub plan: BackupPlan,
+    /// In ms since 1970.
+    pub finished_ms: u64,
+    /// The root hash of each node's manifest.
+    pub manifests: BTreeMap<NodeId, String>,
+    /// How many files the manifests name, and their size.
+    pub files: u64,
+    pub bytes: u64,
+}
+
+/// One of these files, as it was found.
+#[derive(Debug)]
+pub(super) enum Document<T> {
+    Sound(T),
+    Missing,
+    Damaged,
+}
+
+impl<T> Document<T> {
+    pub(super) fn sound(self) -> Option<T> {
+        match self {
+            Self::Sound(content) => Some(content),
+            Self::Missing | Self::Damaged => None,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Formatted<T> {
+    format: u32,
+    #[serde(flatten)]
+    content: T,
+}
+
+/// The bytes of a file with this content.
+pub(super) fn seal(content: &impl Serialize) -> Vec<u8> {
+    let content = serde_json::to_vec(&Formatted { format: FORMAT, content });
+    wrap(&content.expect("the keys of its maps are texts"))
+}
+
+fn wrap(content: &[u8]) -> Vec<u8> {
+    let head = format!("{{\"checksum\":\"{}\",\"content\":", blake3::hash(content));
+    [head.as_bytes(), content, b"}\n"].concat()
+}
+
+/// The reverse of [`seal`]. A change of any byte counts as damage.
+///
+/// # Errors
+/// The file is undamaged, and has another format.
+pub(super) fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Document<T>> {
+    let content = file.get(wrap(b"").len() - 2..file.len().saturating_sub(2));
+    let Some(content) = content.filter(|content| wrap(content) == file) else {
+        return Ok(Document::Damaged);
+    };
+    let content: Value = serde_json::from_slice(content)?;
+    anyhow::ensure!(content["format"] == FORMAT, "a newer release has written it; use that one");
+    Ok(Document::Sound(serde_json::from_value(content)?))
+}
+
+/// JSON numbers can't hold an id.
+mod in_hex {
+    use serde::de::Error as _;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use crate::types::BackupId;
+
+    pub(super) fn serialize<S: Serializer>(id: &BackupId, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(id)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<BackupId, D::Error> {
+        let id = BackupId::parse_hex(&String::deserialize(from)?);
+        id.ok_or_else(|| D::Error::custom("an id is 32 hex digits"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_flipped_bit_and_each_cut_is_damage() {
+        let file = seal(&json!({"name": "a"}));
+        let read = |file: &[u8]| unseal::<Value>(file).expect("no other format").sound();
+        assert_eq!(read(&file).expect("sound")["name"], "a");
+        for bit in 0..8 * file.len() {
+            let mut flipped = file.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!((read(&flipped), read(&file[..bit / 8])), (None, None), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn a_newer_format_is_an_error_and_no_damage() {
+        assert!(unseal::<Value>(&wrap(br#"{"format":2}"#)).is_err());
+    }
+}

@@ -1,0 +1,113 @@
+//! `starling backup list`, and the names of backups.
+
+use clap::Args;
+use indicatif::HumanBytes;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::catalog::completion_path;
+use super::coverage;
+use super::documents::Completion;
+use super::target::TargetArgs;
+use crate::cli::exit::Outcome;
+use crate::cli::output::{self, tell};
+use crate::cli::table::{Align, Table};
+
+#[derive(Args, Debug)]
+pub(in crate::cli) struct ListBackupsArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Write the list as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
+    let target = args.target.open()?;
+    let mut backups = Vec::new();
+    for (name, folder) in target.backups().await? {
+        if folder.is_complete {
+            let completion = target.read::<Completion>(&completion_path(&name)).await?;
+            backups.push((name, completion.sound()));
+        } else {
+            tell!("starling: {name} is unfinished; the next backup uses its files, and deletes it");
+        }
+    }
+    if args.json {
+        let one = |(name, completion): &(String, Option<Completion>)| match completion {
+            Some(completion) => describe(name, completion),
+            None => json!({"name": name, "state": "damaged"}),
+        };
+        output::write_json(&json!({"backups": backups.iter().map(one).collect::<Vec<_>>()}))?;
+    } else if backups.is_empty() {
+        tell!("starling: {} has no complete backup", target.name);
+    } else {
+        output::write(render(&backups).as_bytes())?;
+    }
+    Ok(Outcome::Done)
+}
+
+fn render(backups: &[(String, Option<Completion>)]) -> String {
+    let mut table = Table::new([
+        ("BACKUP", Align::Left),
+        ("STATE", Align::Left),
+        ("NODES", Align::Right),
+        ("SIZE", Align::Right),
+        ("CLUSTER", Align::Left),
+    ]);
+    for (name, completion) in backups {
+        let Some(completion @ Completion { plan, .. }) = completion else {
+            table.push([name.as_str().into(), "damaged".into()]);
+            continue;
+        };
+        table.push([
+            name.as_str().into(),
+            state(completion).into(),
+            format!("{} of {}", plan.nodes.len(), plan.nodes.len() + plan.absent.len()).into(),
+            HumanBytes(completion.bytes).to_string().into(),
+            plan.cluster_id.chars().take(8).collect::<String>().into(),
+        ]);
+    }
+    table.render()
+}
+
+fn state(completion: &Completion) -> &'static str {
+    if coverage::gaps(&completion.plan).is_empty() { "complete" } else { "partial" }
+}
+
+/// A backup as `--json` shows it.
+pub(super) fn describe(name: &str, completion: &Completion) -> Value {
+    let Completion { plan, finished_ms, files, bytes, .. } = completion;
+    json!({
+        "name": name,
+        "state": state(completion),
+        "begun": rfc3339(plan.begun_ms),
+        "finished": rfc3339(*finished_ms),
+        "cluster_id": plan.cluster_id,
+        "nodes": plan.nodes.keys().collect::<Vec<_>>(),
+        "absent": plan.absent,
+        "files": files,
+        "bytes": bytes,
+    })
+}
+
+/// The name of a backup that begins at this time: the date and the time in UTC.
+pub(super) fn name_at(ms: u64) -> String {
+    let at = moment(ms);
+    let (hour, minute, second, milli) = at.to_hms_milli();
+    format!("{}T{hour:02}{minute:02}{second:02}.{milli:03}Z", at.date())
+}
+
+pub(super) fn now_ms() -> u64 {
+    u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or_default()
+}
+
+pub(super) fn rfc3339(ms: u64) -> String {
+    moment(ms).format(&Rfc3339).unwrap_or_default()
+}
+
+fn moment(ms: u64) -> OffsetDateTime {
+    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000);
+    at.unwrap_or(OffsetDateTime::UNIX_EPOCH)
+}

@@ -1,0 +1,221 @@
+//! The nodes of a cluster, as `backup create` calls them: hold, checkpoint, files.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use starling_client::Answer;
+
+use super::documents::BackupPlan;
+use crate::api::checkpoints::{CheckpointView, HoldView, SavedFile};
+use crate::api::cluster::{ClusterView, NodeRole, NodeState};
+use crate::cli::client::{Client, LONGEST, NodeArgs, json, problem, read, send};
+use crate::cli::exit::in_one_line;
+use crate::cli::pages::send_again;
+use crate::types::{BackupId, NodeId};
+
+/// The time for a call that is quick on a healthy node. The client waits for a third of it. A node that hangs must not
+/// use up the others' minute.
+const QUICK: Duration = Duration::from_secs(3 * 10);
+
+/// A failure after which the backup begins again, with new checkpoints.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+pub(super) struct BeginAgain {
+    /// The node that has failed, if it was one node.
+    pub node: Option<NodeId>,
+    pub why: String,
+}
+
+/// One node.
+#[derive(Clone, Debug)]
+pub(super) struct BackupMember {
+    pub id: NodeId,
+    client: Client,
+}
+
+impl BackupMember {
+    /// Begins a hold. The inner error says why this node can take no part.
+    pub(super) async fn hold(&self, id: BackupId) -> anyhow::Result<Result<HoldView, String>> {
+        let request = self.client.request("PUT", &format!("/v1/holds/{id}")).timeout(QUICK);
+        let answer = match send(request).await {
+            Ok(answer) => answer,
+            Err(error) => return Ok(Err(in_one_line(&error))),
+        };
+        if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            return Err(problem(&answer));
+        }
+        if answer.header("starling-error") == Some("no-such-route") {
+            return Ok(Err("its release makes no backups; upgrade it".into()));
+        }
+        Ok(match parsed::<HoldView>(&answer) {
+            Ok(hold) if hold.node == self.id => Ok(hold),
+            Ok(hold) => Err(format!("{} responds at its address", hold.node)),
+            Err(error) => Err(in_one_line(&error)),
+        })
+    }
+
+    /// What the node's checkpoint has.
+    pub(super) async fn checkpoint(&self, id: BackupId) -> Result<CheckpointView, BeginAgain> {
+        self.call("GET", &format!("/v1/checkpoints/{id}")).await
+    }
+
+    /// Downloads a file, and tells `got` the size of each piece.
+    pub(super) async fn download(
+        &self,
+        id: BackupId,
+        file: &SavedFile,
+        got: impl Fn(u64),
+    ) -> Result<Bytes, BeginAgain> {
+        let mut content = Vec::with_capacity(file.bytes as usize);
+        while (content.len() as u64) < file.bytes {
+            let path = format!("/v1/checkpoints/{id}/{}?offset={}", file.name, content.len());
+            let answer =
+                send_again(|| Ok(self.client.request("GET", &path).timeout(LONGEST))).await;
+            let answer = answer.map_err(|error| self.failed(&error))?;
+            if !answer.status.is_success() {
+                return Err(self.failed(&problem(&answer)));
+            }
+            if answer.body.is_empty() {
+                return Err(
+                    self.failed(&anyhow!("{} is shorter than its manifest says", file.name))
+                );
+            }
+            got(answer.body.len() as u64);
+            content.extend_from_slice(&answer.body);
+        }
+        Ok(content.into())
+    }
+
+    /// Deletes a hold or a checkpoint. A failure does not matter: the node deletes both by itself later.
+    pub(super) async fn release(&self, what: &str, id: BackupId) {
+        let request = self.client.request("DELETE", &format!("/v1/{what}/{id}"));
+        drop(send(request.timeout(QUICK)).await);
+    }
+
+    pub(super) fn failed(&self, error: &anyhow::Error) -> BeginAgain {
+        let why = format!("{}: {}", self.id, in_one_line(error));
+        BeginAgain { node: Some(self.id.clone()), why }
+    }
+
+    async fn call<T: DeserializeOwned>(&self, method: &str, path: &str) -> Result<T, BeginAgain> {
+        let answer = send_again(|| Ok(self.client.request(method, path))).await;
+        let has_ended = answer.as_ref().is_ok_and(|it| it.status == StatusCode::NOT_FOUND);
+        answer.and_then(|answer| parsed(&answer)).map_err(|error| {
+            let failed = self.failed(&error);
+            // A new cluster state ends the holds of all nodes. That is no fault of this one.
+            BeginAgain { node: failed.node.filter(|_| !has_ended), ..failed }
+        })
+    }
+}
+
+fn parsed<T: DeserializeOwned>(answer: &Answer) -> anyhow::Result<T> {
+    read(&json(answer)?)
+}
+
+/// The nodes of one attempt.
+pub(super) struct BackupMembers {
+    pub cluster_id: String,
+    partitions: u32,
+    /// In the order of their ids.
+    pub present: Vec<BackupMember>,
+    /// The nodes that take no part, and why.
+    pub absent: BTreeMap<NodeId, String>,
+}
+
+impl BackupMembers {
+    /// Asks for the nodes of the cluster. Those in `absent` take no part.
+    pub(super) async fn find(
+        args: &NodeArgs,
+        mut absent: BTreeMap<NodeId, String>,
+    ) -> anyhow::Result<Self> {
+        let client = args.client()?;
+        let answer = send_again(|| Ok(client.request("GET", "/v1/cluster"))).await?;
+        let cluster: ClusterView = parsed(&answer)?;
+        // A node that has lost its disk is listed twice. Its last entry is the present one.
+        let nodes: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (&node.id, node)).collect();
+        let mut present = Vec::new();
+        for node in nodes.into_values().filter(|node| node.role != NodeRole::Candidate) {
+            let client = match node.state {
+                NodeState::Down => Err(anyhow!("it is down")),
+                _ => args.client_for(&cluster, node),
+            };
+            match client {
+                _ if absent.contains_key(&node.id) => {}
+                Ok(client) => present.push(BackupMember { id: node.id.clone(), client }),
+                Err(error) => drop(absent.insert(node.id.clone(), in_one_line(&error))),
+            }
+        }
+        Ok(Self { cluster_id: cluster.cluster_id, partitions: cluster.partitions, present, absent })
+    }
+
+    /// Has all nodes hold, and then make their checkpoints. The checkpoints count only if all still hold afterwards.
+    pub(super) async fn make_checkpoints(
+        &mut self,
+        id: BackupId,
+        begun_ms: u64,
+    ) -> anyhow::Result<BackupPlan> {
+        self.hold_all(id).await?;
+        let first = self
+            .present
+            .first()
+            .with_context(|| format!("no node can take part: {}", describe_absent(&self.absent)))?;
+        let (checkpoint, hold) = (format!("/v1/checkpoints/{id}"), format!("/v1/holds/{id}"));
+        let made = self.present.iter().map(|node| node.call::<CheckpointView>("PUT", &checkpoint));
+        let made = try_join_all(made).await?;
+        let mut listed: Value = first.call("GET", "/v1/buckets").await?;
+        let buckets = read(&listed["buckets"].take())?;
+        // No bucket has this random name, so the response has the defaults.
+        let defaults = first.call("GET", &format!("/v1/buckets/{id}")).await?;
+        try_join_all(self.present.iter().map(|node| node.call::<HoldView>("GET", &hold))).await?;
+        let nodes = self.present.iter().zip(made).map(|(node, it)| (node.id.clone(), it.tables));
+        Ok(BackupPlan {
+            id,
+            begun_ms,
+            cluster_id: self.cluster_id.clone(),
+            partitions: self.partitions,
+            buckets,
+            defaults,
+            nodes: nodes.collect(),
+            absent: self.absent.clone(),
+            is_shared: false,
+        })
+    }
+
+    /// Begins the holds. A node that can't hold takes no part.
+    async fn hold_all(&mut self, id: BackupId) -> anyhow::Result<()> {
+        let holds = try_join_all(self.present.iter().map(|node| node.hold(id))).await?;
+        let mut epochs = Vec::new();
+        for (node, hold) in self.present.iter().zip(holds) {
+            match hold {
+                Ok(hold) if hold.cluster_id == self.cluster_id => epochs.push(hold.epoch),
+                Ok(_) => {
+                    drop(self.absent.insert(node.id.clone(), "it is in another cluster".into()))
+                }
+                Err(why) => drop(self.absent.insert(node.id.clone(), why)),
+            }
+        }
+        self.present.retain(|node| !self.absent.contains_key(&node.id));
+        if epochs.iter().min() != epochs.iter().max() {
+            return Err(
+                BeginAgain { node: None, why: "the cluster state is changing".into() }.into()
+            );
+        }
+        Ok(())
+    }
+
+    /// Deletes the `holds` or the `checkpoints` of a backup on all nodes.
+    pub(super) async fn release(&self, what: &str, id: BackupId) {
+        join_all(self.present.iter().map(|node| node.release(what, id))).await;
+    }
+}
+
+/// Names the nodes that take no part, each with the reason.
+pub(super) fn describe_absent(absent: &BTreeMap<NodeId, String>) -> String {
+    absent.iter().map(|(node, why)| format!("{node} ({why})")).collect::<Vec<_>>().join(", ")
+}

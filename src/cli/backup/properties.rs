@@ -1,0 +1,62 @@
+//! Restores the properties of a bucket. No property is named here, so new ones need no code.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use http::StatusCode;
+use serde_json::{Map, Value, json};
+use tokio::time::sleep;
+
+use crate::api::buckets::BucketPatch;
+use crate::api::cluster::ClusterView;
+use crate::cli::client::{Client, json as json_of};
+use crate::cli::output::tell;
+use crate::cli::pages::send_again;
+use crate::types::Bucket;
+
+/// Gives a bucket the properties that the API has shown as `saved`, and waits until its data has moved.
+pub(super) async fn restore(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
+    let path = format!("/v1/buckets/{bucket}");
+    let restored = async {
+        loop {
+            let patch = difference(&client.get_patiently(&path).await?, saved);
+            if patch.is_empty() {
+                return anyhow::Ok(());
+            }
+            let answer = send_again(|| Ok(client.request("PATCH", &path).json(&patch))).await?;
+            if answer.header("starling-error") != Some("transition-running") {
+                json_of(&answer)?;
+                if answer.status != StatusCode::ACCEPTED {
+                    return Ok(());
+                }
+            }
+            wait_for_transition(client, bucket).await?;
+        }
+    };
+    restored.await.with_context(|| {
+        format!(
+            "can't restore the properties of {bucket} (--keep-properties restores only its keys)"
+        )
+    })
+}
+
+/// The patch that turns `present` into `saved`. It leaves out fields that only describe a bucket.
+fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
+    let names = [present, saved].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
+    let is_property =
+        |name: &&String| serde_json::from_value::<BucketPatch>(json!({*name: null})).is_ok();
+    let differing = names.filter(|name| present[name] != saved[name]).filter(is_property);
+    differing.map(|name| (name.clone(), saved[name].clone())).collect()
+}
+
+async fn wait_for_transition(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+    tell!(
+        "starling: the properties of {bucket} wait for a transition; `starling cluster status` shows it"
+    );
+    loop {
+        sleep(Duration::from_millis(500)).await;
+        if client.get_patiently::<ClusterView>("/v1/cluster").await?.transition.is_none() {
+            return Ok(());
+        }
+    }
+}
