@@ -19,9 +19,8 @@ use crate::cli::exit::in_one_line;
 use crate::cli::pages::send_again;
 use crate::types::{BackupId, NodeId};
 
-/// The time for a call that is quick on a healthy node. The client waits for a third of it. A node that hangs must not
-/// use up the others' minute.
-const QUICK: Duration = Duration::from_secs(3 * 10);
+/// The time for a call that is quick on a healthy node. A node that hangs must not use up the minute of the others' holds.
+const QUICK: Duration = Duration::from_secs(10);
 
 /// A failure after which the backup begins again, with new checkpoints.
 #[derive(Debug, thiserror::Error)]
