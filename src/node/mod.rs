@@ -32,6 +32,8 @@ mod handoff;
 mod inspect;
 mod keys;
 mod layout;
+#[cfg(any(test, feature = "sim"))]
+mod lone_writes;
 pub mod memory;
 mod mentions;
 pub mod operation;

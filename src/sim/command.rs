@@ -109,9 +109,10 @@ fn show_levels(arguments: &Arguments) {
 }
 
 fn parse_bug(name: &str) -> Result<PlantedBug, String> {
-    let known = PlantedBug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
+    let all = || PlantedBug::ALL.into_iter().chain(PlantedBug::OF_CHANGES);
+    let known = all().find(|bug| format!("{bug:?}") == name);
     known.ok_or_else(|| {
-        let names: Vec<String> = PlantedBug::ALL.iter().map(|bug| format!("{bug:?}")).collect();
+        let names: Vec<String> = all().map(|bug| format!("{bug:?}")).collect();
         format!("there are: {}", names.join(", "))
     })
 }

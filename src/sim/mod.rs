@@ -20,6 +20,7 @@ pub mod command;
 mod describe;
 mod disk;
 mod evidence;
+mod followers;
 mod history;
 pub mod levels;
 pub mod linearizability;

@@ -73,7 +73,16 @@ impl Observer {
     pub fn saw(&self, node: usize, batch: &Batch) {
         let mut state = self.lock();
         state.batches += u64::from(!batch.is_empty());
-        *state.by_node.entry(node).or_default() += u64::from(!batch.is_empty());
+        // Values go on expiring in a quiet cluster, and lists of changes note that.
+        let is_of_lists = |change: &BatchEntry| {
+            matches!(
+                change,
+                BatchEntry::Put { space: Space::Changes, .. }
+                    | BatchEntry::Delete { space: Space::Changes, .. }
+            )
+        };
+        *state.by_node.entry(node).or_default() +=
+            u64::from(!batch.changes().iter().all(is_of_lists));
         let is_quarantine = batch
             .changes()
             .iter()

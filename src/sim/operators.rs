@@ -117,7 +117,7 @@ async fn act(world: &Arc<World>, planned: PlannedAction) -> bool {
 }
 
 /// The outcome of an operator's request; `None` if its process ends or it takes too long.
-async fn in_process<T: Send + 'static>(
+pub(super) async fn in_process<T: Send + 'static>(
     running: &Running,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Option<T> {

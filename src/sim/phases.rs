@@ -15,10 +15,11 @@ use self::inspection::{
 use super::client::Client;
 use super::disk::DiskFaults;
 use super::evidence::{KeyEvidence, Violation};
+use super::followers::Followers;
 use super::machine::Machine;
 use super::nemesis;
 use super::operators::{self, Helper};
-use super::scenario::{SAFETY_PHASE, Weather};
+use super::scenario::{Following, SAFETY_PHASE, Weather};
 use super::world::{World, node_id, node_number};
 use crate::node::operation::{Get, Service, Terms};
 use crate::node::{Node, Phase};
@@ -63,6 +64,7 @@ pub async fn play(world: &Arc<World>) -> (Vec<Violation>, Vec<KeyEvidence>) {
     let clients: Vec<_> = (0..world.scenario.clients.len())
         .map(|number| tokio::spawn(Client::new(number, Arc::clone(world)).run()))
         .collect();
+    let followers = Followers::start(world);
     let until = Instant::now() + SAFETY_PHASE;
     let operators = tokio::spawn(operators::run(Arc::clone(world)));
     nemesis::run(Arc::clone(world)).await;
@@ -84,6 +86,9 @@ pub async fn play(world: &Arc<World>) -> (Vec<Violation>, Vec<KeyEvidence>) {
     sleep(LONGEST_OPERATION).await;
     if violations.is_empty() {
         converge(world, &mut violations).await;
+    }
+    if violations.is_empty() {
+        violations = followers.finish(world).await;
     }
     false_alarms(world, &mut violations);
     (violations, last_state(world))
@@ -380,7 +385,8 @@ fn bounded(world: &World, violations: &mut Vec<Violation>) {
     const IDLE_TASKS: usize = 8;
     for (number, node) in serving(world) {
         let tasks = node.tasks_under_way();
-        if tasks > IDLE_TASKS {
+        // Readers of changes keep calls open.
+        if tasks > IDLE_TASKS && world.scenario.following == Following::Nobody {
             let text = format!("{} has {tasks} tasks under way when idle", node_id(number));
             violations.push(Violation::new(BOUNDED, text));
         }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::Once;
 
 use super::evidence::{Evidence, Violation};
+use super::followers::plots;
 use super::history::ClientOutcome;
 use super::log::TraceLog;
 use super::phases;
 use super::properties;
-use super::scenario::Scenario;
+use super::scenario::{Following, Scenario};
 use super::trace::{Detail, Trace, Traced};
 use super::world::{Selection, World};
 use crate::node::PlantedBug;
@@ -71,6 +72,16 @@ fn play(scenario: Scenario, options: &Options) -> RunOutcome {
         let is_kept = options.detail > Detail::Hash;
         let _logs = TraceLog::install(is_kept.then(|| trace.clone()));
         let world = World::new(scenario, options.only.clone(), options.bug, trace.clone());
+        if let Following::Plot(number) = world.scenario.following {
+            let (violations, virtual_ms) = (plots::play(&world, number).await, trace.now_ms());
+            shut_down(&world);
+            return RunOutcome {
+                violations,
+                traced: trace.finish(),
+                virtual_ms,
+                ..RunOutcome::default()
+            };
+        }
         let (mut violations, keys) = phases::play(&world).await;
         let recorded = world.history.recorded();
         let operations = recorded.attempts.len();

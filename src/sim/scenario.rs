@@ -7,6 +7,7 @@ mod clocks;
 mod copies;
 mod damage;
 mod faults;
+mod followers;
 mod identity;
 mod levels;
 mod lists;
@@ -23,6 +24,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 pub use self::faults::{Fault, PlannedFault, Weather};
+pub use self::followers::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM};
 pub use self::levels::{LEVELS_PLAYED_FOR, Levels, Situation};
 pub use self::operators::{Action, PlannedAction};
 pub use self::workload::{Call, ClientPlan, FREE_KEYS, KeyKind, KeyPlan, Step, With};
@@ -70,6 +72,8 @@ pub struct Scenario {
     /// Context tokens name superseded versions only where they must, as for a key with hundreds of
     /// actors.
     pub has_least_tokens: bool,
+    /// Whether clients follow changes.
+    pub following: Following,
     /// Lists read few records at once, and skip short runs of deleted keys.
     pub has_short_lists: bool,
     /// The peers always notice a disk that is put back, because nothing else fails.
@@ -126,6 +130,7 @@ impl Scenario {
             victim,
             // Not drawn, so that the rest of each seed's scenario stays the same.
             has_least_tokens: seed % 2 == 1,
+            following: Following::Nobody,
             has_short_lists: false,
             are_snapshots_noticed: false,
         };
@@ -143,6 +148,7 @@ impl Scenario {
         lists::turn_some(&mut scenario);
         batches::turn_some(&mut scenario);
         identity::turn_some(&mut scenario);
+        followers::turn_some(&mut scenario);
         scenario
     }
 

@@ -111,10 +111,15 @@ impl Events {
     }
 
     pub async fn page(&mut self) -> Value {
-        let (id, data) = (self.line("id: ").await, self.line("data: ").await);
-        let page: Value = serde_json::from_str(&data.expect("an event")).expect("JSON");
-        assert_eq!(page["next"].as_str(), id.as_deref());
-        page
+        loop {
+            let id = self.line("id: ").await.expect("an event");
+            // An id without data only keeps the connection open.
+            if let Some(data) = self.line("").await.expect("a line").strip_prefix("data: ") {
+                let page: Value = serde_json::from_str(data).expect("JSON");
+                assert_eq!(page["next"], id);
+                return page;
+            }
+        }
     }
 
     /// Reads pages until one has this key.
@@ -395,9 +400,10 @@ async fn measure_readers_and_writes() {
     let cluster = Cluster::start(3).await;
     switch(&cluster, "b", true).await;
     let idle_percent = async || {
-        let before = cluster.metric(0, "process_cpu_seconds_total").await;
+        let before = cluster.metric(0, "starling_process_cpu_seconds_total").await;
         sleep(IDLE).await;
-        100.0 * (cluster.metric(0, "process_cpu_seconds_total").await - before) / IDLE.as_secs_f64()
+        100.0 * (cluster.metric(0, "starling_process_cpu_seconds_total").await - before)
+            / IDLE.as_secs_f64()
     };
     println!("no reader: {:.2} % of a core", idle_percent().await);
     for count in [1, 1_000] {

@@ -2,6 +2,7 @@
 //! what fuzzes the parsers. Needs `--features sim`. `starling-sim` checks that no seed fails.
 
 mod determinism;
+mod followers;
 mod levels;
 mod parsers;
 mod planted_bugs;

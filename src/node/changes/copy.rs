@@ -9,6 +9,7 @@ use super::lists::Asking;
 use crate::node::operation::{
     Follow, FollowError, KeyChange, List, ListError, ListedKey, Selection, Terms,
 };
+use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::ChangesAsk;
 use crate::protocol::causality::{Shown, Version};
 use crate::protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
@@ -55,6 +56,9 @@ impl Asking<'_> {
             Err(ListError::Cursor(_) | ListError::Unsorted) => return Ok(None),
         };
         self.go_back_before_marks(&page.keys, &mut position.stamps).await?;
+        if self.has(PlantedBug::StampsTakenAfterCopy) {
+            position.stamps = self.present_stamps().await?;
+        }
         position.phase = page.next.map_or(FeedPhase::Behind, FeedPhase::Copying);
         Ok(Some(
             page.keys.into_iter().map(|key| Arc::new(KeyChange::Written(Box::new(key)))).collect(),

@@ -18,6 +18,7 @@ use crate::node::layout::{Layout, Peer};
 use crate::node::operation::FollowError;
 use crate::node::peers::calls::CallTerms;
 use crate::node::replica::feed::ANSWER_MARGIN;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::watched::Watched;
 use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
 use crate::protocol::changes::{ChangeStamp, DiskId, Holders, Stamps};
@@ -71,12 +72,20 @@ pub(super) struct Hub {
     /// Counts the signs that a round would find something new.
     pub news: Watched<u64>,
     partitions: Mutex<Option<(StateStamp, Arc<[Holders]>)>>,
+    /// The last round, for a planted bug.
+    earlier: Mutex<Option<(Stamps, RoundOutcome)>>,
 }
 
 impl Hub {
     pub fn start(changes: &Arc<Changes>, bucket: Bucket) -> Arc<Self> {
         let (waiting, news) = (Watched::new(Vec::new()), Watched::new(0));
-        let hub = Arc::new(Self { bucket, waiting, news, partitions: Mutex::default() });
+        let hub = Arc::new(Self {
+            bucket,
+            waiting,
+            news,
+            partitions: Mutex::default(),
+            earlier: Mutex::default(),
+        });
         let (running, all) = (Arc::clone(&hub), Arc::clone(changes));
         changes.runtime.tasks.spawn_untracked(async move {
             tokio::select! {
@@ -188,7 +197,14 @@ impl Hub {
             let origin = origin_of(&layout, &self.bucket)?;
             Ok(Arc::new(self.asking(changes, &layout, deadline).round(&plan, origin, news).await))
         };
-        let outcome: RoundOutcome = round.await;
+        let mut outcome: RoundOutcome = round.await;
+        if changes.runtime.instruments.has(PlantedBug::EarlierReadReused) {
+            let mut earlier = self.earlier.lock().unwrap_or_else(PoisonError::into_inner);
+            match earlier.take().filter(|(after, _)| *after == plan.after) {
+                Some((_, reused)) => outcome = reused,
+                None => *earlier = Some((plan.after, outcome.clone())),
+            }
+        }
         // A reader may have given up.
         group.into_iter().for_each(|(_, reader)| drop(reader.send(outcome.clone())));
     }

@@ -15,6 +15,7 @@ use crate::node::layout::{Layout, ReplicaSet};
 use crate::node::operation::{BoxFuture, EtagSet, KeyWatch, Patience};
 use crate::node::peers::calls::CallTerms;
 use crate::node::replica::feed::ANSWER_MARGIN;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
 use crate::protocol::changes::DiskId;
 use crate::protocol::quorum::{Places, ReplicaIndex};
@@ -46,7 +47,9 @@ impl KeyWatch for KeyWait {
             }
             let report = {
                 let this = &*self;
-                let calls = (0..set.n()).map(|replica| {
+                let is_planted =
+                    this.changes.runtime.instruments.has(PlantedBug::WaitAtFirstReplica);
+                let calls = (0..if is_planted { 1 } else { set.n() }).map(|replica| {
                     this.listen_to(&layout, &set, ReplicaIndex(replica), shown, patience)
                 });
                 let mut calls: FuturesUnordered<_> = calls.collect();

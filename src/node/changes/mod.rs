@@ -14,6 +14,7 @@ mod copy;
 mod hub;
 mod key;
 mod lists;
+mod planted;
 mod reader;
 mod round;
 

@@ -12,6 +12,7 @@ use super::lists::Asking;
 use crate::node::coordinator::ChangedRecord;
 use crate::node::operation::{KeyChange, OperationError};
 use crate::node::peers::calls::CallTerms;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::ChangesAsk;
 use crate::protocol::causality::{Summary, decode_summary};
 use crate::protocol::changes::{
@@ -71,10 +72,13 @@ impl Asking<'_> {
             plan.most_keys.max(self.changes.runtime.instruments.list_steps().least_records) as u32;
         let (bucket, prefix) = (self.bucket, plan.common_prefix());
         let list = |disk| {
+            if self.has(PlantedBug::NewNodeReadFromNow) && !plan.after.0.contains_key(&disk) {
+                return ChangesAsk::Begin(bucket.clone());
+            }
             let after = plan.after.of(disk);
             ChangesAsk::List { bucket: bucket.clone(), after, prefix: prefix.clone(), most }
         };
-        let mut round = FeedRound::new(Arc::clone(&self.partitions), self.lists(list).await);
+        let mut round = self.round_of(self.lists(list).await);
         let lists = round.coverage().lists;
         let has_all_lists = self.nodes().all(|(disk, _)| lists.contains_key(&disk));
         let mut keys = BTreeMap::new();
@@ -84,6 +88,7 @@ impl Asking<'_> {
             }
         }
         self.look(&mut keys, |disk| lists.contains_key(&disk)).await;
+        self.spoil(&mut keys);
         round.keys = keys;
         let (mut reads, mut records) = (BTreeMap::new(), Vec::new());
         let chosen = to_read(&round, plan);
@@ -108,12 +113,17 @@ impl Asking<'_> {
         listers: BTreeMap<Key, Places>,
     ) -> BTreeMap<Key, Result<ChangedRecord, OperationError>> {
         let coordinator = &self.changes.coordinator;
-        let first: Vec<_> = listers.keys().map(|key| (self.path(key), Places::default())).collect();
+        let only = |bug, listers: &Places| if self.has(bug) { *listers } else { Places::default() };
+        let first = listers
+            .iter()
+            .map(|(key, it)| (self.path(key), only(PlantedBug::ListersRecordTold, it)));
+        let first: Vec<_> = first.collect();
         let found = coordinator.read_changed(self.layout, &self.terms, &first).await;
         let (mut reads, mut second) = (BTreeMap::new(), Vec::new());
         for ((key, listers), read) in listers.into_iter().zip(found) {
             let round_key = keys.get_mut(&key).expect("it was listed");
-            let lacked = note_read(round_key, &read, Places::default()).among(listers);
+            let lacked = note_read(round_key, &read, only(PlantedBug::ListerNotRead, &listers))
+                .among(listers);
             second.extend((lacked.count() > 0).then(|| (self.path(&key), lacked)));
             reads.insert(key, read);
         }

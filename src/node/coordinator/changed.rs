@@ -9,6 +9,7 @@ use crate::node::layout::Layout;
 use crate::node::memory::Share;
 use crate::node::operation::{KeyChange, ListedKey};
 use crate::node::peers::calls::CallTerms;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::protocol::causality::{
     BodyLengths, ContextToken, Liveness, Record, Shown, token_cover_for_get,
 };
@@ -43,13 +44,12 @@ impl Coordinator {
                     .then(|| Group { members: *members, required: members.count() }),
             );
             // Whatever `read_repair` says: a later read must not show a reader less.
-            let reading = self.reading(
-                path,
-                Cow::Owned(set),
-                groups,
-                RepairMode::Blocking,
-                Places::default(),
-            );
+            let mut repair = RepairMode::Blocking;
+            if self.runtime.instruments.has(PlantedBug::ListersRecordTold) {
+                groups.drain(..groups.len() - 1);
+                repair = RepairMode::Off;
+            }
+            let reading = self.reading(path, Cow::Owned(set), groups, repair, Places::default());
             prepared.push(reading.map(|reading| readings.push(reading)));
         }
         self.read(terms, &mut readings).await;

@@ -93,7 +93,7 @@ impl Replica {
             trees: Trees::new(runtime, layout, disk),
             quarantine: Quarantine::load(directory).await?,
             hints: Hints::load(runtime, layout, disk).await?,
-            feeds: Feeds::load(disk, opened.boot.this.number.get()).await?,
+            feeds: Feeds::load(runtime, disk).await?,
             key_waiters: KeyWaiters::default(),
             holds: holds::Holds::default(),
             sending: Sending::default(),

@@ -68,6 +68,40 @@ pub enum PlantedBug {
     KeyForgotten,
     /// A list reads a key on which replicas differ from one of them.
     DifferingKeyReadOnce,
+    /// A reader follows only the first replica of each key.
+    OneReplicaFollowed,
+    /// A reader gets the record of the replica that has listed the key.
+    ListersRecordTold,
+    /// A reader gets a round that was made before it asked.
+    EarlierReadReused,
+    /// A record that arrives by repair is not listed.
+    RepairMovesNoEntry,
+    /// A position passes an entry though the read has lacked that replica.
+    ListerNotRead,
+    /// A list is read beyond batches that are still open.
+    OpenBatchesPassed,
+    /// After a restart, stamps go on from the last entry.
+    StampsCountedOn,
+    /// A key is left out if one replica had its record before the position.
+    OneReplicaLeavesOut,
+    /// A node that a position does not name is read from its present stamp.
+    NewNodeReadFromNow,
+    /// A reader goes on from every position.
+    LimitsIgnored,
+    /// A position is good if it has reached the limit of one replica.
+    OneLimitEnough,
+    /// A listed key without a record is left out.
+    GoneKeyLeftOut,
+    /// A copy takes its stamps at its end.
+    StampsTakenAfterCopy,
+    /// A reader keeps only in memory which keys have come since a reset.
+    ResetKeptInMemory,
+    /// After damage to a list, a record without an entry counts as an old one.
+    LostEntryCountsAsOld,
+    /// A wait for a key calls only its first live replica.
+    WaitAtFirstReplica,
+    /// A replica waits for the next change of a key, whatever the caller knows.
+    WaitForNextChange,
     /// A batch reads one replica, and reports that all replicas agree.
     AgreementAssumed,
     /// Lists skip a run of deleted keys though one of them was written since.
@@ -85,7 +119,28 @@ pub enum PlantedBug {
 }
 
 impl PlantedBug {
-    /// All of them.
+    /// The bugs that only readers of changes meet.
+    pub const OF_CHANGES: [Self; 17] = [
+        Self::OneReplicaFollowed,
+        Self::ListersRecordTold,
+        Self::EarlierReadReused,
+        Self::RepairMovesNoEntry,
+        Self::ListerNotRead,
+        Self::OpenBatchesPassed,
+        Self::StampsCountedOn,
+        Self::OneReplicaLeavesOut,
+        Self::NewNodeReadFromNow,
+        Self::LimitsIgnored,
+        Self::OneLimitEnough,
+        Self::GoneKeyLeftOut,
+        Self::StampsTakenAfterCopy,
+        Self::ResetKeptInMemory,
+        Self::LostEntryCountsAsOld,
+        Self::WaitAtFirstReplica,
+        Self::WaitForNextChange,
+    ];
+
+    /// All others.
     pub const ALL: [Self; 34] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,

@@ -1,7 +1,7 @@
 //! The properties of the design's table (correctness, section 9), each in a file of its own.
 //!
 //! Those that are checked here follow from what was recorded. Convergence, quiet, trees, drained
-//! hints and bounds (P7, P9 to P11) are checked in `phases.rs` while the world still runs.
+//! hints and bounds (P7, P9 to P11) are checked in `phases.rs` while the world still runs. So is P15.
 
 mod linearizable_registers;
 mod one_process_a_directory;
@@ -16,6 +16,7 @@ mod p10_hints_drain;
 mod p12_one_dot_one_value;
 mod p13_done_once;
 mod p14_whole_lists;
+pub(super) mod p15_latest_states;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;

@@ -97,6 +97,7 @@ impl Scenario {
             operators: Vec::new(),
             victim: 0,
             has_least_tokens: false,
+            following: super::Following::Nobody,
             has_short_lists: false,
             are_snapshots_noticed: false,
         }

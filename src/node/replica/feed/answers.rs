@@ -11,6 +11,7 @@ use super::{Feed, Listing};
 use crate::node::layout::{Layout, Place};
 use crate::node::replica::Replica;
 use crate::node::replica::reading::warm;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::{ChangesAnswer, ChangesAsk, Refusal};
 use crate::protocol::causality::{Liveness, Summary, encode_summary};
 use crate::protocol::changes::{
@@ -94,7 +95,10 @@ impl Replica {
     async fn horizon(&self, feed: &Feed) -> ListedChanges {
         let (drawn, ended) = feed.with(|state| (state.count, state.ended));
         drop(timeout(OPEN_BATCHES, feed.state.wait_for(|state| state.horizon() >= drawn)).await);
-        let horizon = feed.state.borrow().horizon();
+        let mut horizon = feed.state.borrow().horizon();
+        if self.runtime.instruments.has(PlantedBug::OpenBatchesPassed) {
+            horizon = drawn;
+        }
         ListedChanges {
             until: feed.stamp(horizon),
             is_held_up: horizon < ended,
@@ -205,11 +209,15 @@ impl Replica {
         let state = feed.state.borrow();
         let is_listed =
             state.listing(place.vnode) != Listing::Again && !record.versions().is_empty();
+        let mut unlisted_since = state.limit(place.vnode);
+        if self.runtime.instruments.has(PlantedBug::LostEntryCountsAsOld) {
+            unlisted_since = ChangeStamp::default();
+        }
         Ok(HeldKey {
             heads: (!record.is_absent()).then(|| encode_summary(&record)),
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
             state: KeyState { digest: record.digest(), expired_ms: row.expiries.expired_ms },
-            since: is_listed.then(|| row.stamp.unwrap_or(state.limit(place.vnode))),
+            since: is_listed.then(|| row.stamp.unwrap_or(unlisted_since)),
         })
     }
 
@@ -229,10 +237,13 @@ impl Replica {
         self: &Arc<Self>,
         at: &StateStamp,
         place: &Place,
-        known: u128,
+        mut known: u128,
         until: Instant,
     ) -> Result<u128, Refusal> {
         let waiter = self.key_waiters.enter(place);
+        if self.runtime.instruments.has(PlantedBug::WaitForNextChange) {
+            known = self.summary(place).await?.0.etag_set();
+        }
         loop {
             let seen = *waiter.changes.borrow();
             let (record, _) = self.summary(place).await?;

@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::node::disk::Disk;
 use crate::node::layout::Layout;
+use crate::node::runtime::Runtime;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::watched::Watched;
 use crate::protocol::changes::{ChangeStamp, FeedId};
 use crate::protocol::cluster::TransitionPhase;
@@ -143,7 +145,9 @@ pub struct Feeds {
 
 impl Feeds {
     /// Reads the limits of all lists on disk.
-    pub async fn load(disk: &Disk, start: u64) -> Result<Self, ReadError> {
+    pub async fn load(runtime: &Runtime, disk: &Disk) -> Result<Self, ReadError> {
+        let counts_on = runtime.instruments.has(PlantedBug::StampsCountedOn);
+        let start = if counts_on { 1 } else { runtime.opened.boot.this.number.get() };
         let feeds = Self { start, all: Mutex::default(), unsettled: Mutex::default() };
         let mut range = KeyRange::all();
         loop {
@@ -152,9 +156,14 @@ impl Feeds {
             range = range.resume_behind(row);
             let Some(rows) = FeedRows::of_row(row) else { continue };
             range = range.resume_at(rows.all().1);
-            let ranges = vec![rows.limits(), rows.scans()];
+            let mut ranges = vec![rows.limits(), rows.scans()];
+            let end = ChangeStamp { start, count: u64::MAX };
+            ranges.extend(counts_on.then(|| rows.entries(ChangeStamp::default(), end)));
             let found = disk.store.scan_each(Space::Changes, ranges, usize::MAX).await?;
             feeds.named(rows.0).with(|state| {
+                let last =
+                    found.get(2).and_then(|entries| FeedRows::parse_entry(&entries.last()?.0));
+                state.count = last.map_or(0, |last| last.count);
                 // The greatest limit of a vnode comes last.
                 state
                     .limits

@@ -8,6 +8,7 @@ use super::{Feed, Feeds};
 use crate::node::layout::Place;
 use crate::node::replica::Replica;
 use crate::node::replica::staged::{Act, Staged};
+use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::Refusal;
 use crate::protocol::changes::{ChangeStamp, Expiries};
 use crate::storage::{Batch, CommitError, ReadError, Space, frame};
@@ -179,6 +180,12 @@ impl Replica {
         let is_lost = staged.ends_quarantine && record.is_absent();
         if matches!(staged.act, Act::Nothing) && !is_lost {
             return Ok(None);
+        }
+        if self.runtime.instruments.has(PlantedBug::RepairMovesNoEntry) {
+            let now_ms = self.runtime.shared_ms();
+            if record.heads().all(|head| head.stamp.wall_ms() + 1_000 < now_ms) {
+                return Ok(None);
+            }
         }
         let feed = self.layout.get().and_then(|layout| self.feeds.of(&layout, &place.path.bucket));
         let Some(feed) = feed else { return Ok(None) };

@@ -14,6 +14,7 @@ use super::moves::{EntryMove, EntryMoves, KeyRow, RowChange};
 use super::{Feed, Listing, vnodes_of};
 use crate::node::layout::{Layout, Place};
 use crate::node::replica::Replica;
+use crate::node::runtime::instruments::PlantedBug;
 use crate::node::runtime::pace::Pace;
 use crate::node::runtime::runner::{Recurring, Report, Stand};
 use crate::peer::messages::Refusal;
@@ -218,7 +219,9 @@ impl FeedUpkeep {
             .filter(|scan| (scan.vnode, scan.restarts) == (vnode, restarts));
         let rest = begun.map_or_else(|| bucket_range(vnode, followed.bucket), |scan| scan.rest);
         let page = self.replica.disk.store.scan(Space::Records, rest.clone(), AT_ONCE).await?;
-        let chore = if listing == Listing::Again { Chore::ListAgain } else { Chore::Expire };
+        let is_planted = self.replica.runtime.instruments.has(PlantedBug::LostEntryCountsAsOld);
+        let chore =
+            if listing == Listing::Again && !is_planted { Chore::ListAgain } else { Chore::Expire };
         let lacks_rows = |(_, stored): &&(Bytes, Bytes)| {
             let expires = |record: Summary| Expiries::of(&record, 0).next_ms.is_some();
             chore == Chore::ListAgain || Summary::from_stored_bytes(stored).is_ok_and(expires)

@@ -1,0 +1,45 @@
+//! Lets a simulation put a write on chosen replicas. No hint and no repair follows, as if the coordinator had died.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::node::layout::Place;
+use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::peer::messages::{Carried, Refusal};
+use crate::protocol::causality::{Context, New};
+use crate::types::KeyPath;
+
+struct LoneWrite {
+    new: New,
+    replaces: bool,
+}
+
+impl Edit for LoneWrite {
+    type Refused = Refusal;
+
+    fn next(self, now: &Stored) -> Result<Next, Refusal> {
+        let seen = if self.replaces { now.record.context().clone() } else { Context::new() };
+        Ok(Next::Write { new: self.new, seen })
+    }
+}
+
+impl Node {
+    /// Writes to this node's replica alone, in place of its versions or beside them. Returns the record.
+    pub async fn write_alone(&self, path: KeyPath, new: New, replaces: bool) -> Option<Carried> {
+        let place = Place::new(self.layout.get()?.state.vnode_of(&path), path);
+        let (edit, terms) = (LoneWrite { new, replaces }, ChangeTerms::default());
+        let (changed, committing) = self.replica.change(&place, edit, &terms).await.ok()?;
+        committing.await.ok()?;
+        changed.carried
+    }
+
+    /// Merges a record into this node's replica alone.
+    pub async fn merge_alone(&self, path: KeyPath, record: Carried) -> Option<()> {
+        let layout = self.layout.get()?;
+        let place = Place::new(layout.state.vnode_of(&path), path);
+        let deadline = Instant::now() + Duration::from_secs(5);
+        self.replica.merge(&layout.stamp, &place, record, &layout.this().id, deadline).await.ok()
+    }
+}

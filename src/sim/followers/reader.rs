@@ -1,0 +1,246 @@
+//! A reader that keeps a copy of a bucket, as an application would.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::node::operation::{
+    Follow, KeyChange, List, ListedKey, Patience, Selection, Service, Since, Terms,
+};
+use crate::node::{Node, PlantedBug};
+use crate::protocol::causality::{Context, Dot, Shown, Version};
+use crate::sim::operators::in_process;
+use crate::sim::world::World;
+use crate::types::{Bucket, Key, KeyPath, Level, Order, RequestId};
+
+/// The versions that are shown of a key, each with whether it is a value. Empty for a key without a value.
+pub type ShownDots = Vec<(Dot, bool)>;
+
+/// What a reader was told of a key.
+#[derive(Clone, Debug)]
+pub struct ToldKey {
+    pub key: Key,
+    pub shown: ShownDots,
+    pub context: Context,
+    /// A value of it expires.
+    pub expires: bool,
+}
+
+/// A page, as a client has it.
+#[derive(Debug)]
+struct ToldPage {
+    keys: Vec<ToldKey>,
+    next: String,
+    reset: bool,
+    caught_up: bool,
+}
+
+/// What a reader stores after each page.
+#[derive(Clone, Debug)]
+pub struct Bookmark {
+    since: Since,
+    /// When the last reset came, until its copy has ended.
+    reset_at: Option<u64>,
+}
+
+/// How a reader asks.
+#[derive(Clone, Copy, Debug)]
+pub struct Manner {
+    pub limit: usize,
+    pub wait: Duration,
+    pub timeout: Duration,
+    /// How many pages one request takes. More than one is a stream.
+    pub pages: usize,
+}
+
+impl Default for Manner {
+    fn default() -> Self {
+        Self { limit: 100, wait: Duration::ZERO, timeout: Duration::from_secs(5), pages: 1 }
+    }
+}
+
+/// See the module's head.
+pub struct BucketCopy {
+    world: Arc<World>,
+    pub bucket: Bucket,
+    pub bookmark: Bookmark,
+    /// Each key with when it came, counted in pages. `None`: the reader can't know what the key holds.
+    keys: BTreeMap<Key, (Option<ShownDots>, u64)>,
+    pages: u64,
+    pub resets: usize,
+    /// All that the reader was told, in order.
+    pub told: Vec<ToldKey>,
+}
+
+pub fn dots_of(shown: &Shown) -> ShownDots {
+    versions_of(shown).iter().map(|version| (version.dot(), !version.is_tombstone())).collect()
+}
+
+fn versions_of(shown: &Shown) -> &[Version] {
+    match shown {
+        Shown::Nothing { .. } => &[],
+        Shown::One(version) => std::slice::from_ref(version),
+        Shown::Siblings(versions) => versions,
+    }
+}
+
+/// The terms of a request at quorum that is in no client's history.
+pub fn quorum_terms() -> Terms {
+    Terms {
+        level: Some(Level::Quorum),
+        sloppy: Some(false),
+        deadline: Instant::now() + Duration::from_secs(5),
+        request_id: RequestId::from_random(u128::MAX),
+    }
+}
+
+pub fn patience(wait: Duration) -> Patience {
+    Patience { until: Instant::now() + wait, stop: CancellationToken::new() }
+}
+
+/// Does a client's request in a node's process. `None` if the node does not serve, dies, or fails the request.
+pub async fn through<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
+    world: &World,
+    number: usize,
+    work: impl FnOnce(Arc<Node>) -> F,
+) -> Option<T> {
+    let running = world.machines[number].running()?;
+    in_process(&running, work(running.serving()?)).await?
+}
+
+fn told_of(node: &Arc<Node>, bucket: &Bucket, change: &KeyChange) -> Option<ToldKey> {
+    let (key, token, shown) = match change {
+        KeyChange::Written(listed) => (&listed.key, &listed.context, &listed.shown),
+        KeyChange::Deleted { key, context } => (key, context, &Shown::Nothing { deleted: true }),
+    };
+    let context =
+        node.open_context(token, &KeyPath { bucket: bucket.clone(), key: key.clone() }).ok()?;
+    let expires = versions_of(shown).iter().any(|version| version.expires_ms().is_some());
+    Some(ToldKey { key: key.clone(), shown: dots_of(shown), context, expires })
+}
+
+impl BucketCopy {
+    /// A reader that begins with a copy.
+    pub fn new(world: &Arc<World>, bucket: Bucket) -> Self {
+        let bookmark = Bookmark { since: Since::Beginning, reset_at: None };
+        let (world, keys) = (Arc::clone(world), BTreeMap::new());
+        Self { world, bucket, bookmark, keys, pages: 0, resets: 0, told: Vec::new() }
+    }
+
+    /// Begins again with `since=now`, and then lists the keys. False if that fails; the reader is as before then.
+    pub async fn begin_now(&mut self, node: usize) -> bool {
+        let Some(mut pages) = self.fetch(node, Since::Now, Manner::default()).await else {
+            return false;
+        };
+        let bucket = self.bucket.clone();
+        let listed = through(&self.world, node, |node| async move {
+            let (prefix, start, order) = (Bytes::new(), Bytes::new(), Order::Ascending);
+            let selection = Selection { bucket: bucket.clone(), prefix, start, end: None, order };
+            let list = List {
+                selection,
+                limit: 1_000,
+                with_values: false,
+                cursor: None,
+                terms: quorum_terms(),
+            };
+            let page = node.list(list).await.ok().filter(|page| page.next.is_none())?;
+            let told =
+                |listed: ListedKey| told_of(&node, &bucket, &KeyChange::Written(Box::new(listed)));
+            page.keys.into_iter().map(told).collect::<Option<Vec<_>>>()
+        });
+        let Some(listed) = listed.await else { return false };
+        // Replicas whose clocks are ahead may have listed the expiry of such a value before the reader began.
+        let known = |told: ToldKey| (told.key, ((!told.expires).then_some(told.shown), self.pages));
+        self.keys = listed.into_iter().map(known).collect();
+        self.bookmark =
+            Bookmark { since: Since::Position(pages.swap_remove(0).next), reset_at: None };
+        true
+    }
+
+    /// Sends one request. Returns `caught_up` of its last page; `None` if it has failed.
+    pub async fn ask(&mut self, node: usize, manner: Manner) -> Option<bool> {
+        let pages = self.fetch(node, self.bookmark.since.clone(), manner).await?;
+        pages.into_iter().map(|page| self.take(node, page)).last()
+    }
+
+    /// The process dies, and goes on from a bookmark. The copy of the keys is on disk.
+    pub fn crash(&mut self, bookmark: Bookmark) {
+        self.bookmark = bookmark;
+        if self.world.common.bug == Some(PlantedBug::ResetKeptInMemory) {
+            self.keys.values_mut().for_each(|(_, came)| *came = 0);
+        }
+    }
+
+    /// Whether the copy has this for a key, as far as the reader can know.
+    pub fn has(&self, key: &Key, shown: &ShownDots) -> bool {
+        match self.keys.get(key) {
+            Some((held, _)) => held.as_ref().is_none_or(|held| held == shown),
+            None => shown.is_empty(),
+        }
+    }
+
+    /// What the copy has for a key, for reports.
+    pub fn describe(&self, key: &Key) -> String {
+        format!("{:?}", self.keys.get(key).map(|(held, _)| held))
+    }
+
+    async fn fetch(&self, node: usize, since: Since, manner: Manner) -> Option<Vec<ToldPage>> {
+        let (bucket, Manner { limit, wait, timeout, pages }) = (self.bucket.clone(), manner);
+        through(&self.world, node, |node| async move {
+            let (prefix, request_id) = (Bytes::new(), quorum_terms().request_id);
+            let follow = Follow {
+                bucket: bucket.clone(),
+                prefix,
+                since,
+                limit,
+                with_values: true,
+                timeout,
+                request_id,
+            };
+            let (mut follower, mut told) = (node.follow(follow).ok()?, Vec::new());
+            while told.len() < pages
+                && let Ok(page) = follower.next(&patience(wait)).await
+            {
+                let keys = page.changes.iter().map(|change| told_of(&node, &bucket, change));
+                let keys = keys.collect::<Option<_>>()?;
+                told.push(ToldPage {
+                    keys,
+                    next: page.next,
+                    reset: page.reset,
+                    caught_up: page.caught_up,
+                });
+            }
+            (!told.is_empty()).then_some(told)
+        })
+        .await
+    }
+
+    fn take(&mut self, node: usize, ToldPage { keys, next, reset, caught_up }: ToldPage) -> bool {
+        if reset || !keys.is_empty() {
+            let shown: Vec<_> = keys.iter().map(|told| (&told.key, &told.shown)).collect();
+            let text = format!(
+                "{} <- node-{}: reset {reset}, caught up {caught_up}, {shown:?}",
+                self.bucket,
+                node + 1
+            );
+            self.world.common.trace.note("reader", &text);
+        }
+        self.pages += 1;
+        if reset {
+            (self.bookmark.reset_at, self.resets) = (Some(self.pages), self.resets + 1);
+        }
+        for told in keys {
+            self.keys.insert(told.key.clone(), (Some(told.shown.clone()), self.pages));
+            self.told.push(told);
+        }
+        if let Some(reset_at) = self.bookmark.reset_at.take_if(|_| caught_up) {
+            self.keys.retain(|_, (_, came)| *came >= reset_at);
+        }
+        self.bookmark.since = Since::Position(next);
+        caught_up
+    }
+}

@@ -1,0 +1,246 @@
+//! What plots are made of: writes that reach chosen replicas, restarts, repair, and what readers must have by when.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::reader::{BucketCopy, Manner, dots_of, quorum_terms, through};
+use super::{catch_up, switch_on};
+use crate::node::operation::{Mutation, Seen, Service, Terms, Write};
+use crate::node::{Clock, Node};
+use crate::protocol::causality::{Content, Liveness, New, Record, Resolve, Value};
+use crate::sim::disk::{DiskFaults, Ending};
+use crate::sim::phases::last_state;
+use crate::sim::properties::p15_latest_states as p15;
+use crate::sim::world::World;
+use crate::types::{Bucket, Level, Lifespan};
+
+/// What has gone wrong in a plot.
+pub type Played = Result<(), String>;
+
+/// The keys that plots use. Their replicas are in different orders.
+pub const KEYS: Range<usize> = 0..12;
+
+/// The nodes that hold all keys at first.
+pub const ALL: &[usize] = &[0, 1, 2];
+
+/// How soon a waiting reader gets a change.
+pub const PROMPTLY: Duration = Duration::from_secs(1);
+
+/// How long anything else may take.
+const AT_LAST: Duration = Duration::from_secs(60);
+
+/// What is written.
+#[derive(Clone, Copy)]
+pub enum Written {
+    /// A value that replaces what its first node holds.
+    Value,
+    /// A value beside the others.
+    Sibling,
+    /// A value that expires after ten seconds.
+    Expiring,
+    Deletion,
+}
+
+/// See the module's head.
+pub struct Stage {
+    pub world: Arc<World>,
+    bucket: Bucket,
+    /// How many values were written.
+    values: Cell<u64>,
+}
+
+pub async fn pause(ms: u64) {
+    sleep(Duration::from_millis(ms)).await;
+}
+
+impl Stage {
+    /// Starts the nodes, and switches `changes` on.
+    pub async fn set(world: &Arc<World>) -> Result<Self, String> {
+        let stage =
+            Self { world: Arc::clone(world), bucket: world.path(0).bucket, values: Cell::new(0) };
+        stage.power_on(ALL).await;
+        stage.until("changes are on", async || switch_on(world, 0, &stage.bucket).await).await?;
+        // The first comparisons of the replicas end meanwhile.
+        pause(3_000).await;
+        Ok(stage)
+    }
+
+    pub async fn until(&self, what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Played {
+        let until = Instant::now() + AT_LAST;
+        while !is_so().await {
+            if Instant::now() >= until {
+                return Err(format!("not so after {AT_LAST:?}: {what}"));
+            }
+            pause(100).await;
+        }
+        Ok(())
+    }
+
+    /// Starts machines, without waiting for their nodes.
+    pub async fn power_on(&self, nodes: &[usize]) {
+        for &number in nodes {
+            let world = Arc::clone(&self.world);
+            tokio::spawn(async move { world.power_on(number).await });
+        }
+        pause(3_000).await;
+    }
+
+    pub fn kill(&self, nodes: &[usize]) {
+        for number in nodes {
+            self.world.machines[*number].end(Ending::PowerCut, &self.world.common);
+        }
+    }
+
+    pub fn disks(&self, nodes: &[usize], change: impl Fn(&mut DiskFaults)) {
+        nodes.iter().for_each(|number| self.world.machines[*number].set_disk_faults(&change));
+    }
+
+    /// A reader that has yet to make its copy.
+    pub fn copier(&self) -> BucketCopy {
+        BucketCopy::new(&self.world, self.bucket.clone())
+    }
+
+    /// A reader that begins now, and lists the keys through a node.
+    pub async fn reader(&self, node: usize) -> Result<BucketCopy, String> {
+        let mut copy = self.copier();
+        self.until("a reader begins", async || copy.begin_now(node).await).await?;
+        Ok(copy)
+    }
+
+    /// Sends a client's write of each key through a node. Returns whether all were acknowledged.
+    pub async fn put(&self, keys: Range<usize>, node: usize, level: Level) -> bool {
+        let put = |key| {
+            let (path, content) = (self.world.path(key), self.new_value());
+            let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions: Vec::new() };
+            let terms = Terms { level: Some(level), ..quorum_terms() };
+            let write = Write { mutation, intent: None, lifespan: Lifespan::default(), terms };
+            through(&self.world, node, |node| async move { node.write(write).await.ok() })
+        };
+        join_all(keys.map(put)).await.iter().all(Option::is_some)
+    }
+
+    /// Equal values would be shown as one.
+    fn new_value(&self) -> Content {
+        let body = Bytes::from(format!("v{}", self.values.replace(self.values.get() + 1)));
+        Content::Value(Value { body, ..Value::default() })
+    }
+
+    /// Writes keys on the first of these nodes, and then on the others. No other node hears of it.
+    pub async fn write(&self, keys: Range<usize>, what: Written, nodes: &[usize]) -> Played {
+        let write =
+            async |key| {
+                let new = match what {
+                    Written::Value | Written::Sibling => New::from(self.new_value()),
+                    Written::Expiring => {
+                        New { expires_ms: self.now_ms() + 10_000, ..self.new_value().into() }
+                    }
+                    Written::Deletion => New::from(Content::Tombstone),
+                };
+                let (path, replaces) = (self.world.path(key), !matches!(what, Written::Sibling));
+                let minting =
+                    |node: Arc<Node>| async move { node.write_alone(path, new, replaces).await };
+                let record = through(&self.world, nodes[0], minting).await?;
+                for node in &nodes[1..] {
+                    let (path, record) = (self.world.path(key), record.clone());
+                    through(&self.world, *node, |node| async move {
+                        node.merge_alone(path, record).await
+                    })
+                    .await?;
+                }
+                Some(())
+            };
+        let is_written = join_all(keys.map(write)).await.iter().all(Option::is_some);
+        is_written.then_some(()).ok_or_else(|| "a write of the plot has failed".into())
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.world.machines[0].clock.wall_ms()
+    }
+
+    /// Has the nodes compare their replicas until these are equal.
+    pub async fn repair(&self) -> Played {
+        for node in ALL {
+            through(&self.world, *node, |node| async move {
+                Service::begin_repair(&node, false).await.ok()
+            })
+            .await;
+        }
+        let are_equal = async || {
+            last_state(&self.world)
+                .iter()
+                .all(|key| key.finals.windows(2).all(|two| two[0].1 == two[1].1))
+        };
+        self.until("the replicas are equal", are_equal).await
+    }
+
+    /// Waits until no replica has a record of these keys.
+    pub async fn purged(&self, keys: Range<usize>) -> Played {
+        let is_gone = async || {
+            last_state(&self.world)[keys.clone()]
+                .iter()
+                .flat_map(|key| &key.finals)
+                .all(|(_, record)| record.is_absent())
+        };
+        self.until("the deletions are purged", is_gone).await
+    }
+
+    /// A key of which a reader lacks what all replicas hold together.
+    fn lacked(&self, copy: &BucketCopy) -> Option<usize> {
+        let (keys, now_ms) = (last_state(&self.world), self.now_ms());
+        KEYS.into_iter().find(|key| {
+            let mut merged = Record::absent();
+            keys[*key].finals.iter().for_each(|(_, record)| drop(merged.merge(record)));
+            !copy.has(
+                &self.world.path(*key).key,
+                &dots_of(&merged.at(now_ms).shown(Resolve::Siblings)),
+            )
+        })
+    }
+
+    /// Has a reader wait at a node while something is written. It must have everything [`PROMPTLY`] afterwards.
+    pub async fn hears(
+        &self,
+        copy: &mut BucketCopy,
+        node: usize,
+        writing: impl Future<Output = Played>,
+    ) -> Played {
+        let manner = Manner { wait: Duration::from_secs(20), ..Manner::default() };
+        let reading = async { while copy.ask(node, manner).await.is_some() {} };
+        let written = async {
+            pause(300).await;
+            writing.await?;
+            sleep(PROMPTLY).await;
+            Ok::<_, String>(())
+        };
+        tokio::select! {
+            biased;
+            written = written => written?,
+            () = reading => return Err("a request for changes has failed".into()),
+        }
+        match self.lacked(copy) {
+            Some(key) => Err(format!(
+                "{PROMPTLY:?} after its change a waiting reader lacks {}",
+                self.world.key_name(key)
+            )),
+            None => p15::gone_back(&self.world, copy).map_or(Ok(()), Err),
+        }
+    }
+
+    /// Lets a reader catch up, and checks it. The replicas have to be equal.
+    pub async fn check(&self, copy: &mut BucketCopy, resets: usize) -> Played {
+        let is_caught_up = catch_up(&self.world, copy, AT_LAST).await;
+        match p15::check(&self.world, copy, is_caught_up) {
+            Some(violation) => Err(violation.text),
+            None if copy.resets != resets => {
+                Err(format!("a reader got {} resets, not {resets}", copy.resets))
+            }
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! P15: a reader of changes ends with what the bucket holds, and no key goes back for it.
+
+use std::collections::BTreeMap;
+
+use crate::node::Clock;
+use crate::protocol::causality::{Context, Liveness, Resolve};
+use crate::sim::evidence::Violation;
+use crate::sim::followers::reader::{BucketCopy, dots_of};
+use crate::sim::phases::last_state;
+use crate::sim::scenario::KeyKind;
+use crate::sim::world::World;
+use crate::types::{Key, KeyPath};
+
+pub const NAME: &str = "P15 latest states";
+
+/// A value that has expired so shortly before the check may not be listed yet.
+const JUST_EXPIRED_MS: u64 = 2_000;
+
+/// Checks a reader after the replicas have converged.
+pub fn check(world: &World, copy: &BucketCopy, is_caught_up: bool) -> Option<Violation> {
+    let is_whole = world.machines.iter().all(|machine| machine.retired().is_none());
+    let wrong = match is_caught_up {
+        true => missed(world, copy),
+        false => is_whole.then(|| format!("a reader of {} never catches up", copy.bucket)),
+    };
+    wrong.or_else(|| gone_back(world, copy)).map(|text| Violation::new(NAME, text))
+}
+
+/// A key whose latest state the reader lacks.
+fn missed(world: &World, copy: &BucketCopy) -> Option<String> {
+    let now_ms = world.machines[0].clock.wall_ms();
+    last_state(world).iter().enumerate().find_map(|(number, key)| {
+        let path = world.path(number);
+        let (_, record) = key.finals.first().filter(|_| path.bucket == copy.bucket)?;
+        let policy = if key.plan.kind == KeyKind::Lww { Resolve::Lww } else { Resolve::Siblings };
+        let shown = dots_of(&record.at(now_ms).shown(policy));
+        // A node whose clock was ahead may have shown such a value as deleted.
+        let is_open = record.expires_between(now_ms - JUST_EXPIRED_MS, u64::MAX - 1);
+        (!is_open && !copy.has(&path.key, &shown)).then(|| {
+            format!("{} holds {shown:?}, but a reader has {}", key.name(), copy.describe(&path.key))
+        })
+    })
+}
+
+/// A key of which the reader got a state that has not seen the one before.
+pub fn gone_back(world: &World, copy: &BucketCopy) -> Option<String> {
+    if world.scenario.loses_data() {
+        return None;
+    }
+    let (purged, mut last) = (world.observer.purged(), BTreeMap::<&Key, &Context>::new());
+    copy.told.iter().find_map(|told| {
+        let before = last.insert(&told.key, &told.context)?;
+        let path = KeyPath { bucket: copy.bucket.clone(), key: told.key.clone() };
+        let mut seen = purged.get(&path).cloned().unwrap_or_default();
+        seen.join(&told.context);
+        (!seen.covers(before))
+            .then(|| format!("{path:?} went back from {before:?} to {:?}", told.context))
+    })
+}

@@ -1,0 +1,59 @@
+//! Worlds with readers of changes. Their seeds have a range of their own.
+
+use std::time::Duration;
+
+use super::{KeyKind, KeyPlan, Scenario, Weather};
+use crate::sim::followers::plots::PLOTS;
+use crate::sim::followers::stage::KEYS;
+use crate::storage::Durability;
+
+/// The seeds from this one on play the plots, one after the other.
+pub const PLOTS_FROM: u64 = 1_000_000_000_000_000;
+
+/// How many plots there are.
+pub const PLOT_COUNT: u64 = PLOTS.len() as u64;
+
+/// The seeds from this one on have readers beside everything else that was drawn.
+pub const READERS_FROM: u64 = PLOTS_FROM + 1_000_000;
+
+/// Whether clients follow changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Following {
+    /// None does.
+    Nobody,
+    /// Some do, beside the other clients and the faults.
+    AtRandom,
+    /// Nothing happens except the plot with this number.
+    Plot(usize),
+}
+
+/// Makes some scenarios one of these.
+pub(super) fn turn_some(scenario: &mut Scenario) {
+    if (PLOTS_FROM..READERS_FROM).contains(&scenario.seed) {
+        return set_stage(scenario);
+    }
+    let loses_all = ["free", "lww"].iter().any(|bucket| scenario.may_lose_all_of(bucket));
+    let is_promised =
+        scenario.is_durable() && !scenario.deceives() && !scenario.loses_days() && !loses_all;
+    if scenario.seed >= READERS_FROM && is_promised {
+        scenario.following = Following::AtRandom;
+        scenario.upgraded_at_ms.fill(0);
+        // Readers compare whole contexts.
+        scenario.has_least_tokens = false;
+    }
+}
+
+/// Three nodes and two that wait to join. They keep no hints, so replicas differ until a plot repairs them.
+fn set_stage(scenario: &mut Scenario) {
+    scenario.following = Following::Plot(((scenario.seed - PLOTS_FROM) % PLOT_COUNT) as usize);
+    (scenario.nodes, scenario.spares, scenario.victim) = (3, 2, 0);
+    (scenario.partitions, scenario.replication_factor) = (16, 3);
+    (scenario.durability, scenario.weather) = (Durability::Sync, Weather::FAIR);
+    let key = |number| KeyPlan { bucket: "free", name: format!("k{number}"), kind: KeyKind::Free };
+    scenario.keys = KEYS.map(key).collect();
+    scenario.gc_grace = Duration::from_secs(3);
+    scenario.clocks = vec![(0, 0); scenario.machines()];
+    scenario.upgraded_at_ms = vec![0; scenario.machines()];
+    (scenario.clients, scenario.faults, scenario.operators) = (Vec::new(), Vec::new(), Vec::new());
+    (scenario.is_lazy, scenario.has_least_tokens) = (true, false);
+}
