@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::storage::{
     Batch, BoxFuture, Cached, CommitError, Durability, EngineError, Health, KeyRange, MemoryStore,
-    Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
+    Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
 };
 use crate::types::Order;
 
@@ -335,6 +335,10 @@ impl Store for SimDisk {
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
         self.shared.memory.walk(space, ranges, order, limit)
+    }
+
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        self.shared.memory.snapshot()
     }
 
     fn commit(

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::range::PageBuilder;
 use super::{
     Batch, BatchEntry, BoxFuture, Cached, CommitError, Durability, EngineError, KeyRange,
-    NotAppliedCause, Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
+    NotAppliedCause, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
 };
 use crate::types::Order;
 
@@ -263,7 +263,23 @@ fn page_of(maps: &Maps, space: Space, ranges: &[KeyRange], order: Order, limit: 
     page.finish()
 }
 
+impl Snapshot for Maps {
+    fn scan(
+        &self,
+        space: Space,
+        range: KeyRange,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        Box::pin(ready(Ok(page_of(self, space, &[range], Order::Ascending, limit))))
+    }
+}
+
 impl Store for MemoryStore {
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        let state = self.lock();
+        if state.closed { Err(ReadError::Closed) } else { Ok(Arc::new(state.maps.clone())) }
+    }
+
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {
         let mut state = self.lock();
         if state.closed {

@@ -22,6 +22,7 @@ mod tests;
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -187,6 +188,20 @@ pub struct StoreStatistics {
 /// Keys and values, in key order.
 pub type Entries = Vec<(Bytes, Bytes)>;
 
+/// A store as it was at one moment. It keeps the space of all that was replaced since, until it is dropped.
+pub trait Snapshot: Send + Sync + 'static {
+    /// The first page of a range, in key order.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    fn scan(
+        &self,
+        space: Space,
+        range: KeyRange,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>>;
+}
+
 /// Durable, ordered storage of one node. Object-safe: the node holds an `Arc<dyn Store>`.
 pub trait Store: Send + Sync + 'static {
     /// Looks a key up in memory alone, and never waits for the disk.
@@ -239,6 +254,12 @@ pub trait Store: Send + Sync + 'static {
         order: Order,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>>;
+
+    /// What readers see now, to be read in several pages. Never waits for the disk.
+    ///
+    /// # Errors
+    /// [`ReadError::Closed`].
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError>;
 
     /// Reads the ranges in turn until `enough` entries are found or no range is left. Returns the entries
     /// of each range that was read, in key order. A range is always read to its end.

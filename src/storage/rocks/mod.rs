@@ -22,6 +22,7 @@ mod readers;
 mod recent_syncs;
 mod record_cache;
 mod salvage;
+mod snapshot;
 mod statistics;
 mod tidy;
 mod writer;
@@ -40,7 +41,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     Batch, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries, Health,
-    KeyRange, OpenError, Page, ReadError, ScanLimit, Space, Store, StoreStatistics, Syncing,
+    KeyRange, OpenError, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics,
+    Syncing,
 };
 
 pub use checkpoint::CheckpointReader;
@@ -393,6 +395,10 @@ impl Store for RocksStore {
             }
             page
         })
+    }
+
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        Ok(Arc::new(snapshot::RocksSnapshot::take(&self.inner)?))
     }
 
     fn scan_each(

@@ -1,19 +1,19 @@
 //! Opening a data directory: created durably, locked, recovered, and its errors told apart.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use rocksdb::DBRecoveryMode::{
     self, PointInTime, SkipAnyCorruptedRecord, TolerateCorruptedTailRecords,
 };
 use rocksdb::{
-    BoundColumnFamily, ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind,
+    BoundColumnFamily, ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, Snapshot,
 };
 use self_cell::self_cell;
 
@@ -47,6 +47,8 @@ pub(super) struct Families<'a> {
     handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
     /// Holds nothing, and is read in place of a column family that is not there yet.
     empty: Arc<BoundColumnFamily<'a>>,
+    /// The snapshots that are held, by their numbers.
+    snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
     /// How many entries of unsorted memtables reads have sorted since they last had one flushed.
     sorted: AtomicU64,
     /// RocksDB was told to start no compactions by itself.
@@ -100,6 +102,28 @@ impl Database {
             it.handles[space as usize].get_or_init(handle);
             Ok(())
         })
+    }
+
+    /// Takes a snapshot, and returns its number.
+    pub(super) fn take_snapshot(&self) -> u64 {
+        self.with_dependent(|db, it| {
+            let mut snapshots = it.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+            let number = snapshots.last_key_value().map_or(0, |(last, _)| last + 1);
+            snapshots.insert(number, Arc::new(db.snapshot()));
+            number
+        })
+    }
+
+    pub(super) fn snapshot(&self, number: u64) -> Option<Arc<Snapshot<'_>>> {
+        self.with_dependent(|_, it| {
+            it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
+        })
+    }
+
+    pub(super) fn release_snapshot(&self, number: u64) {
+        self.with_dependent(|_, it| {
+            it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
+        });
     }
 
     /// See [`Families::damaged`].
@@ -287,6 +311,7 @@ fn open_with(
         Families {
             handles: Space::ALL.map(|space| handle(space).unwrap_or_default()),
             empty: db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("opened above"),
+            snapshots: Mutex::default(),
             sorted: AtomicU64::default(),
             is_held: AtomicBool::new(merging == Merging::Held),
             deleted_ranges: AtomicU64::default(),

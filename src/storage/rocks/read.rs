@@ -117,10 +117,23 @@ pub(super) fn walk(
     order: Order,
     limit: ScanLimit,
 ) -> Result<Page, ReadError> {
+    walk_at(database, None, space, ranges, order, limit)
+}
+
+/// Like [`walk`], in a snapshot if there is one.
+pub(super) fn walk_at(
+    database: &Database,
+    snapshot: Option<&rocksdb::Snapshot<'_>>,
+    space: Space,
+    ranges: &[KeyRange],
+    order: Order,
+    limit: ScanLimit,
+) -> Result<Page, ReadError> {
     let mut page = PageBuilder::new(limit);
     prepare(database, space);
     for range in ranges.iter().filter(|range| !range.is_empty()) {
         let mut options = checked();
+        snapshot.inspect(|snapshot| options.set_snapshot(snapshot));
         // A walk over everything must not push the hot blocks out of the cache.
         options.fill_cache(false);
         options.set_iterate_lower_bound(range.start.clone());

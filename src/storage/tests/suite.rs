@@ -76,6 +76,17 @@ async fn the_changes_of_a_batch_apply_in_order_and_in_all_spaces(store: Arc<dyn 
     assert_eq!(get(&*store, "x").await.as_deref(), Some("last"));
 }
 
+async fn a_snapshot_shows_no_later_commit_and_does_not_keep_the_store_open(store: Arc<dyn Store>) {
+    put(&*store, &[("a", "1")]).await;
+    let snapshot = store.snapshot().expect("it is open");
+    put(&*store, &[("a", "2"), ("b", "2")]).await;
+    let limit = ScanLimit { entries: 9, bytes: 99 };
+    let page = snapshot.scan(Space::Records, KeyRange::all(), limit).await.expect("readable");
+    assert_eq!(page.entries, [("a".into(), "1".into())]);
+    store.close().await.expect("healthy");
+    assert!(store.snapshot().is_err());
+}
+
 async fn delete_range_takes_the_start_and_leaves_the_end(store: Arc<dyn Store>) {
     put(&*store, &[("a", ""), ("b", ""), ("b1", ""), ("c", "")]).await;
     let mut batch = Batch::new();
@@ -314,6 +325,7 @@ macro_rules! suite {
 suite! {
     get_returns_what_was_put_and_nothing_after_a_delete
     the_changes_of_a_batch_apply_in_order_and_in_all_spaces
+    a_snapshot_shows_no_later_commit_and_does_not_keep_the_store_open
     delete_range_takes_the_start_and_leaves_the_end
     scans_keep_to_their_range_and_limits_and_resume
     several_ranges_are_read_as_one_up_and_down
