@@ -38,7 +38,7 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
 
 /// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
 /// parts put them together.
-const PARTS: [(&str, &[&str]); 13] = [
+const PARTS: [(&str, &[&str]); 14] = [
     ("runtime", &["memory"]),
     ("layout", &["runtime"]),
     ("disk", &["runtime"]),
@@ -53,18 +53,29 @@ const PARTS: [(&str, &[&str]); 13] = [
         "changes",
         &["below", "runtime", "layout", "replica", "peers", "reach", "coordinator", "operation"],
     ),
+    ("exact", &["below", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"]),
     ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     ("repair", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     ("transfer", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     (
         "cluster",
-        &["below", "runtime", "layout", "disk", "replica", "peers", "transfer", "operation"],
+        &[
+            "below",
+            "runtime",
+            "layout",
+            "disk",
+            "replica",
+            "peers",
+            "transfer",
+            "exact",
+            "operation",
+        ],
     ),
     (
         "overview",
         &[
             "below", "runtime", "layout", "disk", "replica", "peers", "repair", "transfer",
-            "cluster",
+            "cluster", "exact",
         ],
     ),
 ];

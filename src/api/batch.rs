@@ -22,10 +22,13 @@ pub const MOST_OPERATIONS: usize = 1_000;
 /// The most bytes that the names and texts of a value's metadata have together.
 pub const MOST_META_BYTES: usize = 4 * 1024;
 
-/// Operations on keys. Each is done on its own: a batch is not atomic.
+/// Operations on keys. Each is done on its own, unless the batch is atomic.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Batch<'a> {
+    /// All operations take effect at one moment and in their order, or none does. They have to be in one exact bucket.
+    #[serde(default)]
+    pub atomic: bool,
     /// Those on one key are done in their order, all others at the same time.
     #[serde(borrow, deserialize_with = "read_operations")]
     #[schemars(length(max = MOST_OPERATIONS))]
@@ -269,6 +272,10 @@ pub struct DoneOperation<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,
+    /// In an exact bucket: the revision of the write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub revision: Option<u64>,
     /// Whether the write had been done before; where the operation has an `idempotency_key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
@@ -297,6 +304,10 @@ pub struct FoundValue<'a> {
     /// When it expires; `null`: never.
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,
+    /// In an exact bucket: the revision of the write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub revision: Option<u64>,
     /// The length of the value.
     pub bytes: usize,
     /// As it was stored.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::display_as_in_json;
 pub use crate::protocol::causality::Resolve;
-use crate::types::{Bucket, Level, Separator, Ttl};
+use crate::types::{Bucket, Level, NodeId, Separator, Ttl};
 
 /// The buckets with properties of their own, and with `all` also those that hold keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -69,7 +69,57 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub group_by: Option<String>,
+    /// Whether all of its keys share one history. Absent: they don't.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact: bool,
+    /// The members of an exact bucket. Only in the response to a GET of one bucket, and only if a member responds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "GroupView")]
+    pub group: Option<GroupView>,
 }
+
+/// The nodes that hold an exact bucket.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct GroupView {
+    /// Names the group in logs and backups, 16 hex digits.
+    pub id: String,
+    /// The node that orders the bucket's requests; `null` during an election, or without a majority.
+    pub leader: Option<NodeId>,
+    /// In the order of their names.
+    pub members: Vec<GroupMemberView>,
+    /// The revision of the last write.
+    pub revision: u64,
+    /// How many keys have values.
+    pub keys: u64,
+    /// The length of these keys and their values together.
+    pub bytes: u64,
+}
+
+/// One node that holds an exact bucket.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct GroupMemberView {
+    /// Which node.
+    pub node: NodeId,
+    /// Whether it counts towards the majority.
+    pub role: MemberRole,
+    /// Whether it has responded.
+    pub up: bool,
+}
+
+/// The part of a member in its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum MemberRole {
+    /// It counts towards the majority.
+    Voter,
+    /// It receives the bucket, and does not count yet.
+    Learner,
+}
+
+display_as_in_json!(MemberRole);
 
 /// A level as JSON shows it: a name, or a number.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -145,6 +195,11 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Separator>")]
     pub group_by: Option<Option<Separator>>,
+    /// Whether all keys share one history, with true compare-and-set and atomic batches. Left out: as it is. Can change
+    /// only while the bucket is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub exact: Option<bool>,
 }
 
 /// A change of some of a bucket's properties (RFC 7396): what is absent stays as it is, and `null` returns a property to
@@ -185,12 +240,24 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Separator>")]
     pub group_by: Option<Option<Separator>>,
+    /// Whether all keys share one history, with true compare-and-set and atomic batches. Can change only while the
+    /// bucket is empty.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<bool>")]
+    pub exact: Option<Option<bool>>,
 }
 
-/// A [`BucketChange`] sets every property except `group_by` and `changes`.
+impl BucketPatch {
+    /// Whether the bucket is to be exact; `None` leaves that as it is.
+    pub fn is_exact(&self) -> Option<bool> {
+        self.exact.map(Option::unwrap_or_default)
+    }
+}
+
+/// A [`BucketChange`] sets every property except `group_by`, `changes` and `exact`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
-        let BucketChange { n, r, w, resolve, sloppy, changes, ttl, group_by } = change;
+        let BucketChange { n, r, w, resolve, sloppy, changes, ttl, group_by, exact } = change;
         Self {
             n: Some(n),
             r: Some(r),
@@ -200,6 +267,7 @@ impl From<BucketChange> for BucketPatch {
             changes: changes.map(Some),
             ttl: Some(ttl),
             group_by,
+            exact: exact.map(Some),
         }
     }
 }

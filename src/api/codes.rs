@@ -21,6 +21,8 @@ pub enum Code {
     InvalidCursor,
     /// The position can't be used for these changes.
     InvalidPosition,
+    /// An atomic batch names a bucket that is not exact, or several buckets.
+    NotExact,
     /// Anything else that is wrong with a request.
     InvalidRequest,
     /// It is not known who calls.
@@ -77,6 +79,8 @@ pub enum Code {
     PreconditionFailed,
     /// Another write came with the same `Idempotency-Key`.
     IdempotencyKeyReused,
+    /// The condition of another operation of an atomic batch did not hold.
+    NotApplied,
     /// The body is too large.
     ValueTooLarge,
     /// The request target is too long.

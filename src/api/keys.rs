@@ -54,6 +54,10 @@ pub struct KeyView {
     pub content_encoding: Option<String>,
     /// What was stored with it in `Starling-Meta-` headers, without that prefix.
     pub meta: BTreeMap<String, String>,
+    /// In an exact bucket: the revision of the write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub revision: Option<u64>,
     /// All versions, where there are siblings; with their values if those were asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<Sibling>")]

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::batch::FailedOperation;
 use super::codes::ABOUT;
 use crate::protocol::operation::{ReplicaOutcome, ReplicaReport};
 use crate::types::NodeId;
@@ -45,6 +46,14 @@ pub struct Problem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<ReplicaView>")]
     pub replicas: Option<Vec<ReplicaView>>,
+    /// Of an atomic batch whose condition failed: how many operations it has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "usize")]
+    pub failed: Option<usize>,
+    /// Of such a batch: 412 for each operation whose condition failed, and 424 for the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<FailedOperation<'_>>")]
+    pub results: Option<Vec<FailedOperation<'a>>>,
 }
 
 fn code_names() -> Vec<&'static str> {

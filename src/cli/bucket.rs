@@ -149,6 +149,7 @@ async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
         changes: changes.map(Some),
         ttl,
         group_by,
+        exact: None,
     };
     of.change(of.node.client()?.request("PATCH", &of.path()).json(&patch)).await
 }
@@ -190,7 +191,7 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
     columns.extend(has_ttls.then_some(("TTL", Align::Left)));
     columns.push(("GROUP BY", Align::Left));
     let mut table = Table::new(columns);
-    for (bucket, BucketView { n, r, w, resolve, sloppy, changes, ttl, group_by }) in buckets {
+    for (bucket, BucketView { n, r, w, resolve, sloppy, changes, ttl, group_by, .. }) in buckets {
         let mut row = vec![
             bucket.as_str().into(),
             n.to_string().into(),

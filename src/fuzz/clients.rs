@@ -222,7 +222,7 @@ fn read_batch(bytes: &[u8]) -> ParsedShape {
     let body = Bytes::copy_from_slice(bytes);
     let read = [Form::Whole, Form::Lines].map(|form| -> ParsedShape {
         let memory = Memory::new(64 << 20);
-        let operations = request::read(&body, form, &memory.clients).map_err(of_failure)?;
+        let (operations, _) = request::read(&body, form, &memory.clients).map_err(of_failure)?;
         assert!(operations.len() <= MOST_OPERATIONS, "{} operations", operations.len());
         let value_bytes: usize = operations.iter().map(|operation| operation.value.len()).sum();
         assert!(value_bytes <= bytes.len(), "the values became longer");
@@ -245,7 +245,7 @@ fn check_operation(operation: &Operation<'_>) {
         "{{\"method\":\"{method}\",\"bucket\":{bucket},\"key64\":\"{key64}\"{value_field}}}"
     );
     let (line, memory) = (Bytes::from(line), Memory::new(64 << 20));
-    let again = request::read(&line, Form::Lines, &memory.clients).expect("a valid line");
+    let (again, _) = request::read(&line, Form::Lines, &memory.clients).expect("a valid line");
     assert!(
         again[0].key == *key && again[0].value == *value && again[0].said.bucket == said.bucket
     );

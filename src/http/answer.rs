@@ -278,6 +278,11 @@ pub fn formatted(args: std::fmt::Arguments<'_>) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(out)).expect("what the node names is plain ASCII")
 }
 
+/// The header of a read that has asked only one member of an exact bucket.
+pub fn possibly_stale() -> (http::HeaderName, HeaderValue) {
+    (super::headers::STALE.clone(), HeaderValue::from_static("possible"))
+}
+
 /// `Starling-Acks`.
 pub fn acks(acks: Acks) -> HeaderValue {
     formatted(format_args!("{}/{}/{}", acks.got, acks.required, acks.n))

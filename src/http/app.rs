@@ -403,7 +403,8 @@ impl App {
         };
         self.origins.check(head)?;
         self.judge(call, shown, route.need(&head.method).expect("it has a handler"))?;
-        let is_key_write = route.group == Group::Keys && !head.method.is_safe();
+        let is_key_write =
+            matches!(route.group, Group::Keys | Group::Batch) && !head.method.is_safe();
         if !is_key_write && head.headers.contains_key(&IDEMPOTENCY_KEY) {
             let detail = "Idempotency-Key is for writes of keys; leave it out here";
             return Err(Failure::new(Code::InvalidRequest, detail));

@@ -52,7 +52,8 @@ fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
 pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let bucket = target::bucket(name)?;
     query::none(call.head.uri.query())?;
-    Ok(answer::json(&app.service.bucket(&bucket)?))
+    let view = app.service.bucket(&bucket)?;
+    Ok(answer::json(&BucketView { group: app.service.exact_group(&bucket).await, ..view }))
 }
 
 /// `PUT` and `DELETE /v1/buckets/{bucket}`: answers with the bucket's new properties; 202 if its

@@ -26,6 +26,10 @@ pub static REQUEST_ID: HeaderName = HeaderName::from_static("starling-request-id
 pub static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Whether a write with an `Idempotency-Key` had been done before.
 pub static REPLAYED: HeaderName = HeaderName::from_static("starling-replayed");
+/// In an exact bucket: the revision of the write.
+pub static REVISION: HeaderName = HeaderName::from_static("starling-revision");
+/// `possible`: one member of an exact bucket was read without asking the others.
+pub static STALE: HeaderName = HeaderName::from_static("starling-stale");
 /// How many different versions the key holds.
 pub static SIBLINGS: HeaderName = HeaderName::from_static("starling-siblings");
 /// The public name of a version.

@@ -4,7 +4,7 @@ use http::Method;
 
 use super::answer;
 use super::app::{App, Call, Observer};
-use super::error::Failure;
+use super::error::{Code, Failure};
 use crate::node::operation::{
     AuditEntry, Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
 };
@@ -16,13 +16,12 @@ use crate::types::{Bucket, KeyPath};
 pub(super) async fn read(app: &App, get: Get) -> Result<GetAnswer, OperationError> {
     let path = get.path.clone();
     let read = app.service.get(get).await;
-    note_read(app, &path, &read);
+    note_read(app, &path, read.as_ref().ok());
     read
 }
 
-/// Reports a read that has ended.
-pub(super) fn note_read(app: &App, path: &KeyPath, read: &Result<GetAnswer, OperationError>) {
-    let read = read.as_ref().ok();
+/// Reports a read that has ended; `None` if it has failed.
+pub(super) fn note_read(app: &App, path: &KeyPath, read: Option<&GetAnswer>) {
     app.observer.key_used(&KeyUse {
         kind: UseKind::Read,
         bucket: &path.bucket,
@@ -72,7 +71,7 @@ pub(super) async fn write(
 ) -> Result<WriteAnswer, OperationError> {
     let begun = BegunWrite::new(app, call, &write);
     let wrote = app.service.write(write).await;
-    begun.end(&wrote);
+    begun.end(wrote.as_ref());
     wrote
 }
 
@@ -96,7 +95,12 @@ impl<'a> BegunWrite<'a> {
         Self { app, call, outcome: "unknown", path: write.mutation.path.clone(), value_bytes }
     }
 
-    pub(super) fn end(mut self, wrote: &Result<WriteAnswer, OperationError>) {
+    /// Reports a write that has failed for a reason which the node does not name.
+    pub(super) fn fail(mut self, code: Code) {
+        self.outcome = code.name();
+    }
+
+    pub(super) fn end(mut self, wrote: Result<&WriteAnswer, &OperationError>) {
         self.outcome = match wrote {
             Ok(wrote) if wrote.is_replay => "replayed",
             Ok(_) => "ok",

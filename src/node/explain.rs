@@ -37,6 +37,9 @@ impl Node {
         path: KeyPath,
         deadline: Instant,
     ) -> Result<ExplainView, OperationError> {
+        if self.exact.has(&path.bucket) {
+            return self.exact.explain(&path, deadline).await;
+        }
         let layout = self.layout.serving()?;
         let set = layout.replica_set(&path);
         let asks = set.indices().map(|replica| {
@@ -129,6 +132,7 @@ impl Node {
         let failed =
             |error: String| OperationError::Internal { message: error, maybe_applied: true };
         let mut released = self.accept_loss().await.map_err(|error| failed(error.to_string()))?;
+        released += self.cluster.founder.accept_loss().await;
         let deadline = Instant::now() + ACCEPT_TIMEOUT;
         let asked = layout.others().filter(|peer| peer.is_up());
         let asked = asked
@@ -190,16 +194,15 @@ impl Node {
     /// A bucket's properties in a layout.
     fn bucket_view_at(&self, layout: &Layout, bucket: &Bucket) -> BucketView {
         let n = layout.state.factor_of(bucket).get();
-        let separator = layout.state.features.separator(bucket);
-        let own = (self.layout.ttl_of(bucket), separator);
-        let changes = layout.state.features.feed(bucket).is_some();
-        BucketView { changes, ..view_of(n, self.layout.bucket_settings(layout, bucket), own) }
+        view_of(n, self.layout.bucket_settings(layout, bucket), &layout.state.features, bucket)
     }
 
     /// The buckets that the cluster state or the settings name.
     pub(super) fn named_buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
         let layout = self.layout.serving()?;
         let decided = layout.state.buckets.keys().chain(layout.state.features.grouped());
+        let decided =
+            decided.chain(layout.state.features.exact_buckets().map(|(bucket, _)| bucket));
         let named: BTreeSet<&Bucket> =
             self.runtime.settings.buckets.keys().chain(decided).collect();
         let view = |bucket: &Bucket| (bucket.clone(), self.bucket_view_at(&layout, bucket));

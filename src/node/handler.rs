@@ -211,6 +211,9 @@ impl Node {
             write @ (Request::Write(_) | Request::Mint(_)) => {
                 Box::pin(self.answer_writes(vec![write], &terms)).await.swap_remove(0)
             }
+            Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))
+                .await
+                .map(|it| Answer::Exact(Box::new(it))),
             rarer => {
                 Box::pin(self.reply_to_rarer(terms.at, rarer, from.clone(), terms.deadline)).await
             }
@@ -313,7 +316,11 @@ impl Node {
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }
-            Request::Progress => Ok(Answer::Progress(Box::new(self.transfer.progress().await))),
+            Request::Progress => {
+                let mut progress = self.transfer.progress().await;
+                self.exact.add_progress(&mut progress);
+                Ok(Answer::Progress(Box::new(progress)))
+            }
             Request::Status => Ok(Answer::Status(Box::new(self.overview.own_status()?))),
             request if request.kind().1 == Lane::Background => {
                 let node = Arc::clone(self);

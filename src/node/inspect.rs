@@ -7,12 +7,13 @@ use crate::node::disk::directory::Directory;
 use crate::node::layout::Place;
 use crate::node::replica::imprint::{Deleted, Imprint, decode_digest, leaf_of};
 use crate::node::replica::{is_left_over, is_to_be_dropped};
+use crate::peer::messages::ExactTrouble;
 use crate::protocol::causality::Record;
 use crate::protocol::cluster::ClusterState;
 use crate::protocol::merkle::{Tree, entry_hash};
 use crate::storage::Space;
 use crate::storage::schema::{parse_noted_key, parse_record_key, parse_tree_key, tree_key};
-use crate::types::{KeyPath, NodeId, VnodeId};
+use crate::types::{Bucket, KeyPath, NodeId, VnodeId};
 
 impl Node {
     /// Where a key lies, and who holds it.
@@ -43,6 +44,11 @@ impl Node {
             (vnode, set.peers.iter().map(|peer| peer.id.clone()).collect())
         };
         self.replica.vnodes.incomplete().into_iter().map(replicas).collect()
+    }
+
+    /// What is unfinished in its part in the groups of exact buckets.
+    pub fn exact_troubles(&self) -> Vec<(Bucket, ExactTrouble)> {
+        self.layout.get().map_or_else(Vec::new, |layout| self.exact.troubles(&layout))
     }
 
     /// The peers that this node considers down.

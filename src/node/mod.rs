@@ -9,7 +9,7 @@
 //! ```text
 //!                  overview
 //!   changes        cluster
-//! coordinator  handoff  repair  transfer
+//! coordinator  exact  handoff  repair  transfer
 //!                   reach
 //!            replica     peers
 //!            disk       layout
@@ -24,6 +24,7 @@ mod changes;
 mod cluster;
 mod coordinator;
 mod disk;
+mod exact;
 mod explain;
 mod forwarded;
 mod handler;
@@ -53,6 +54,7 @@ use std::time::Duration;
 
 pub use cluster::{Duplicate, StartError};
 pub use disk::directory::DirectoryError;
+pub use exact::{ExactStoreError, StoredBucket};
 pub use replica::hints::Hint;
 #[cfg(any(test, feature = "sim"))]
 pub use replica::hints::record_of_hint;
@@ -67,6 +69,7 @@ use self::changes::Changes;
 use self::cluster::Cluster;
 use self::coordinator::Coordinator;
 use self::disk::Disk;
+use self::exact::Exact;
 use self::forwarded::Forwarded;
 use self::handoff::Handoff;
 use self::layout::CurrentLayout;
@@ -88,6 +91,7 @@ pub struct Node {
     peers: Arc<Peers>,
     coordinator: Arc<Coordinator>,
     changes: Arc<Changes>,
+    exact: Arc<Exact>,
     handoff: Arc<Handoff>,
     repair: Arc<Repair>,
     transfer: Arc<Transfer>,

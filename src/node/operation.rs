@@ -3,6 +3,7 @@
 
 mod access;
 mod changes;
+mod exact;
 mod list;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,9 @@ pub use self::access::{
 pub use self::changes::{
     ChangesPage, Follow, FollowError, Follower, KeyChange, KeyWatch, Patience, Since,
 };
+pub use self::exact::{
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead,
+};
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
 use crate::api::buckets::BucketContents;
 pub use crate::api::buckets::{BucketChange, BucketPatch};
@@ -24,14 +28,15 @@ pub use crate::api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
 use crate::node::memory::{Memory, Share};
 use crate::node::peers::calls::CallTerms;
 use crate::node::view::{
-    BucketView, ClusterView, ExplainView, PlanView, Readiness, RepairView, RingView, TasksView,
+    BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
+    TasksView,
 };
 use crate::protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
 use crate::protocol::cluster::StateStamp;
 pub use crate::protocol::cluster::{InvitationError, Invited};
 pub use crate::protocol::operation::{
-    Acks, Condition, EtagSet, Mutation, OperationError, Reached, ReplicaOutcome, ReplicaReport,
-    Seen, WriteAnswer,
+    Acks, Condition, EtagSet, ExactFailure, Mutation, OperationError, Reached, ReplicaOutcome,
+    ReplicaReport, Seen, WriteAnswer,
 };
 pub use crate::storage::BoxFuture;
 pub use crate::telemetry::usage::{KeyUse, UseKind};
@@ -136,6 +141,8 @@ pub struct GetAnswer {
     pub epoch: Epoch,
     /// The memory reserved for the values while they are held; `None` if they are small.
     pub share: Option<Arc<Share>>,
+    /// Set in an exact bucket.
+    pub exact: Option<ExactRead>,
 }
 
 /// Why a change of the layout was not begun.
@@ -209,6 +216,16 @@ pub trait Service: Send + Sync + 'static {
         writes: Vec<Write>,
     ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
         Box::pin(join_all(writes.into_iter().map(|write| self.write(write))))
+    }
+
+    /// Does operations in an exact bucket at one moment, or none of them.
+    fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>> {
+        Box::pin(std::future::ready(Err(ExactFailure::NotExact(atomic.bucket).into())))
+    }
+
+    /// The members of an exact bucket's group, as they say. `None` for another bucket, or if no member responds.
+    fn exact_group<'a>(&'a self, _: &'a Bucket) -> BoxFuture<'a, Option<GroupView>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Lists the keys of a bucket that have values.

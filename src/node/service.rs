@@ -3,19 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::api::buckets::BucketContents;
 use crate::node::Node;
 use crate::node::memory::Memory;
 use crate::node::operation::{
-    BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest, Get, GetAnswer,
-    Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof, RecoverRequest, Service,
-    TokenEntry, TokenFailure, TopologyError, Tracer, Write,
+    Atomic, AtomicAnswer, BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest,
+    Get, GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof,
+    RecoverRequest, Service, TokenEntry, TokenFailure, TopologyError, Tracer, Write,
 };
 use crate::node::operation::{Follow, FollowError, Follower, KeyWatch};
 use crate::node::view::{
-    BucketView, ClusterView, ExplainView, PlanView, Readiness, RepairView, RingView, TasksView,
+    BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
+    TasksView,
 };
 use crate::protocol::causality::{Context, ContextToken};
 use crate::protocol::operation::{OperationError, WriteAnswer};
@@ -23,29 +25,115 @@ use crate::types::{
     AuthMode, Bucket, Epoch, InvitationId, KeyPath, NodeId, RequestId, Serial, TokenId,
 };
 
+/// Does the operations in exact buckets one by one, and all others together. The results have the order of the operations.
+async fn by_kind<T, R, One: Future<Output = R>, All: Future<Output = Vec<R>>>(
+    operations: Vec<T>,
+    is_exact: impl Fn(&T) -> bool,
+    one: impl Fn(T) -> One,
+    together: impl FnOnce(Vec<T>) -> All,
+) -> Vec<R> {
+    let kinds: Vec<bool> = operations.iter().map(is_exact).collect();
+    if !kinds.contains(&true) {
+        return together(operations).await;
+    }
+    let (mut exact, mut others) = (Vec::new(), Vec::new());
+    for (operation, is_exact) in operations.into_iter().zip(&kinds) {
+        if *is_exact { exact.push(one(operation)) } else { others.push(operation) }
+    }
+    let others = async { if others.is_empty() { Vec::new() } else { together(others).await } };
+    let (exact, others) = tokio::join!(biased; join_all(exact), others);
+    let (mut exact, mut others) = (exact.into_iter(), others.into_iter());
+    kinds
+        .into_iter()
+        .filter_map(|is_exact| if is_exact { exact.next() } else { others.next() })
+        .collect()
+}
+
+impl Node {
+    /// Drops the outcome of a request that has learnt on its way that its bucket is exact. It has found no record, and
+    /// written none, whatever the bucket holds.
+    fn unless_exact<T>(
+        &self,
+        bucket: &Bucket,
+        outcome: Result<T, OperationError>,
+    ) -> Result<T, OperationError> {
+        if self.exact.has(bucket) {
+            return Err(OperationError::NotReady(format!(
+                "bucket {bucket} has just become exact; retry"
+            )));
+        }
+        outcome
+    }
+}
+
 impl Service for Arc<Node> {
     fn get(&self, get: Get) -> BoxFuture<'_, Result<GetAnswer, OperationError>> {
-        Box::pin(async move { self.coordinator.get(&get).await })
+        match self.exact.has(&get.path.bucket) {
+            true => Box::pin(async move { self.exact.get(&get).await }),
+            false => Box::pin(async move {
+                let answer = self.coordinator.get(&get).await;
+                self.unless_exact(&get.path.bucket, answer)
+            }),
+        }
     }
 
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>> {
-        let writes = vec![write];
-        Box::pin(async { self.coordinator.write_all(writes).await.swap_remove(0) })
+        if self.exact.has(&write.mutation.path.bucket) {
+            return Box::pin(self.exact.write(write));
+        }
+        let (bucket, writes) = (write.mutation.path.bucket.clone(), vec![write]);
+        Box::pin(async move {
+            let answer = self.coordinator.write_all(writes).await.swap_remove(0);
+            self.unless_exact(&bucket, answer)
+        })
     }
 
     fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
-        Box::pin(async move { self.coordinator.get_all(&gets).await })
+        Box::pin(by_kind(
+            gets,
+            |get| self.exact.has(&get.path.bucket),
+            |get| self.get(get),
+            move |gets| async move {
+                let answers = self.coordinator.get_all(&gets).await.into_iter().zip(&gets);
+                answers.map(|(answer, get)| self.unless_exact(&get.path.bucket, answer)).collect()
+            },
+        ))
     }
 
     fn write_all(
         &self,
         writes: Vec<Write>,
     ) -> BoxFuture<'_, Vec<Result<WriteAnswer, OperationError>>> {
-        Box::pin(self.coordinator.write_all(writes))
+        Box::pin(by_kind(
+            writes,
+            |write| self.exact.has(&write.mutation.path.bucket),
+            |write| self.write(write),
+            move |writes| async move {
+                let buckets: Vec<Bucket> =
+                    writes.iter().map(|it| it.mutation.path.bucket.clone()).collect();
+                let answers = self.coordinator.write_all(writes).await.into_iter().zip(&buckets);
+                answers.map(|(answer, bucket)| self.unless_exact(bucket, answer)).collect()
+            },
+        ))
+    }
+
+    fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>> {
+        Box::pin(self.exact.atomic(atomic))
+    }
+
+    fn exact_group<'a>(&'a self, bucket: &'a Bucket) -> BoxFuture<'a, Option<GroupView>> {
+        Box::pin(self.exact.group_view(bucket))
     }
 
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>> {
-        Box::pin(self.coordinator.list(list))
+        match self.exact.has(&list.selection.bucket) {
+            true => Box::pin(self.exact.list(list)),
+            false => Box::pin(async move {
+                let bucket = list.selection.bucket.clone();
+                let page = self.coordinator.list(list).await?;
+                Ok(self.unless_exact(&bucket, Ok(page))?)
+            }),
+        }
     }
 
     fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {

@@ -40,6 +40,7 @@ use super::cluster::{Cluster, Epochs, Greeted, RECOVERING, StartError};
 use super::coordinator::Coordinator;
 use super::disk::Disk;
 use super::disk::directory::{Directory, DirectoryError};
+use super::exact::Exact;
 use super::forwarded::Forwarded;
 use super::handoff::Handoff;
 use super::layout::{CurrentLayout, Layout};
@@ -174,13 +175,15 @@ impl Node {
         let below = Below { runtime, layout, disk, replica, peers };
         let transfer = Arc::new(Transfer::load(&below).await?);
         let repair = Arc::new(Repair::new(&below));
-        let cluster = Cluster::new(&below, &transfer);
+        let exact = Arc::new(Exact::open(&below).await.map_err(DirectoryError::from)?);
+        let cluster = Cluster::new(&below, &transfer, &exact);
         let coordinator = Arc::new(Coordinator::new(&below));
         let node = Arc::new(Self {
             changes: Arc::new(Changes::new(&below, &coordinator)),
             coordinator,
             handoff: Arc::new(Handoff::new(&below)),
-            overview: Overview::new(&below, &repair, &transfer, &cluster.topology),
+            overview: Overview::new(&below, &repair, &transfer, &cluster.topology, &exact),
+            exact,
             repair,
             cluster,
             transfer,
@@ -230,6 +233,8 @@ impl Node {
         let greeted = self.cluster.greetings.greet_all().await?;
         let is_clean = self.retire_unless_clean(&greeted).await?;
         self.mark_what_may_lack_writes().await?;
+        let is_behind = self.cluster.greetings.past.behind().is_some();
+        self.exact.retire_after_loss(is_behind, self.has_lost_data, self.doubts.ranges()).await?;
         self.cluster.greetings.start();
         catch_up(&self.cluster.epochs, &greeted).await;
         self.cluster.restoration.prepare().await?;
@@ -257,6 +262,7 @@ impl Node {
             self.cluster.upgrades.begin_set_up();
         }
         self.runtime.advance(Phase::Serving);
+        self.exact.start();
         self.handoff.start();
         self.repair.start();
         self.runtime.run(FeedUpkeep::new(&self.replica));
@@ -268,6 +274,7 @@ impl Node {
         }
         self.cluster.upgrades.start();
         self.cluster.groups.start();
+        self.cluster.founder.start();
         self.cluster.access.start();
         if *self.runtime.phase.borrow() == Phase::Serving {
             let epoch = self.layout.get().map_or(0, |layout| layout.state.epoch.get());

@@ -3,7 +3,7 @@
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub use crate::api::buckets::{BucketView, LevelView};
+pub use crate::api::buckets::{BucketView, GroupMemberView, GroupView, LevelView, MemberRole};
 pub use crate::api::changes::{BalanceView, MoveView, PlanView};
 pub use crate::api::cluster::{
     ClusterView, LimitsView, NodeRole, NodeState, NodeView, PartitionView, PhaseView, RingView,
@@ -15,7 +15,9 @@ pub use crate::api::status::{CopiesView, LatencyView, RequestsView, StatusView};
 pub use crate::api::tasks::{TaskState, TaskView, TasksView};
 pub use crate::api::verdict::{AdviceView, Severity, VerdictView};
 use crate::config::BucketSettings;
-use crate::types::{Separator, Ttl};
+use crate::protocol::causality::Resolve;
+use crate::protocol::cluster::Features;
+use crate::types::{Bucket, Level};
 
 /// Whether a node can serve, for `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,15 +28,36 @@ pub enum Readiness {
     NotReady(String),
 }
 
-/// A bucket with an N, its default `ttl` and its groups, and all settings that are its own or the cluster's.
+/// A bucket with an N, its features, and all settings that are its own or the cluster's.
 pub(super) fn view_of(
     n: u8,
     settings: BucketSettings,
-    (ttl, separator): (Option<Ttl>, Option<&Separator>),
+    features: &Features,
+    bucket: &Bucket,
 ) -> BucketView {
-    let BucketSettings { r, w, resolve, sloppy } = settings;
-    let group_by = separator.cloned().map(String::from);
-    BucketView { n, r: r.into(), w: w.into(), resolve, sloppy, changes: false, ttl, group_by }
+    let exact = features.exact(bucket).is_some();
+    let of_exact = BucketSettings {
+        r: Level::Quorum,
+        w: Level::Quorum,
+        resolve: Resolve::Siblings,
+        sloppy: false,
+    };
+    let BucketSettings { r, w, resolve, sloppy } = if exact { of_exact } else { settings };
+    let group_by = features.separator(bucket).cloned().map(String::from);
+    let ttl = features.ttls().get(bucket).copied();
+    let changes = features.feed(bucket).is_some();
+    BucketView {
+        n,
+        r: r.into(),
+        w: w.into(),
+        resolve,
+        sloppy,
+        changes,
+        ttl,
+        group_by,
+        exact,
+        group: None,
+    }
 }
 
 /// A moment in RFC 3339, to the millisecond.

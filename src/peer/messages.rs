@@ -12,6 +12,7 @@ mod answer;
 mod asker;
 mod census;
 mod changes;
+mod exact;
 mod fixed;
 mod holdings;
 mod list;
@@ -43,6 +44,10 @@ pub use answer::{
 pub use asker::{Asker, only_joins};
 pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
+pub use exact::{
+    CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble,
+    QueriedKeys,
+};
 pub use holdings::Holdings;
 pub use list::ListAsk;
 pub use mint::{Mint, Minted};
@@ -290,6 +295,8 @@ pub enum Request {
     Changes(Box<ChangesAsk>),
     /// How many keys has each bucket in these vnodes? Since version 13.
     Census(Vec<VnodeId>),
+    /// About an exact bucket. Since version 13.
+    Exact(Box<ExactRequest>),
 }
 
 impl Request {

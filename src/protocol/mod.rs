@@ -8,6 +8,7 @@ pub mod bearer;
 pub mod causality;
 pub mod changes;
 pub mod cluster;
+pub mod exact;
 pub mod listing;
 pub mod merkle;
 pub mod operation;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::causality::{Content, Context, Dot};
 use crate::types::text::Hex;
-use crate::types::{Epoch, KeyPath, LevelError, NodeId};
+use crate::types::{Bucket, Epoch, KeyPath, LevelError, NodeId};
 
 /// How a client wants a key to change. Goes as it is to the replica that mints the version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,6 +60,18 @@ pub enum Condition {
     SetIsNoneOf(Vec<EtagSet>),
 }
 
+impl Condition {
+    /// Whether it holds for a key with this set of versions. `is_live`: a reader is shown a value.
+    pub fn holds(&self, is_live: bool, set: EtagSet) -> bool {
+        match self {
+            Self::NothingLive => !is_live,
+            Self::SomethingLive => is_live,
+            Self::SetIsOneOf(sets) => sets.contains(&set),
+            Self::SetIsNoneOf(sets) => !sets.contains(&set),
+        }
+    }
+}
+
 /// The `<set>` of an ETag: a hash of the set of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EtagSet(pub u128);
@@ -103,6 +115,9 @@ pub struct WriteAnswer {
     /// nodes beside this.
     #[serde(skip)]
     pub expires_ms: Option<u64>,
+    /// In an exact bucket: the revision of the write.
+    #[serde(skip)]
+    pub revision: Option<u64>,
 }
 
 /// How one replica answered.
@@ -266,13 +281,46 @@ pub enum OperationError {
     #[serde(skip)]
     LevelTooLow(String),
     /// Requests hold as many bytes as this node lets them. Nothing was written. Never sent to another
-    /// node, so it stays the last one.
+    /// node.
     #[error(
         "requests hold all the memory that this node gives them (max_in_flight_bytes); retry after a \
          pause, or through another node"
     )]
     #[serde(skip)]
     Overloaded,
+    /// What only happens in exact buckets. Never sent to another node.
+    #[error(transparent)]
+    #[serde(skip)]
+    Exact(#[from] ExactFailure),
+}
+
+/// Why a request failed that needs an exact bucket.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ExactFailure {
+    /// The bucket is an ordinary one. Nothing was sent.
+    #[error(
+        "bucket {0} is not exact, and only exact buckets take atomic batches; make an empty bucket exact with \
+         `starling bucket set BUCKET --exact true`"
+    )]
+    NotExact(Bucket),
+    /// Nothing was written.
+    #[error(
+        "the GETs of an atomic batch return at most 8 MiB together, so nothing of it was done; read large values \
+         before the batch, and name their ETags in it"
+    )]
+    TooLarge,
+    /// No leader has taken the request. Nothing was written.
+    #[error(
+        "this exact bucket has no leader: it needs {} of its {} replicas, and {} are up. Nothing was done; retry, \
+         and see `starling cluster status`", .0.acks.required, .0.acks.n, up(.0)
+    )]
+    NoMajority(Reached),
+    /// A leader may have taken the write.
+    #[error(
+        "no leader of this exact bucket has confirmed the write in time, and it may still take effect; send it again \
+         with the same Idempotency-Key, or read the key"
+    )]
+    Undecided(Reached),
 }
 
 impl From<LevelError> for OperationError {
@@ -301,6 +349,7 @@ impl OperationError {
             Self::Timeout { maybe_applied, .. }
             | Self::LevelNotReached { maybe_applied, .. }
             | Self::Internal { maybe_applied, .. } => *maybe_applied,
+            Self::Exact(failure) => matches!(failure, ExactFailure::Undecided(_)),
             _ => false,
         }
     }

@@ -153,7 +153,10 @@ impl World {
             let Err(error) = started else { return };
             self.common.trace.note(&machine.name, &format!("could not start: {error}"));
             match error {
-                StartError::Write(_) | StartError::Directory(_) | StartError::Roles(_) => {
+                StartError::Write(_)
+                | StartError::Directory(_)
+                | StartError::Roles(_)
+                | StartError::Exact(_) => {
                     sleep(Duration::from_secs(1)).await;
                 }
                 // As the server does, in its process.

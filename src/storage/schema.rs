@@ -10,6 +10,7 @@
 //! | `Quarantine` | as in `Records` | [`frame`](super::frame) |
 //! | `Changes` | see [`FeedRows`] | |
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
+//! | `Exact`, `Log` | see [`CopyKeys`] | [`frame`](super::frame) |
 //!
 //! All of a vnode's records adjoin, sorted by bucket, then key: a vnode is streamed, compared and
 //! dropped by one range, and a bucket within it listed by another. No layout here ever changes; a
@@ -17,13 +18,14 @@
 
 mod changes;
 mod dates;
+mod exact;
 
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::types::{
-    Bucket, DataIncarnation, KeyPath, NodeId, PartitionId, ReplicationFactor, VnodeId,
+    Bucket, DataIncarnation, GroupId, KeyPath, NodeId, PartitionId, ReplicationFactor, VnodeId,
 };
 
 use super::KeyRange;
@@ -31,6 +33,7 @@ pub use changes::FeedRows;
 pub use dates::{
     Noted, dated, dated_key, dated_of, dated_prefix, dated_until, parse_noted_key, undated,
 };
+pub use exact::CopyKeys;
 
 /// The format of a new data directory as a whole, kept under [`MetaKey::Format`]. Each feature level that
 /// the node promises makes it one higher.
@@ -48,6 +51,8 @@ pub(super) fn begin_with_vnode(key: &[u8]) -> &[u8] {
 const PEER_BOOT_PREFIX: &[u8] = b"peer-boot/";
 
 const TAKE_IN_PREFIX: &[u8] = b"take-in/";
+
+const SEAT_PREFIX: &[u8] = b"seat/";
 
 /// A key in `Space::Meta`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,6 +93,8 @@ pub enum MetaKey {
     PeerNotes,
     /// The name of the new cluster that the directory was opened for, and what it brings into that cluster.
     Renewal,
+    /// This node's member id in the group of an exact bucket, and which copy of the state belongs to it.
+    Seat(GroupId),
 }
 
 impl MetaKey {
@@ -115,6 +122,7 @@ impl MetaKey {
             Self::Lineage => Bytes::from_static(b"lineage"),
             Self::PeerNotes => Bytes::from_static(b"peer-notes"),
             Self::Renewal => Bytes::from_static(b"renewal"),
+            Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
 
@@ -137,6 +145,10 @@ impl MetaKey {
             b"lineage" => Some(Self::Lineage),
             b"peer-notes" => Some(Self::PeerNotes),
             b"renewal" => Some(Self::Renewal),
+            _ if bytes.starts_with(SEAT_PREFIX) => {
+                let group = bytes[SEAT_PREFIX.len()..].try_into().ok()?;
+                Some(Self::Seat(GroupId::new(u64::from_be_bytes(group))))
+            }
             _ if bytes.starts_with(TAKE_IN_PREFIX) => {
                 parse_vnode_key(&bytes[TAKE_IN_PREFIX.len()..]).map(Self::TakeIn)
             }
@@ -152,6 +164,11 @@ impl MetaKey {
     /// Where all [`MetaKey::TakeIn`] stand.
     pub fn incoming() -> KeyRange {
         KeyRange::prefix(TAKE_IN_PREFIX)
+    }
+
+    /// Where all [`MetaKey::Seat`] stand.
+    pub fn seats() -> KeyRange {
+        KeyRange::prefix(SEAT_PREFIX)
     }
 
     /// Where all [`MetaKey::PeerBoot`] stand.

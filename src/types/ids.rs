@@ -70,6 +70,11 @@ random_id! {
 }
 
 random_id! {
+    /// The group of an exact bucket. A bucket that becomes exact again gets another one.
+    GroupId, u64, 16
+}
+
+random_id! {
     /// An invitation of one node to the cluster.
     InvitationId, u64, 16
 }

@@ -26,15 +26,15 @@ pub use access::{
 };
 pub use certificate::{ClientCertificate, Serial, SerialError};
 pub use ids::{
-    ActorId, BackupId, BootNumber, ClusterId, DataIncarnation, Epoch, InvitationId, LayoutVersion,
-    OperationId, PurgeNumber, RecoveryNumber, RequestId, RequestIdError, TokenId,
+    ActorId, BackupId, BootNumber, ClusterId, DataIncarnation, Epoch, GroupId, InvitationId,
+    LayoutVersion, OperationId, PurgeNumber, RecoveryNumber, RequestId, RequestIdError, TokenId,
 };
 pub use key::{Key, KeyError, KeyPath, MAX_KEY_BYTES};
 pub use level::{Level, LevelError, ReadLevel, WriteLevel};
 pub use names::{Bucket, NameError, NodeId, Zone};
 pub use range::{KeyRange, Order};
 pub use release::{
-    ACCESS_SINCE, CHANGES_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel,
+    ACCESS_SINCE, CHANGES_SINCE, EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel,
     MessageVersions, MessageVersionsError, RENEWAL_SINCE, Release, STARTS_SINCE,
 };
 pub use ring::{

@@ -67,16 +67,16 @@ fn saved(cluster: &Cluster, i: usize) -> PathBuf {
     cluster.nodes[i].folder.join("saved")
 }
 
-fn save(cluster: &Cluster, i: usize) {
+pub fn save(cluster: &Cluster, i: usize) {
     copy(&cluster.nodes[i].data_dir(), &saved(cluster, i));
 }
 
-fn put_back(cluster: &Cluster, i: usize) {
+pub fn put_back(cluster: &Cluster, i: usize) {
     fs::remove_dir_all(cluster.nodes[i].data_dir()).expect("it is removed");
     copy(&saved(cluster, i), &cluster.nodes[i].data_dir());
 }
 
-async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
+pub async fn start_all(cluster: &mut Cluster, flags: &[&str]) {
     (0..3).for_each(|i| cluster.launch_with(i, flags));
     cluster.wait_ready().await;
 }

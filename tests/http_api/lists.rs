@@ -20,6 +20,7 @@ fn listed(key: &[u8], shown: Shown) -> ListedKey {
         expires_ms: None,
         set: EtagSet(0xab),
         context: CONTEXT.into(),
+        revision: None,
     }
 }
 

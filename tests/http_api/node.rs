@@ -117,6 +117,7 @@ pub fn wrote() -> Step {
         epoch: Epoch::new(7),
         is_replay: false,
         expires_ms: None,
+        revision: None,
     })
 }
 
@@ -211,6 +212,7 @@ fn found(shown: Shown, siblings: usize) -> GetAnswer {
         reached: answered(),
         epoch: Epoch::new(7),
         share: None,
+        exact: None,
     }
 }
 
@@ -404,6 +406,8 @@ impl Service for Script {
             changes: false,
             ttl: None,
             group_by: None,
+            exact: false,
+            group: None,
         })
     }
 

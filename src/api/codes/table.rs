@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 47] = [
+pub static ABOUT: [About; 49] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -84,6 +84,16 @@ pub static ABOUT: [About; 47] = [
             "The position in `since` or Last-Event-ID can't be read, or belongs to another bucket or prefix.",
             "Send `next` of the last page, unchanged, with the same bucket and prefix; or begin again with \
              since=beginning.",
+        ],
+    ),
+    about(
+        Code::NotExact,
+        "not-exact",
+        StatusCode::BAD_REQUEST,
+        "An atomic batch needs one exact bucket",
+        [
+            "The operations of an atomic batch are in several buckets, or in one that is not exact. Nothing was written.",
+            "Keep the keys that change together in one bucket, and make it exact while it is empty.",
         ],
     ),
     about(
@@ -283,7 +293,7 @@ pub static ABOUT: [About; 47] = [
         StatusCode::CONFLICT,
         "The bucket is not empty",
         [
-            "The group_by of a bucket can't change while any node holds something of it, deleted keys included.",
+            "The properties exact and group_by can't change while any node holds something of the bucket, deleted keys included.",
             "Use another bucket, or try again when the detail says.",
         ],
     ),
@@ -381,6 +391,16 @@ pub static ABOUT: [About; 47] = [
             "A write of this key came with the same Idempotency-Key, and another method, value, type, metadata or \
              ttl. Nothing was written.",
             "Draw a new Idempotency-Key for each write, and keep it only for sending that very write again.",
+        ],
+    ),
+    about(
+        Code::NotApplied,
+        "not-applied",
+        StatusCode::FAILED_DEPENDENCY,
+        "Another operation has failed",
+        [
+            "Only in the results of an atomic batch: the condition of another operation did not hold, so this one was not done.",
+            "Look at the results with the status 412, decide again, and send the whole batch again.",
         ],
     ),
     about(

@@ -14,7 +14,8 @@ use crate::types::NodeId;
 /// The warning that is shown before a recovery begins.
 const WARNING: &str = "\
 A forced recovery gives up the nodes that are named as lost, for good.
-- Writes that only lost nodes had acknowledged are gone.
+- Writes that only lost nodes had acknowledged are gone. That holds for exact buckets too: each goes on
+  from the latest copy among the survivors.
 - A lost node that comes back with its disk serves nothing; empty it and let it join anew.
 - If a node that is named as lost still runs, it can go on answering its own clients with old data
   at level one: stop its process first.

@@ -1,8 +1,9 @@
 //! `POST /v1/batch`: operations on many keys in one request.
 //!
-//! Each is done as a request of its own would be, and fails alone. Those on one key wait for one another, in their
+//! Unless the batch is atomic, each is done as a request of its own would be, and fails alone. Those on one key wait for one another, in their
 //! order; all others run at the same time.
 
+mod atomic;
 mod operation;
 pub(crate) mod request;
 mod results;
@@ -24,6 +25,7 @@ use super::answer::Answer;
 use super::app::{App, BatchSummary, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
+use super::kv::IDEMPOTENCY_KEY;
 use super::parameters::{Kind, RawParameters};
 
 /// The largest body, and the largest answer.
@@ -51,10 +53,17 @@ pub async fn run(
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Batch)?;
     let body = body.read(MAX_BYTES).await?;
     call.complete = Instant::now();
-    let operations = request::read(&body, form, &app.service.memory().clients)?;
+    let (operations, is_atomic) = request::read(&body, form, &app.service.memory().clients)?;
     let first = operations.first().and_then(|first| operation::path(first).ok());
     call.batch = Some(Box::new(BatchSummary { operations: operations.len(), first }));
     let requested = Requested::of(app, call, &asked, &operations)?;
+    if is_atomic {
+        return Box::pin(atomic::run(app, call, &requested, &operations, &body)).await;
+    }
+    if head.headers.contains_key(&IDEMPOTENCY_KEY) {
+        let detail = "only an atomic batch takes an Idempotency-Key; in another one, give each write an idempotency_key";
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
     carry_out(&requested, &operations, Results::new(app, call, operations.len())).await
 }
 

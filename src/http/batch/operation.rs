@@ -13,7 +13,7 @@ use crate::http::usage::{self, BegunWrite};
 use crate::http::{body, kv, parameters};
 use crate::node::operation::{Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer};
 use crate::protocol::causality::{Content, Value};
-use crate::types::{Bucket, Key, KeyPath, Lifespan, Right};
+use crate::types::{Bucket, Key, KeyPath, Level, Lifespan, Right};
 
 /// The type of a text that names none.
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
@@ -35,7 +35,7 @@ pub struct EndedOperation<'a> {
 }
 
 /// What an operation asks of the node.
-enum Wanted {
+pub(super) enum Wanted {
     Read(Get),
     Write(Box<Write>),
 }
@@ -84,15 +84,19 @@ impl<'a> Requested<'a> {
         Ok(Self { app, terms, call })
     }
 
+    /// The terms of an atomic batch with at least one operation. A level that is no quorum wins, so that it is refused.
+    pub(super) fn atomic_terms(&self) -> Terms {
+        let is_usual = |terms: &&Terms| terms.level.is_none_or(|level| level == Level::Quorum);
+        let terms = self.terms.iter().flatten().min_by_key(is_usual);
+        terms.cloned().expect("there are terms for each kind of operation in the batch")
+    }
+
     /// Does operations together: all of them reads, or all writes, and no two on one key.
     pub async fn perform<'o>(&self, operations: Vec<&'o Operation<'o>>) -> Vec<EndedOperation<'o>> {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
-            let said = &operation.said;
-            let expected =
-                preconditions::of_texts(said.if_match.as_deref(), said.if_none_match.as_deref());
-            let (expected, wanted) = match expected {
+            let (expected, wanted) = match expected_by(operation) {
                 Ok(expected) => {
                     let wanted = self.wanted(operation, &expected);
                     (expected, wanted)
@@ -137,14 +141,21 @@ impl<'a> Requested<'a> {
             true => (self.app.service.get_all(reads).await, Vec::new()),
             false => (Vec::new(), self.app.service.write_all(writes).await),
         };
-        paths.iter().zip(&read).for_each(|(path, read)| usage::note_read(self.app, path, read));
-        begun.into_iter().zip(&written).for_each(|(begun, wrote)| begun.end(wrote));
+        paths
+            .iter()
+            .zip(&read)
+            .for_each(|(path, read)| usage::note_read(self.app, path, read.as_ref().ok()));
+        begun.into_iter().zip(&written).for_each(|(begun, wrote)| begun.end(wrote.as_ref()));
         let read = read.into_iter().map(|answer| answer.map(OperationOutcome::Read));
         read.chain(written.into_iter().map(|answer| answer.map(OperationOutcome::Wrote))).collect()
     }
 
     /// What an operation asks of the node.
-    fn wanted(&self, operation: &Operation<'_>, expected: &Both<'_>) -> Result<Wanted, Failure> {
+    pub(super) fn wanted(
+        &self,
+        operation: &Operation<'_>,
+        expected: &Both<'_>,
+    ) -> Result<Wanted, Failure> {
         let said = &operation.said;
         let lifespan = lifespan(said)?;
         if operation.is_read() && said.idempotency_key.is_some() {
@@ -203,6 +214,12 @@ impl<'a> Requested<'a> {
         let meta = names.iter().map(|(name, text)| (name.as_str(), *text)).collect();
         kv::value(texts, meta, value.clone())
     }
+}
+
+/// What the client of an operation expects to find.
+pub(super) fn expected_by<'a>(operation: &'a Operation<'a>) -> Result<Both<'a>, Failure> {
+    let said = &operation.said;
+    preconditions::of_texts(said.if_match.as_deref(), said.if_none_match.as_deref())
 }
 
 fn lifespan(said: &BatchOperation<'_>) -> Result<Lifespan, Failure> {

@@ -67,7 +67,7 @@ fn unreadable(what: &str) -> Failure {
     Failure::new(Code::InvalidRequest, detail)
 }
 
-/// Reads the operations. Their values take their memory from the room of clients.
+/// Reads the operations, and whether they are atomic. Their values take their memory from the room of clients.
 ///
 /// # Errors
 /// `invalid-request`, which names the operation or the line.
@@ -75,10 +75,13 @@ pub fn read<'a>(
     body: &'a Bytes,
     form: Form,
     room: &Arc<Room>,
-) -> Result<Vec<Operation<'a>>, Failure> {
-    let all = match form {
-        Form::Whole => whole(body)?,
-        Form::Lines => lines(body)?,
+) -> Result<(Vec<Operation<'a>>, bool), Failure> {
+    let (all, is_atomic) = match form {
+        Form::Whole => {
+            let batch = whole(body)?;
+            (batch.operations.into_iter().enumerate().collect(), batch.atomic)
+        }
+        Form::Lines => (lines(body)?, false),
     };
     let encoded =
         |(_, said): &(usize, BatchOperation<'_>)| said.value.as_ref().map_or(0, |v| v.len());
@@ -101,18 +104,17 @@ pub fn read<'a>(
             };
             Operation { said, key, value }
         };
-    Ok(all.into_iter().zip(parts).map(operation).collect())
+    Ok((all.into_iter().zip(parts).map(operation).collect(), is_atomic))
 }
 
-fn whole(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
+fn whole(body: &[u8]) -> Result<Batch<'_>, Failure> {
     let mut from = serde_json::Deserializer::from_slice(body);
     let batch = read_object::<Batch<'_>, _>(&mut from).and_then(|batch| from.end().map(|()| batch));
-    let batch = batch.map_err(|error| match error.to_string() {
+    batch.map_err(|error| match error.to_string() {
         // Where the list was too long says nothing.
         text if text.starts_with(TOO_MANY) => unreadable(TOO_MANY),
         text => unreadable(&text),
-    })?;
-    Ok(batch.operations.into_iter().enumerate().collect())
+    })
 }
 
 fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
@@ -181,7 +183,7 @@ mod tests {
 
     fn read_all(body: &str, form: Form) -> Result<Vec<(Bytes, Bytes)>, Failure> {
         let (body, memory) = (Bytes::copy_from_slice(body.as_bytes()), Memory::new(8 << 20));
-        let operations = read(&body, form, &memory.clients)?;
+        let (operations, _) = read(&body, form, &memory.clients)?;
         Ok(operations.into_iter().map(|operation| (operation.key, operation.value)).collect())
     }
 

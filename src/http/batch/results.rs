@@ -103,6 +103,7 @@ impl<'a> Results<'a> {
             context: Cow::Borrowed(&wrote.context),
             siblings: wrote.siblings,
             expires: wrote.expires_ms.map(answer::rfc3339),
+            revision: wrote.revision,
             replayed: operation.said.idempotency_key.as_ref().map(|_| wrote.is_replay),
         });
     }
@@ -132,6 +133,7 @@ impl<'a> Results<'a> {
                 context: Cow::Borrowed(&*got.context),
                 siblings: got.siblings,
                 expires: got.expires_ms.map(answer::rfc3339),
+                revision: got.exact.map(|read| read.revision),
                 replayed: None,
             });
         } else {
@@ -219,6 +221,7 @@ fn put_found(
             siblings: got.siblings,
             modified: answer::rfc3339(version.stamp().wall_ms()),
             expires: got.expires_ms.map(answer::rfc3339),
+            revision: got.exact.map(|read| read.revision),
             bytes: value.body.len(),
             content_type: kv::type_of(value).into(),
             content_encoding: kv::said(&value.content_encoding).map(Cow::from),

@@ -13,8 +13,8 @@ use crate::api::batch::FailedOperation;
 pub use crate::api::codes::{ABOUT, About, Code};
 use crate::api::problem::{Problem, ReplicaView};
 use crate::node::operation::{
-    Acks, EtagSet, InvitationError, ListError, OperationError, Reached, ReplicaReport,
-    TopologyError,
+    Acks, EtagSet, ExactFailure, InvitationError, ListError, OperationError, Reached,
+    ReplicaReport, TopologyError,
 };
 use crate::protocol::cluster::TokenError;
 use crate::types::{Epoch, RequestId};
@@ -32,6 +32,8 @@ struct Cause {
     maybe_applied: bool,
     acks: Option<Acks>,
     replicas: Option<Vec<ReplicaReport>>,
+    /// Of the operations of an atomic batch.
+    results: Option<Vec<Failure>>,
     headers: HeaderMap,
 }
 
@@ -53,6 +55,7 @@ impl Failure {
             maybe_applied: false,
             acks: None,
             replicas: None,
+            results: None,
             headers: HeaderMap::new(),
         };
         Self(Box::new(cause))
@@ -117,7 +120,14 @@ impl Failure {
         }
     }
 
-    fn with(mut self, name: http::HeaderName, value: HeaderValue) -> Self {
+    /// Adds why each operation of an atomic batch was not done.
+    pub fn with_results(mut self, results: Vec<Self>) -> Self {
+        self.0.results = Some(results);
+        self
+    }
+
+    /// Adds a header.
+    pub fn with(mut self, name: http::HeaderName, value: HeaderValue) -> Self {
         self.0.headers.insert(name, value);
         self
     }
@@ -197,6 +207,8 @@ impl Failure {
             required: cause.acks.map(|acks| acks.required),
             acknowledged: cause.acks.map(|acks| acks.got),
             replicas: replicas.map(|all| all.map(ReplicaView::from).collect()),
+            failed: cause.results.as_ref().map(Vec::len),
+            results: cause.results.as_ref().map(|all| all.iter().map(Self::as_result).collect()),
         }
     }
 }
@@ -213,9 +225,11 @@ impl From<OperationError> for Failure {
             OperationError::PreconditionFailed { set, context, reached, epoch } => {
                 failure.with_etag(set).with_context(&context).with_answers(reached, epoch)
             }
-            OperationError::Unavailable(reached) | OperationError::Damaged(reached) => {
-                failure.with_reached(reached)
-            }
+            OperationError::Unavailable(reached)
+            | OperationError::Damaged(reached)
+            | OperationError::Exact(
+                ExactFailure::NoMajority(reached) | ExactFailure::Undecided(reached),
+            ) => failure.with_reached(reached),
             OperationError::Timeout { reached, context, .. }
             | OperationError::LevelNotReached { reached, context, .. } => {
                 let failure = failure.with_reached(reached);
@@ -284,5 +298,9 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Overloaded => Code::Overloaded,
         OperationError::KeyReused => Code::IdempotencyKeyReused,
         OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
+        OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
+        OperationError::Exact(ExactFailure::TooLarge) => Code::ValueTooLarge,
+        OperationError::Exact(ExactFailure::NoMajority(_)) => Code::Unavailable,
+        OperationError::Exact(ExactFailure::Undecided(_)) => Code::Timeout,
     }
 }

@@ -17,7 +17,7 @@ use crate::http::headers;
 use crate::http::parameters::{Kind, RawParameters, give, parse_wait};
 use crate::http::preconditions::{self, Both};
 use crate::http::usage;
-use crate::node::operation::{EtagSet, Get, GetAnswer, OperationError};
+use crate::node::operation::{EtagSet, ExactRead, Get, GetAnswer, OperationError};
 use crate::protocol::causality::{Content, Shown, Text, Value, Version};
 
 /// The type of a value that was stored without one.
@@ -118,6 +118,10 @@ fn respond(
     headers.insert(headers::ACKS.clone(), answer::acks(got.reached.acks));
     headers.insert(headers::EPOCH.clone(), HeaderValue::from(got.epoch.get()));
     headers.insert(headers::CONTEXT.clone(), answer::text(&got.context));
+    if let Some(ExactRead { revision, is_stale }) = got.exact {
+        headers.insert(headers::REVISION.clone(), HeaderValue::from(revision));
+        headers.extend(is_stale.then(answer::possibly_stale));
+    }
     if let Some(expires_ms) = got.expires_ms {
         headers.insert(headers::EXPIRES.clone(), answer::text(&answer::rfc3339(expires_ms)));
     }
@@ -126,7 +130,11 @@ fn respond(
 
 /// The error for a key without a value.
 pub fn not_found(deleted: bool, got: GetAnswer) -> Failure {
-    let failure = Failure::not_found(deleted).with_context(&got.context);
+    let mut failure = Failure::not_found(deleted).with_context(&got.context);
+    if got.exact.is_some_and(|read| read.is_stale) {
+        let (name, value) = answer::possibly_stale();
+        failure = failure.with(name, value);
+    }
     failure.with_answers(got.reached, got.epoch)
 }
 

@@ -1,7 +1,7 @@
 //! `Idempotency-Key`: names a write, so that sending it again has no second effect.
 
 use http::{HeaderMap, HeaderName, Method};
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
 use crate::http::error::{Code, Failure};
 use crate::protocol::causality::{Content, Intent};
@@ -22,12 +22,30 @@ pub fn intent(
     content: &Content,
     lifespan: Lifespan,
 ) -> Result<Option<Intent>, Failure> {
+    let key = key_in(headers)?;
+    key.map(|key| named(("Idempotency-Key", key), method, (content, lifespan))).transpose()
+}
+
+/// What an atomic batch with this body was sent as; `None` without a key.
+///
+/// # Errors
+/// `invalid-request`, as for [`intent`].
+pub fn intent_of_batch(headers: &HeaderMap, body: &[u8]) -> Result<Option<Intent>, Failure> {
+    let of = |key| Ok(Intent { key: hashed("Idempotency-Key", key)?, request: xxh3_64(body) });
+    key_in(headers)?.map(of).transpose()
+}
+
+fn key_in(headers: &HeaderMap) -> Result<Option<&[u8]>, Failure> {
     let mut lines = headers.get_all(&IDEMPOTENCY_KEY).iter();
-    let Some(key) = lines.next() else { return Ok(None) };
-    if lines.next().is_some() {
-        return Err(unusable("Idempotency-Key"));
+    match (lines.next(), lines.next()) {
+        (key, None) => Ok(key.map(|key| key.as_bytes())),
+        _ => Err(unusable("Idempotency-Key")),
     }
-    named(("Idempotency-Key", key.as_bytes()), method, (content, lifespan)).map(Some)
+}
+
+fn hashed(name: &str, key: &[u8]) -> Result<u128, Failure> {
+    let is_usable = (1..=MAX_CHARS).contains(&key.len()) && key.iter().all(u8::is_ascii_graphic);
+    is_usable.then(|| xxh3_128(key)).ok_or_else(|| unusable(name))
 }
 
 /// The same for a key that came under this name.
@@ -39,14 +57,11 @@ pub fn named(
     method: &Method,
     (content, lifespan): (&Content, Lifespan),
 ) -> Result<Intent, Failure> {
-    if !(1..=MAX_CHARS).contains(&key.len()) || !key.iter().all(u8::is_ascii_graphic) {
-        return Err(unusable(name));
-    }
     let mut request = Xxh3::new();
     request.update(method.as_str().as_bytes());
     request.update(&content.checksum().to_be_bytes());
     request.update(lifespan.to_string().as_bytes());
-    Ok(Intent { key: xxh3_128(key), request: request.digest() })
+    Ok(Intent { key: hashed(name, key)?, request: request.digest() })
 }
 
 fn unusable(name: &str) -> Failure {

@@ -14,7 +14,7 @@ use crate::node::operation::Terms;
 use crate::types::{Bucket, Level};
 
 pub use get::{get, not_found, said, unmodified};
-pub use idempotency::{IDEMPOTENCY_KEY, named};
+pub use idempotency::{IDEMPOTENCY_KEY, intent_of_batch, named};
 pub use siblings::{describe, put_into, type_of};
 pub use touch::touch;
 pub use write::{delete, put, seen, value};

@@ -9,16 +9,20 @@ use tokio::time::{Instant, sleep};
 use super::before::{self, Wanted};
 use super::get::not_found;
 use super::idempotency::intent;
-use super::write::{done, prepare, seen};
+use super::write::{done, heed_date, prepare, seen};
 use crate::http::answer::Answer;
 use crate::http::app::{App, Call};
 use crate::http::body::RequestBody;
 use crate::http::error::{Code, Failure};
 use crate::http::json::MAX_JSON_BYTES;
 use crate::http::parameters::RawParameters;
-use crate::http::{preconditions, usage};
-use crate::node::operation::{Condition, GetAnswer, OperationError, Seen, Write, WriteAnswer};
-use crate::protocol::causality::{Content, Shown};
+use crate::http::preconditions;
+use crate::http::usage::{self, BegunWrite};
+use crate::node::operation::{
+    Atomic, AtomicOperation, AtomicResult, Condition, GetAnswer, OperationError, Seen, Write,
+    WriteAnswer,
+};
+use crate::protocol::causality::{Content, Shown, Value};
 use crate::types::KeyPath;
 
 /// How long to wait after another write came first, times the number of tries.
@@ -47,6 +51,10 @@ pub async fn touch(
     // The value is no part of it: it may be another one when the request is sent again.
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
     let date_s = preconditions::unmodified_since(&head.headers);
+    if app.service.bucket(&write.mutation.path.bucket)?.exact {
+        heed_date(app, &head.headers, &mut write).await?;
+        return touch_exact(app, call, write).await.map(done);
+    }
     for tries in 1.. {
         let wanted = if tries > TRIES_AT_LEVEL { Wanted::ValueOfAll } else { Wanted::Value };
         let found = before::read(app, &write, wanted).await?;
@@ -60,6 +68,28 @@ pub async fn touch(
     }
     let detail = "other writes of the key came first until the time was up; try again";
     Err(Failure::new(Code::Timeout, detail))
+}
+
+/// The log of an exact bucket does it in one step.
+async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<WriteAnswer, Failure> {
+    // Counts and the audit log take a tombstone for a deletion.
+    write.mutation.content = Content::Value(Value::default());
+    let begun = BegunWrite::new(app, call, &write);
+    let answer = app.service.atomic(Atomic::of(AtomicOperation::Touch, write)).await;
+    let failure = match answer.map(|mut answer| answer.results.pop()) {
+        Ok(Some(AtomicResult::Wrote(wrote))) => {
+            begun.end(Ok(&wrote));
+            return Ok(wrote);
+        }
+        Ok(Some(AtomicResult::Refused {
+            error: OperationError::PreconditionFailed { set: None, context, reached, epoch },
+            was_deleted,
+        })) => Failure::not_found(was_deleted).with_context(&context).with_answers(reached, epoch),
+        Ok(Some(AtomicResult::Refused { error, .. })) | Err(error) => error.into(),
+        Ok(_) => OperationError::KeyReused.into(),
+    };
+    begun.fail(failure.code());
+    Err(failure)
 }
 
 /// Writes what was found with its new expiry. `None`: another write came first.

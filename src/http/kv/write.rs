@@ -83,7 +83,11 @@ pub(super) fn prepare(
 }
 
 /// Adds the condition that `If-Unmodified-Since` stands for.
-async fn heed_date(app: &App, headers: &HeaderMap, write: &mut Write) -> Result<(), Failure> {
+pub(super) async fn heed_date(
+    app: &App,
+    headers: &HeaderMap,
+    write: &mut Write,
+) -> Result<(), Failure> {
     if let Some(date_s) = preconditions::unmodified_since(headers) {
         let found = before::read(app, write, Wanted::Heads).await?;
         let condition = before::unchanged_since(date_s, &found, &write.mutation.seen);
@@ -177,6 +181,9 @@ pub(super) fn done(wrote: WriteAnswer) -> Answer {
     headers.insert(headers::SIBLINGS.clone(), HeaderValue::from(wrote.siblings));
     headers.insert(headers::ACKS.clone(), answer::acks(wrote.acks));
     headers.insert(headers::EPOCH.clone(), HeaderValue::from(wrote.epoch.get()));
+    if let Some(revision) = wrote.revision {
+        headers.insert(headers::REVISION.clone(), HeaderValue::from(revision));
+    }
     if wrote.is_replay {
         headers.insert(headers::REPLAYED.clone(), HeaderValue::from_static("true"));
     }

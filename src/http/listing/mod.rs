@@ -10,7 +10,7 @@ use http::header::CONTENT_TYPE;
 use self::options::{ListOptions, Options};
 use super::accept;
 use super::access::Reader;
-use super::answer::Answer;
+use super::answer::{self, Answer};
 use super::app::{App, Call};
 use super::error::Failure;
 use super::parameters::{self, Kind};
@@ -36,12 +36,16 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let timeout = terms.deadline.saturating_duration_since(call.started);
     let list = List { selection, limit, with_values, cursor, terms };
     let first = app.service.list(list.clone()).await?;
-    if accept::preferred(&head.headers, &FORMS) == Some(1) && !call.is_head() {
+    let stale = first.is_stale.then(answer::possibly_stale);
+    let mut answer = if accept::preferred(&head.headers, &FORMS) == Some(1) && !call.is_head() {
         let reader = Reader::of(app, call, &list.selection.bucket);
-        return lines::stream(app, (list, timeout), reader, first).await;
-    }
-    usage::note_page(&*app.observer, &list.selection.bucket, &first);
-    let mut answer = Answer::new(render::page(&first, with_values));
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        lines::stream(app, (list, timeout), reader, first).await?
+    } else {
+        usage::note_page(&*app.observer, &list.selection.bucket, &first);
+        let mut answer = Answer::new(render::page(&first, with_values));
+        answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        answer
+    };
+    answer.headers_mut().extend(stale);
     Ok(answer)
 }

@@ -116,6 +116,7 @@ fn view_of(listed: &ListedKey) -> KeyView {
         content_type: about.as_ref().and_then(|about| about.content_type.clone()),
         content_encoding: about.as_ref().and_then(|about| about.content_encoding.clone()),
         meta: about.map_or_else(BTreeMap::new, |about| about.meta),
+        revision: listed.revision,
         versions: None,
         value: None,
     }

@@ -18,7 +18,7 @@ fn batch() -> Value {
     let mut post = operation(
         "keys",
         "postBatch",
-        "Read and write many keys. Not atomic: each operation succeeds or fails by itself",
+        "Read and write many keys. Each operation succeeds or fails by itself, unless the batch is atomic",
         parameters(&[
             "WriteConsistency",
             "WriteConsistencyHeader",
@@ -30,11 +30,12 @@ fn batch() -> Value {
             "TimeoutHeader",
             "Sloppy",
             "SloppyHeader",
+            "IdempotencyKey",
             "RequestId",
         ]),
         with_errors(
             reply("What became of each operation", "BatchResults"),
-            &[400, 405, 408, 413, 415, 429, 500, 503],
+            &[400, 405, 408, 412, 413, 415, 422, 429, 500, 503, 504, 507],
         ),
     );
     // Generators of clients know no application/x-ndjson in requests.

@@ -91,6 +91,8 @@ pub fn kv_read() -> Value {
         "Starling-Siblings",
         "Starling-Deleted",
         "Starling-Expires",
+        "Starling-Revision",
+        "Starling-Stale",
         "Starling-Meta-name",
         "ETag",
         "Last-Modified",
@@ -128,7 +130,7 @@ pub fn kv_write() -> Value {
         "description": "Done to the level; ETag where one version stands",
         "headers":
             kv_headers(&[
-                "Starling-Version", "Starling-Siblings", "Starling-Replayed", "Starling-Expires", "ETag",
+                "Starling-Version", "Starling-Siblings", "Starling-Replayed", "Starling-Expires", "Starling-Revision", "ETag",
             ])
     }})
 }
@@ -358,6 +360,14 @@ pub fn shared_headers() -> Value {
         ("Starling-Acks", "<got>/<required>/<n>, where replicas were asked"),
         ("Starling-Epoch", "The version of the cluster state"),
         ("Starling-Replayed", "Whether the write had been done before; with an Idempotency-Key"),
+        (
+            "Starling-Revision",
+            "In an exact bucket: the revision of the write. It grows with each write of the bucket",
+        ),
+        (
+            "Starling-Stale",
+            "possible: one member of an exact bucket was read without asking the others",
+        ),
         ("Starling-Request-Id", "The request's, or a new one"),
         ("Starling-Error", "The code of the error"),
         ("Starling-Meta-name", "As stored; any name"),

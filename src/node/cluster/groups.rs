@@ -1,4 +1,4 @@
-//! Changes by which groups the keys of a bucket lie together (`protocol/cluster/groups.rs`).
+//! Changes how the keys of a bucket lie on the ring: `group_by` and `exact` (`protocol/cluster/groups.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,20 +6,21 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::Register;
 use super::register::ProposeError;
 use super::transitions::is_first_voter;
+use super::{GroupFounder, Register};
 use crate::node::below::Below;
+use crate::node::exact::Exact;
 use crate::node::layout::{CurrentLayout, Layout, Peer};
-use crate::node::operation::TopologyError;
+use crate::node::operation::{Terms, TopologyError};
 use crate::node::peers::Peers;
 use crate::node::runtime::Runtime;
 use crate::node::runtime::runner::{Recurring, Report, Stand};
 use crate::node::view::rfc3339;
 use crate::peer::messages::{Answer, Holdings, Request};
-use crate::protocol::cluster::groups::{closed, opened, regrouped};
+use crate::protocol::cluster::groups::{Arrangement, closed, opened, regrouped};
 use crate::protocol::cluster::{ChangeError, StateStamp};
-use crate::types::{Bucket, FeatureLevel, NodeId, Separator};
+use crate::types::{Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator};
 
 /// How long a node has to say what it holds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +38,8 @@ pub struct Groups {
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
     register: Arc<Register>,
+    exact: Arc<Exact>,
+    founder: Arc<GroupFounder>,
 }
 
 /// Opens buckets again that a node has closed which died before the end of the change.
@@ -66,14 +69,26 @@ impl Recurring for GroupRounds {
                 self.groups.open(bucket).await;
             }
         }
-        Stand::Waiting("the change of a bucket's group_by".into())
+        Stand::Waiting("the change of a bucket's group_by or exact".into())
     }
 }
 
 impl Groups {
-    pub fn new(below: &Below, register: &Arc<Register>) -> Self {
+    pub fn new(
+        below: &Below,
+        register: &Arc<Register>,
+        exact: &Arc<Exact>,
+        founder: &Arc<GroupFounder>,
+    ) -> Self {
         let Below { runtime, layout, peers, .. } = below.clone();
-        Self { runtime, layout, peers, register: Arc::clone(register) }
+        Self {
+            runtime,
+            layout,
+            peers,
+            register: Arc::clone(register),
+            exact: Arc::clone(exact),
+            founder: Arc::clone(founder),
+        }
     }
 
     /// Looks after closed buckets until the node stops.
@@ -81,22 +96,31 @@ impl Groups {
         self.runtime.run(GroupRounds { groups: Arc::clone(self), closed_at: None });
     }
 
-    /// Gives an empty bucket other groups, or none. Other changes of the cluster only hold it up.
+    /// Changes `group_by` and `exact` of an empty bucket; `None` leaves one as it is. Other changes of the cluster only hold it up.
     pub(super) async fn change(
         self: &Arc<Self>,
         bucket: &Bucket,
-        separator: Option<Separator>,
+        separator: Option<Option<Separator>>,
+        is_exact: Option<bool>,
     ) -> Result<(), TopologyError> {
         let until = Instant::now() + MAKE_WAY;
         loop {
             let layout = self.layout.serving()?;
-            if layout.state.features.separator(bucket) == separator.as_ref() {
+            let present = Arrangement::of(&layout.state, bucket);
+            let wanted = Arrangement {
+                separator: separator.clone().unwrap_or_else(|| present.separator.clone()),
+                is_exact: is_exact.unwrap_or(present.is_exact),
+            };
+            if wanted == present {
                 return Ok(());
+            }
+            if wanted.is_exact && layout.state.features.level() < EXACT_SINCE {
+                return Err(TopologyError::LevelTooLow("a bucket can be exact".into()));
             }
             if layout.state.features.level() < FeatureLevel::new(1) {
                 return Err(TopologyError::LevelTooLow("a bucket can have a group_by".into()));
             }
-            match self.change_from(&layout, bucket, separator.as_ref(), until).await {
+            match self.change_from(&layout, bucket, &wanted, until).await {
                 Err(TopologyError::EpochChanged) if Instant::now() < until => {}
                 outcome => return outcome,
             }
@@ -114,7 +138,7 @@ impl Groups {
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         bucket: &Bucket,
-        separator: Option<&Separator>,
+        wanted: &Arrangement,
         until: Instant,
     ) -> Result<(), TopologyError> {
         // A bucket that holds something need not be closed to find that out.
@@ -124,9 +148,9 @@ impl Groups {
             Ok(_) | Err(ProposeError::Change(ChangeError::Closed(_))) => {}
             Err(error) => return Err(error.into()),
         }
-        let is_closed = || self.layout.refuse_closed(bucket).is_err();
+        let is_closed = || self.layout.get().is_some_and(|it| it.state.features.is_closed(bucket));
         let changed = loop {
-            match self.regroup(bucket, separator).await {
+            match self.regroup(bucket, wanted).await {
                 // It stays closed, so that many who change buckets at once don't hold one another up for ever.
                 Err(TopologyError::EpochChanged) if is_closed() && Instant::now() < until => {
                     self.make_way().await;
@@ -137,14 +161,18 @@ impl Groups {
         if changed.is_err() && is_closed() {
             self.open(bucket).await;
         }
+        if changed.is_ok() && wanted.is_exact {
+            // If this fails, the members do it in a moment.
+            self.founder.found(bucket, false).await;
+        }
         changed
     }
 
-    /// Changes the groups of a closed bucket if all nodes confirm that they hold nothing of it, in one and the same state.
+    /// Changes the arrangement of a closed bucket if all nodes confirm that they hold nothing of it, in one and the same state.
     async fn regroup(
         self: &Arc<Self>,
         bucket: &Bucket,
-        separator: Option<&Separator>,
+        wanted: &Arrangement,
     ) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
         if layout.state.transition.is_some() {
@@ -153,9 +181,7 @@ impl Groups {
         self.refuse_held(&layout, bucket).await?;
         let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
             // Another node may have changed it, and opened it again.
-            true => {
-                regrouped(state, bucket, separator.cloned()).map_err(|_| ChangeError::EpochChanged)
-            }
+            true => regrouped(state, bucket, wanted.clone()).map_err(|_| ChangeError::EpochChanged),
             false => Err(ChangeError::EpochChanged),
         });
         decided.await.map(drop).map_err(TopologyError::from)
@@ -174,6 +200,9 @@ impl Groups {
         layout: &Arc<Layout>,
         bucket: &Bucket,
     ) -> Result<(), TopologyError> {
+        if layout.state.features.exact(bucket).is_some() {
+            return self.refuse_keys(bucket).await;
+        }
         let asked = layout.peers.iter().map(|peer| async move {
             let held = self.ask(layout, peer, bucket).await;
             held.map_err(|()| peer.id.clone())
@@ -192,6 +221,23 @@ impl Groups {
         match held {
             None => Ok(()),
             Some(held) => Err(TopologyError::NotEmpty(self.not_empty(bucket, &held))),
+        }
+    }
+
+    /// Fails unless the group of an exact bucket confirms that no key has a value.
+    async fn refuse_keys(&self, bucket: &Bucket) -> Result<(), TopologyError> {
+        let request_id = RequestId::from_random(self.runtime.random.u128());
+        let terms =
+            Terms { level: None, sloppy: None, deadline: Instant::now() + ASK_TIMEOUT, request_id };
+        match self.exact.count_keys(bucket, &terms).await {
+            Ok(0) => Ok(()),
+            Ok(_) => Err(TopologyError::NotEmpty(format!(
+                "bucket {bucket} is not empty, so exact and group_by can't change until all of its keys are deleted"
+            ))),
+            Err(_) if !self.exact.has(bucket) => Err(TopologyError::EpochChanged),
+            Err(_) => Err(TopologyError::Silent(format!(
+                "bucket {bucket} has no leader that could confirm that it is empty; see `starling cluster status`"
+            ))),
         }
     }
 
@@ -224,7 +270,7 @@ impl Groups {
             let at = rfc3339(self.runtime.clock.wall_ms() + held.grace_left_ms);
             format!("until its deleted keys are purged, soon after {at}")
         };
-        format!("bucket {bucket} is not empty, so its group_by can't change {until}")
+        format!("bucket {bucket} is not empty, so exact and group_by can't change {until}")
     }
 }
 

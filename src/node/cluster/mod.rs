@@ -16,6 +16,7 @@ mod duplicate;
 mod epochs;
 mod formation;
 mod founders;
+mod founding;
 mod greeting;
 mod greeting_rounds;
 mod groups;
@@ -33,6 +34,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use crate::node::below::Below;
 use crate::node::disk::Disk;
+use crate::node::exact::Exact;
 use crate::node::layout::CurrentLayout;
 use crate::node::peers::{Learn, Peers};
 use crate::node::replica::Replica;
@@ -46,6 +48,7 @@ pub use self::access::Access;
 pub use self::behind::Restoration;
 pub use self::duplicate::Duplicate;
 pub use self::epochs::Epochs;
+pub use self::founding::GroupFounder;
 pub use self::greeting::Greetings;
 pub use self::greeting_rounds::Greeted;
 pub use self::groups::Groups;
@@ -115,12 +118,13 @@ pub struct Cluster {
     pub transitions: Arc<Transitions>,
     pub upgrades: Arc<Upgrades>,
     pub groups: Arc<Groups>,
+    pub founder: Arc<GroupFounder>,
     pub access: Arc<Access>,
     pub topology: Arc<Topology>,
 }
 
 impl Cluster {
-    pub fn new(below: &Below, transfer: &Arc<Transfer>) -> Self {
+    pub fn new(below: &Below, transfer: &Arc<Transfer>, exact: &Arc<Exact>) -> Self {
         let Below { runtime, layout, disk, peers, .. } = below;
         let greetings = Arc::new(Greetings::new(below));
         let epochs = Arc::new(Epochs::new(below, transfer));
@@ -155,7 +159,8 @@ impl Cluster {
         });
         let transitions = Arc::new(Transitions::new(below, &register));
         let upgrades = Arc::new(Upgrades::new(below, &register));
-        let groups = Arc::new(Groups::new(below, &register));
+        let founder = Arc::new(GroupFounder::new(below, &register, exact));
+        let groups = Arc::new(Groups::new(below, &register, exact, &founder));
         let access = Arc::new(Access::new(below, &register));
         let topology = Arc::new(Topology {
             runtime: Arc::clone(runtime),
@@ -179,6 +184,7 @@ impl Cluster {
             transitions,
             upgrades,
             groups,
+            founder,
             access,
             topology,
         }

@@ -2,6 +2,7 @@
 
 use crate::node::cluster::duplicate::Duplicate;
 use crate::node::disk::directory::DirectoryError;
+use crate::node::exact::ExactStoreError;
 use crate::node::transfer::roles::RolesError;
 use crate::protocol::cluster::formation::FormationError;
 use crate::protocol::cluster::renewal::RenewalError;
@@ -17,6 +18,9 @@ pub enum StartError {
     /// A write to the data directory failed.
     #[error("the data directory can't be written: {0}")]
     Write(#[from] CommitError),
+    /// The seats in the groups of exact buckets could not be read or changed.
+    #[error(transparent)]
+    Exact(#[from] ExactStoreError),
     /// The data directory belongs to another cluster.
     #[error(
         "the data directory belongs to cluster {mine}, and {node} to cluster {theirs}; set data_dir \

@@ -112,11 +112,10 @@ impl Topology {
         }
         // Reports what is wrong with the properties before the groups change.
         change_of(&layout.state, &bucket, patch.as_ref())?;
-        // Without properties of its own, a bucket has no groups either.
+        // Without properties of its own, a bucket has no groups either, and is not exact.
         let group_by = patch.as_ref().map_or(Some(None), |patch| patch.group_by.clone());
-        if let Some(separator) = group_by {
-            self.groups.change(&bucket, separator).await?;
-        }
+        let is_exact = patch.as_ref().map_or(Some(false), BucketPatch::is_exact);
+        self.groups.change(&bucket, group_by, is_exact).await?;
         // The properties follow from the state that is decided on, so that two patches at the same time both count.
         let derive = |state: &ClusterState| {
             if patch.as_ref() == Some(&BucketPatch::default()) {
@@ -134,18 +133,18 @@ impl Topology {
             begun => (begun?, true),
         };
         // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
-        if changes.is_some() && patch.is_some() {
+        let was_exact = layout.state.features.exact(&bucket).is_some();
+        if (changes.is_some() && patch.is_some())
+            || is_exact.is_some_and(|is_exact| is_exact || was_exact)
+        {
             drop(self.access.confirm(&state).await);
         }
         let moves = state.transition.as_ref().filter(|t| is_changed && t.begun == state.epoch);
         // A bucket that moves gets its other properties once it has moved.
         let buckets = moves.map_or(&state.buckets, |transition| &transition.buckets);
         let settings = self.layout.settings_with(&bucket, buckets.get(&bucket));
-        let (n, separator) = (state.next_factor_of(&bucket), state.features.separator(&bucket));
-        let ttl = state.features.ttls().get(&bucket).copied();
-        let view = view_of(n.get(), settings, (ttl, separator));
-        let changes = state.features.feed(&bucket).is_some();
-        Ok((BucketView { changes, ..view }, moves.is_some()))
+        let n = state.next_factor_of(&bucket).get();
+        Ok((view_of(n, settings, &state.features, &bucket), moves.is_some()))
     }
 
     fn refuse_other_epoch(
@@ -302,6 +301,17 @@ fn change_of(
     }
     let own = patch.map(|patch| patched(present.cloned().unwrap_or_default(), patch, state));
     let own = own.transpose()?;
+    let is_exact =
+        patch.and_then(BucketPatch::is_exact).unwrap_or(state.features.exact(bucket).is_some());
+    if is_exact
+        && own.as_ref().is_some_and(|own| *own != BucketProperties { n: own.n, ..<_>::default() })
+    {
+        return Err(ChangeError::Properties(
+            "an exact bucket has no r, w, resolve or sloppy: it always uses a majority and never has siblings. Leave \
+             them out, or set them to null"
+                .into(),
+        ));
+    }
     let n = own.as_ref().and_then(|own| own.n).unwrap_or(state.replication_factor);
     if state.transition.is_some() && n != state.next_factor_of(bucket) {
         return Err(ChangeError::TransitionRunning);
@@ -311,7 +321,7 @@ fn change_of(
 
 /// Whether a patch names none of the properties that change only once a bucket has moved.
 fn keeps_own(patch: &BucketPatch) -> bool {
-    let BucketPatch { n, r, w, resolve, sloppy, changes: _, ttl: _, group_by: _ } = patch;
+    let BucketPatch { n, r, w, resolve, sloppy, changes: _, ttl: _, group_by: _, exact: _ } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()
 }
 

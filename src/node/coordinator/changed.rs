@@ -78,6 +78,7 @@ impl Coordinator {
                 lengths: BodyLengths::default(),
                 expires_ms: record.expires_ms(policy),
                 set: EtagSet(record.etag_set()),
+                revision: None,
                 context,
             })),
         }

@@ -218,6 +218,7 @@ impl Coordinator {
             reached,
             epoch,
             share: None,
+            exact: None,
         })
     }
 }

@@ -60,12 +60,12 @@ impl Directory<'_> {
         self.write(MetaKey::Renewal, &Renewal { folder: None, ..renewal.clone() }).await
     }
 
-    /// Adds to a batch the removal of all that belongs to the old cluster. Records and hints stay.
+    /// Adds to a batch the removal of all that belongs to the old cluster. Records, hints and exact buckets stay.
     async fn forget_cluster(self, batch: &mut Batch) -> Result<(), DirectoryError> {
         for (key, _) in self.all(Space::Meta).await? {
             let stays = matches!(
                 MetaKey::from_bytes(&key),
-                Some(MetaKey::Format | MetaKey::Trees | MetaKey::Upgraded)
+                Some(MetaKey::Format | MetaKey::Trees | MetaKey::Upgraded | MetaKey::Seat(_))
             );
             if !stays {
                 batch.delete(Space::Meta, key);

@@ -167,9 +167,12 @@ impl CurrentLayout {
         if layout.stamp == *at { Ok(layout) } else { Err(Refusal::StaleEpoch) }
     }
 
-    /// Refuses to write in a bucket that is closed.
+    /// Refuses to write a record in a bucket that is closed or exact. A write may have begun before the bucket became exact.
     pub fn refuse_closed(&self, bucket: &Bucket) -> Result<(), Refusal> {
-        let is_closed = |layout: &Arc<Layout>| layout.state.features.is_closed(bucket);
+        let is_closed = |layout: &Arc<Layout>| {
+            let features = &layout.state.features;
+            features.is_closed(bucket) || features.exact(bucket).is_some()
+        };
         if self.get().as_ref().is_some_and(is_closed) { Err(Refusal::Closed) } else { Ok(()) }
     }
 

@@ -36,6 +36,8 @@ pub struct ListedKey {
     pub set: EtagSet,
     /// The sealed context token.
     pub context: String,
+    /// In an exact bucket: the revision of its last write.
+    pub revision: Option<u64>,
 }
 
 /// A page of a list.
@@ -45,6 +47,8 @@ pub struct ListAnswer {
     pub keys: Vec<ListedKey>,
     /// Whether the keys of all pages are in the order of their bytes.
     pub is_sorted: bool,
+    /// One member of an exact bucket was read without asking the others.
+    pub is_stale: bool,
     /// The cursor of the next page; `None`: this is the last one.
     pub next: Option<String>,
     /// The memory reserved for the values while they are held.

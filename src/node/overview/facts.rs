@@ -257,6 +257,7 @@ impl Overview {
             silent: self.silent(look, &starting),
             starting,
             wrong_clocks: look.wrong_clocks(),
+            exact: look.statuses().flat_map(|(_, status)| status.exact.clone()).collect(),
             slow_disks: look.slow_disks(),
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
         }

@@ -23,6 +23,7 @@ use self::copies::{Counted, Lacking};
 use crate::node::below::Below;
 use crate::node::cluster::Topology;
 use crate::node::disk::Disk;
+use crate::node::exact::Exact;
 use crate::node::layout::{CurrentLayout, Layout, Peer};
 use crate::node::peers::Peers;
 use crate::node::repair::Repair;
@@ -48,6 +49,7 @@ pub struct Overview {
     repair: Arc<Repair>,
     transfer: Arc<Transfer>,
     topology: Arc<Topology>,
+    exact: Arc<Exact>,
     /// In ms since 1970.
     started_ms: u64,
     begun: Instant,
@@ -86,6 +88,7 @@ impl Overview {
         repair: &Arc<Repair>,
         transfer: &Arc<Transfer>,
         topology: &Arc<Topology>,
+        exact: &Arc<Exact>,
     ) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         Self {
@@ -100,6 +103,7 @@ impl Overview {
             repair: Arc::clone(repair),
             transfer: Arc::clone(transfer),
             topology: Arc::clone(topology),
+            exact: Arc::clone(exact),
             runtime,
             layout,
             disk,

@@ -78,6 +78,7 @@ impl Overview {
             now_ms: None,
             sync_ms: statistics.usual_sync.as_millis() as u64,
             starting: None,
+            exact: self.exact.troubles(layout),
         }
     }
 }

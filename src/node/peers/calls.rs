@@ -145,7 +145,7 @@ impl PeerFailure {
 
 impl Request {
     /// The metric's label, and which lane it takes.
-    pub const fn kind(&self) -> (&'static str, Lane) {
+    pub fn kind(&self) -> (&'static str, Lane) {
         match self {
             Self::Read { .. } => ("read", Lane::Data),
             Self::Merge { .. } => ("merge", Lane::Data),
@@ -190,6 +190,7 @@ impl Request {
             Self::Greet(_) => ("hello", Lane::Control),
             Self::PurgeNumbers => ("purge-numbers", Lane::Control),
             Self::Survey(_) => ("survey", Lane::Control),
+            Self::Exact(request) => request.ask.kind(),
         }
     }
 }

@@ -50,6 +50,11 @@ impl Doubts {
         Self { runtime, layout, disk, replica, ranges, are_open: AtomicBool::new(false) }
     }
 
+    /// The doubtful ranges.
+    pub fn ranges(&self) -> &[Doubtful] {
+        &self.ranges
+    }
+
     /// Whether nothing is doubtful.
     pub fn are_none(&self) -> bool {
         self.ranges.is_empty()
@@ -115,6 +120,7 @@ impl Doubts {
                 }
                 Space::Meta | Space::Trees | Space::Deletes => {}
                 Space::Changes => self.replica.empty_feeds(&layout).await?,
+                // The members of exact buckets retire by themselves.
                 Space::Exact | Space::Log => {}
             }
         }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use crate::protocol::causality::{Context, Dot, TokenRoom};
 use crate::protocol::cluster::StateStamp;
+use crate::protocol::exact::LogLimit;
 use crate::protocol::listing::ListSteps;
+use crate::storage::ScanLimit;
 use crate::types::{KeyPath, NodeId, RequestId};
 
 /// A mistake that the simulator must find; each breaks a rule of the design in one place.
@@ -116,6 +118,24 @@ pub enum PlantedBug {
     AddressNotFollowed,
     /// A peer confirms a clean stop by what it has read from its disk.
     StopConfirmedFromDisk,
+    /// An exact bucket keeps no receipt of a request that it has refused.
+    RefusalForgotten,
+    /// The leader of an exact bucket responds to reads without making sure of its majority.
+    LeaderReadsAlone,
+    /// A restored copy of a directory keeps its member ids.
+    MemberIdKept,
+    /// A coordinator that asks the next member of a group gives up its call to the first.
+    FirstCallGivenUp,
+    /// A former member deletes its copy as soon as one member knows of the change.
+    LeftOnTheLeadersWord,
+    /// A group removes its old voter before the new one has caught up.
+    OldMemberRemovedFirst,
+    /// A group purges its log although a new member still needs it.
+    LogPurgedByLength,
+    /// Each member of a group judges expiry by its own clock.
+    ExpiryByOwnClock,
+    /// The leader of a group does not hand over when its disk hangs.
+    StuckLeaderStays,
 }
 
 impl PlantedBug {
@@ -138,6 +158,19 @@ impl PlantedBug {
         Self::LostEntryCountsAsOld,
         Self::WaitAtFirstReplica,
         Self::WaitForNextChange,
+    ];
+
+    /// The bugs that only runs of an exact bucket meet.
+    pub const OF_EXACT_BUCKETS: [Self; 9] = [
+        Self::RefusalForgotten,
+        Self::LeaderReadsAlone,
+        Self::MemberIdKept,
+        Self::FirstCallGivenUp,
+        Self::LeftOnTheLeadersWord,
+        Self::OldMemberRemovedFirst,
+        Self::LogPurgedByLength,
+        Self::ExpiryByOwnClock,
+        Self::StuckLeaderStays,
     ];
 
     /// All others.
@@ -237,7 +270,8 @@ pub struct Instruments {
     /// Context tokens name what they must, and no other superseded version.
     #[cfg(any(test, feature = "sim"))]
     pub has_least_tokens: bool,
-    /// Lists read few records at once, and skip short runs of deleted keys.
+    /// Lists read few records at once, and skip short runs of deleted keys. Exact buckets keep short logs, and are copied
+    /// in small pages.
     #[cfg(any(test, feature = "sim"))]
     pub has_short_lists: bool,
     /// Buckets that list their changes keep deletions only for `gc_grace`.
@@ -349,6 +383,26 @@ impl Instruments {
     #[cfg(not(any(test, feature = "sim")))]
     pub(in crate::node) fn list_steps(&self) -> ListSteps {
         ListSteps::default()
+    }
+
+    #[cfg(any(test, feature = "sim"))]
+    const fn is_short(&self) -> bool {
+        self.has_short_lists
+    }
+
+    #[cfg(not(any(test, feature = "sim")))]
+    const fn is_short(&self) -> bool {
+        false
+    }
+
+    /// How much of its applied log a member of a group keeps.
+    pub(in crate::node) const fn log_limit(&self) -> LogLimit {
+        LogLimit { entries: if self.is_short() { 8 } else { 200_000 }, bytes: 64 << 20 }
+    }
+
+    /// How much of an exact bucket is copied at once.
+    pub(in crate::node) const fn copy_page(&self) -> ScanLimit {
+        ScanLimit { entries: if self.is_short() { 4 } else { 8_192 }, bytes: 1 << 20 }
     }
 
     /// A write was minted.

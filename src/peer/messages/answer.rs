@@ -12,8 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Abilities, Candidate, Carried, GreetingAnswer, HelloAnswer, Holdings, Minted, Newcomer, Packed,
-    Page, Progress, PurgeNumbers, Refusal, Reply, Status,
+    Abilities, Candidate, Carried, ExactAnswer, GreetingAnswer, HelloAnswer, Holdings, Minted,
+    Newcomer, Packed, Page, Progress, PurgeNumbers, Refusal, Reply, Status,
 };
 
 /// What a node answers.
@@ -114,6 +114,8 @@ pub enum Answer {
     Changes(Box<super::ChangesAnswer>),
     /// To [`Request::Census`](super::Request::Census). Since version 13.
     Census(Vec<(crate::types::Bucket, super::BucketCount)>),
+    /// To [`Request::Exact`](super::Request::Exact). Since version 13.
+    Exact(Box<ExactAnswer>),
 }
 
 /// A node's keys in some leaves of a vnode.

@@ -66,6 +66,7 @@ impl Request {
             | Self::Changes(_)
             | Self::Holdings { .. }
             | Self::Turn { .. }
+            | Self::Exact(_)
             | Self::Status => Asker::Member,
         }
     }

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
+use super::{ExactTrouble, Refusal};
 use crate::protocol::tagged::Tagged;
-use crate::types::{NodeId, PartitionId, VnodeId};
+use crate::types::{Bucket, NodeId, PartitionId, VnodeId};
 
 /// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,6 +60,8 @@ pub struct Status {
     pub sync_ms: u64,
     /// Set while the node does not serve yet. All other fields are then empty.
     pub starting: Option<StartStage>,
+    /// The exact buckets in which its part is unfinished.
+    pub exact: Vec<(Bucket, ExactTrouble)>,
 }
 
 /// How far a node is that runs and does not serve yet.
@@ -204,6 +206,7 @@ impl From<Tagged> for Status {
             now_ms: fields.get(30),
             sync_ms: fields.get(31).unwrap_or_default(),
             starting: fields.get(32),
+            exact: fields.get(50).unwrap_or_default(),
         }
     }
 }
@@ -245,6 +248,9 @@ impl From<Status> for Tagged {
         fields.set(31, &status.sync_ms);
         if let Some(stage) = &status.starting {
             fields.set(32, stage);
+        }
+        if !status.exact.is_empty() {
+            fields.set(50, &status.exact);
         }
         fields
     }

@@ -119,7 +119,7 @@ impl Versioned for Request {
             | Self::Holdings { .. }
             | Self::Turn { .. }
             | Self::Status => 12,
-            Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
+            Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) | Self::Exact(_) => 13,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -137,6 +137,7 @@ impl Versioned for Request {
             + match self {
                 Self::Merge { record, .. } | Self::Hint { record, .. } => record.record.len(),
                 Self::Batch(requests) => requests.iter().map(Packed::length).sum(),
+                Self::Exact(request) => request.ask.value_bytes(),
                 other => other
                     .forwarded()
                     .and_then(|write| write.mutation.content.value())
@@ -174,7 +175,12 @@ impl Versioned for Reply {
                 | Answer::Status(_),
             )
             | Err(Refusal::LateByClock(_) | Refusal::Closed | Refusal::Stranger) => 12,
-            Ok(Answer::Greeted(_) | Answer::PurgeNumbers(_) | Answer::Newcomer(_))
+            Ok(
+                Answer::Greeted(_)
+                | Answer::PurgeNumbers(_)
+                | Answer::Newcomer(_)
+                | Answer::Exact(_),
+            )
             | Err(Refusal::OtherStart) => 13,
             Ok(Answer::Changes(_)) => 13,
             Ok(Answer::State(state)) => state.since(),

@@ -27,6 +27,12 @@ impl BodyLengths {
     }
 }
 
+impl FromIterator<(Dot, u64)> for BodyLengths {
+    fn from_iter<I: IntoIterator<Item = (Dot, u64)>>(lengths: I) -> Self {
+        Self(lengths.into_iter().collect())
+    }
+}
+
 impl Record {
     /// The same record with empty bodies, and how long they are. Its versions keep their checksums,
     /// so it is compared and merged like the whole one; it must never be stored.

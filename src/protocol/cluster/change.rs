@@ -88,8 +88,8 @@ pub enum ChangeError {
          /v1/cluster is empty"
     )]
     StillDroppingTable(ReplicationFactor),
-    /// Another change of the bucket's groups is under way.
-    #[error("the group_by of bucket {0} is being changed; try again in a moment")]
+    /// Another change of the bucket's arrangement is under way.
+    #[error("group_by or exact of bucket {0} is being changed; try again in a moment")]
     Closed(Bucket),
     /// A name that the cluster does not have.
     #[error("the cluster has no node {0}")]

@@ -10,6 +10,7 @@ use super::feeds::FEEDS;
 use super::tokens::{TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
 use crate::protocol::changes::FeedId;
+use crate::protocol::exact::ExactGroup;
 use crate::protocol::tagged::Tagged;
 use crate::types::{ACCESS_SINCE, Bucket, FeatureLevel, Separator, Ttl};
 
@@ -25,6 +26,9 @@ const TTLS: u32 = 3;
 /// The number of the field with the buckets that take no writes now.
 const CLOSED: u32 = 4;
 
+/// The number of the field with the groups of exact buckets.
+const EXACT: u32 = 20;
+
 /// Tagged fields of the cluster state. At feature level 0 there are none, and the state is as release
 /// 0.1.0 knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +39,7 @@ pub struct Features {
     pub(super) feeds: BTreeMap<Bucket, FeedId>,
     separators: BTreeMap<Bucket, Separator>,
     closed: BTreeSet<Bucket>,
+    exact: BTreeMap<Bucket, ExactGroup>,
     pub(super) tokens: Arc<Tokens>,
 }
 
@@ -44,6 +49,7 @@ impl From<Tagged> for Features {
             feeds: fields.get(FEEDS).unwrap_or_default(),
             separators: fields.get(SEPARATORS).unwrap_or_default(),
             closed: fields.get(CLOSED).unwrap_or_default(),
+            exact: fields.get(EXACT).unwrap_or_default(),
             tokens: fields.get(TOKENS).unwrap_or_default(),
             fields,
         }
@@ -85,6 +91,24 @@ impl Features {
     /// The buckets that have groups.
     pub fn grouped(&self) -> impl Iterator<Item = &Bucket> {
         self.separators.keys()
+    }
+
+    /// The group of a bucket, if the bucket is exact.
+    pub fn exact(&self, bucket: &Bucket) -> Option<&ExactGroup> {
+        self.exact.get(bucket)
+    }
+
+    /// All exact buckets, with their groups.
+    pub fn exact_buckets(&self) -> impl Iterator<Item = (&Bucket, &ExactGroup)> {
+        self.exact.iter()
+    }
+
+    pub(super) fn set_exact(&mut self, bucket: &Bucket, group: Option<ExactGroup>) {
+        match group {
+            Some(group) => drop(self.exact.insert(bucket.clone(), group)),
+            None => drop(self.exact.remove(bucket)),
+        }
+        self.fields.set(EXACT, &self.exact);
     }
 
     /// The buckets that take no writes now.

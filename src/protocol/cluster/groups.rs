@@ -1,15 +1,48 @@
-//! Buckets whose keys lie together in groups: the group chooses the partition of a key.
+//! Buckets whose keys lie together: in groups, each of which chooses its partition, or all of them in an exact bucket.
 //!
 //! That can only change while nobody holds a key of the bucket. So it takes two epochs. In the first one the bucket is
 //! *closed*: it takes no writes, and every node confirms that it holds nothing of it. The second one has the change.
 //! If it were enough to ask first and change then, what is written in between would be looked for in the wrong place.
 
 use super::{ChangeError, ClusterState};
+use crate::protocol::exact::ExactGroup;
 use crate::protocol::ring;
-use crate::types::{Bucket, KeyPath, PartitionId, Separator, Token};
+use crate::types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
 
-/// Where a key lies on the ring: where its group lies, if it has one.
+/// How the keys of a bucket lie on the ring.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Arrangement {
+    /// What ends the group of a key.
+    pub separator: Option<Separator>,
+    /// All keys lie in one partition, and share one history.
+    pub is_exact: bool,
+}
+
+impl Arrangement {
+    /// That of a bucket in a state.
+    pub fn of(state: &ClusterState, bucket: &Bucket) -> Self {
+        let separator = state.features.separator(bucket).cloned();
+        Self { separator, is_exact: state.features.exact(bucket).is_some() }
+    }
+}
+
+/// The partition whose replicas hold an exact bucket.
+pub fn partition_of_exact(state: &ClusterState, bucket: &Bucket) -> PartitionId {
+    state.partitions.partition_of(ring::token_of_key(bucket, &[]))
+}
+
+/// The state in which an exact bucket has this group.
+pub fn with_group(state: &ClusterState, bucket: &Bucket, group: ExactGroup) -> ClusterState {
+    let mut next = state.next();
+    next.features.set_exact(bucket, Some(group));
+    next
+}
+
+/// Where a key lies on the ring: where its group or its exact bucket lies, if it has one.
 pub fn token_of(state: &ClusterState, path: &KeyPath) -> Token {
+    if state.features.exact(&path.bucket).is_some() {
+        return ring::token_of_key(&path.bucket, &[]);
+    }
     let separator = state.features.separator(&path.bucket);
     match separator.and_then(|separator| separator.group_of(path.key.as_bytes())) {
         Some(group) => ring::token_of_key(&path.bucket, group),
@@ -49,7 +82,7 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
     if next.features.open(bucket) { Ok(next) } else { Err(ChangeError::Nothing) }
 }
 
-/// The state in which a closed bucket has other groups, or none, and takes writes again. All nodes have to have confirmed
+/// The state in which a closed bucket has another arrangement, and takes writes again. All nodes have to have confirmed
 /// in this very state that they hold nothing of it.
 ///
 /// # Errors
@@ -57,10 +90,18 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
 pub fn regrouped(
     state: &ClusterState,
     bucket: &Bucket,
-    separator: Option<Separator>,
+    Arrangement { separator, is_exact }: Arrangement,
 ) -> Result<ClusterState, ChangeError> {
     let mut next = opened(state, bucket)?;
     next.features.group(bucket, separator);
+    if is_exact != state.features.exact(bucket).is_some() {
+        // No other state of any cluster has this hash, so no other group has this id.
+        let id = GroupId::new(state.stamp().hash);
+        next.features.set_exact(
+            bucket,
+            is_exact.then_some(ExactGroup { id, generation: 0, founding: None }),
+        );
+    }
     Ok(next)
 }
 
@@ -78,7 +119,7 @@ mod tests {
             let key = Key::new(key.as_bytes().to_vec()).expect("valid");
             KeyPath { bucket: bucket.clone(), key }
         };
-        let slash = Separator::new("/").ok();
+        let slash = Arrangement { separator: Separator::new("/").ok(), is_exact: false };
         let state = raised(&formed(), FeatureLevel::new(1)).expect("higher");
         assert_eq!(regrouped(&state, &bucket, slash.clone()), Err(ChangeError::Nothing));
         let shut = closed(&state, &bucket).expect("it was open");

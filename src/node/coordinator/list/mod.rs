@@ -187,7 +187,7 @@ impl Coordinator {
         };
         let next = paging.at.clone().map(seal);
         let Paging { keys, is_sorted, shares, .. } = paging;
-        Ok(ListAnswer { keys, is_sorted, next, shares })
+        Ok(ListAnswer { keys, is_sorted, is_stale: false, next, shares })
     }
 
     /// Whether nodes are in the cluster that don't know of lists.
@@ -250,7 +250,7 @@ impl Coordinator {
         let cover = token_cover_for_get(&record, self.runtime.instruments.token_room());
         let context = ContextToken::seal(&cover, &path, self.layout.token_key_of(layout));
         let set = EtagSet(record.etag_set());
-        Some(ListedKey { key: path.key, shown, lengths, expires_ms, set, context })
+        Some(ListedKey { key: path.key, shown, lengths, expires_ms, set, context, revision: None })
     }
 }
 

@@ -193,6 +193,7 @@ impl WriteGroup {
                 epoch: self.layout.state.epoch,
                 is_replay: false,
                 expires_ms: Some(expires_ms).filter(|expires_ms| *expires_ms > 0),
+                revision: None,
             }),
             Err(Refusal::StoreFailed) => {
                 let (maybe_applied, context) = (true, Some(context));

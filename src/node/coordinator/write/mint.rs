@@ -21,9 +21,7 @@ use crate::protocol::causality::{
     Context, ContextToken, Dot, Liveness, New, Origin, Record, Summary, Version,
     token_cover_for_get,
 };
-use crate::protocol::operation::{
-    Condition, EtagSet, OperationError, Reached, ReplicaOutcome, Seen,
-};
+use crate::protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
 use crate::types::{Lifespan, NodeId, VnodeId};
 
 /// How many times a write holds the record's bytes until replicas have taken them: as read, as stored, in the store's
@@ -297,13 +295,7 @@ impl WriteEdit<'_> {
         let versions = known.at(self.now_ms);
         let policy = coordinator.layout.bucket_settings(layout, &path.bucket).resolve;
         let (is_live, set) = (versions.shows_value(policy), EtagSet(versions.etag_set()));
-        let holds = |condition: &Condition| match condition {
-            Condition::NothingLive => !is_live,
-            Condition::SomethingLive => is_live,
-            Condition::SetIsOneOf(sets) => sets.contains(&set),
-            Condition::SetIsNoneOf(sets) => !sets.contains(&set),
-        };
-        if conditions.iter().all(holds) {
+        if conditions.iter().all(|condition| condition.holds(is_live, set)) {
             return Ok(());
         }
         let (set, (context, reached)) =

@@ -334,6 +334,7 @@ impl<'a> SendRound<'a> {
             epoch: layout.state.epoch,
             is_replay: false,
             expires_ms: record.expires_ms(policy),
+            revision: None,
         })
     }
 

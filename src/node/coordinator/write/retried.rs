@@ -82,6 +82,7 @@ impl WriteGroup {
             epoch: self.layout.state.epoch,
             is_replay: true,
             expires_ms: record.version(receipt.dot).and_then(Version::expires_ms),
+            revision: None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! What a verdict is made of.
 
-use crate::peer::messages::StartStage;
-use crate::types::{NodeId, TokenId};
+use crate::peer::messages::{ExactTrouble, StartStage};
+use crate::types::{Bucket, NodeId, TokenId};
 
 /// The cluster as one node knows it. What is empty, or `None`, is not the case.
 #[derive(Clone, Debug, Default)]
@@ -68,6 +68,8 @@ pub struct Facts {
     pub wrong_clocks: Vec<(NodeId, i64)>,
     /// Nodes whose disks are slow, and how long a sync takes, in ms.
     pub slow_disks: Vec<(NodeId, u64)>,
+    /// What the nodes say is unfinished in exact buckets.
+    pub exact: Vec<(Bucket, ExactTrouble)>,
     /// Tokens that expire soon.
     pub expiring_tokens: Vec<ExpiringToken>,
 }

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod changes;
+mod exact;
 mod facts;
 mod losses;
 mod machines;
@@ -49,6 +50,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     losses::no_quorum,
     losses::writes_blocked,
     losses::disks_full,
+    exact::lost,
     losses::damaged_keys,
     losses::alarm,
     troubles::writes_refused,
@@ -63,6 +65,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     machines::wrong_clock,
     machines::slow_disk,
     changes::running,
+    exact::unsettled,
     troubles::too_few_nodes,
     troubles::not_compared,
     certificates::expires,

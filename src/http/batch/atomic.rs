@@ -1,0 +1,137 @@
+//! A batch with `"atomic": true`: all of its operations take effect at one moment, or none does.
+
+use http::HeaderValue;
+
+use super::operation::{EndedOperation, OperationOutcome, Requested, Wanted, expected_by, path};
+use super::request::Operation;
+use super::results::Results;
+use crate::api::batch::at_index;
+use crate::http::answer::Answer;
+use crate::http::app::{App, Call};
+use crate::http::error::{Code, Failure};
+use crate::http::preconditions::{self, Both};
+use crate::http::usage::{self, BegunWrite};
+use crate::http::{headers, kv};
+use crate::node::operation::{Atomic, AtomicAnswer, AtomicOperation, AtomicResult};
+
+/// Carries out an atomic batch, whose body has these bytes.
+///
+/// # Errors
+/// `precondition-failed` with the result of each operation, `not-exact`, and those of a write. The error of a single
+/// operation is that of the whole batch.
+pub async fn run(
+    app: &App,
+    call: &Call<'_>,
+    requested: &Requested<'_>,
+    operations: &[Operation<'_>],
+    body: &[u8],
+) -> Result<Answer, Failure> {
+    let mut results = Results::new(app, call, operations.len());
+    let Some(first) = operations.first() else { return results.into_answer() };
+    let (mut prepared, mut begun) = (Vec::new(), Vec::new());
+    for (index, operation) in operations.iter().enumerate() {
+        let with_place = |failure: Failure| {
+            let detail =
+                format!("nothing of the batch was done: {}", at_index(index, &failure.detail()));
+            failure.with_detail(detail)
+        };
+        prepared.push(prepare(requested, first, operation).map_err(with_place)?);
+    }
+    let (expected, prepared): (Vec<Both<'_>>, Vec<AtomicOperation>) = prepared.into_iter().unzip();
+    let intent = kv::intent_of_batch(&call.head.headers, body)?;
+    for operation in &prepared {
+        begun.push(match operation {
+            AtomicOperation::Write(write) => Some(BegunWrite::new(app, call, write)),
+            _ => None,
+        });
+    }
+    let atomic = Atomic {
+        bucket: path(first)?.bucket,
+        operations: prepared,
+        intent,
+        terms: requested.atomic_terms(),
+    };
+    let AtomicAnswer { is_done, is_replay, results: outcomes } =
+        match app.service.atomic(atomic).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                begun.into_iter().flatten().for_each(|write| write.end(Err(&error)));
+                return Err(error.into());
+            }
+        };
+    let mut refusals = Vec::new();
+    for (((operation, expected), begun), outcome) in
+        operations.iter().zip(expected).zip(begun).zip(outcomes)
+    {
+        match report(app, operation, begun, outcome) {
+            Ok(outcome) => {
+                results.add(EndedOperation { operation, expected, outcome: Ok(outcome) })
+            }
+            Err(failure) => {
+                refusals.push(preconditions::explain_tags(failure, expected.0.as_ref()))
+            }
+        }
+    }
+    let replayed = HeaderValue::from_static(if is_replay { "true" } else { "false" });
+    if !is_done {
+        let detail =
+            "a condition does not hold, so nothing of the batch was done; results says which";
+        let failure = Failure::new(Code::PreconditionFailed, detail).with_results(refusals);
+        return Err(if is_replay {
+            failure.with(headers::REPLAYED.clone(), replayed)
+        } else {
+            failure
+        });
+    }
+    let mut answer = results.into_answer()?;
+    answer.headers_mut().extend(intent.map(|_| (headers::REPLAYED.clone(), replayed)));
+    Ok(answer)
+}
+
+fn prepare<'a>(
+    requested: &Requested<'_>,
+    first: &Operation<'_>,
+    operation: &'a Operation<'a>,
+) -> Result<(Both<'a>, AtomicOperation), Failure> {
+    if operation.said.bucket != first.said.bucket {
+        let detail = "all operations of an atomic batch have to be in one exact bucket";
+        return Err(Failure::new(Code::NotExact, detail));
+    }
+    if operation.said.idempotency_key.is_some() {
+        let detail = "an atomic batch has one Idempotency-Key; send it as a header";
+        return Err(Failure::new(Code::InvalidRequest, detail));
+    }
+    let expected = expected_by(operation)?;
+    let prepared = match requested.wanted(operation, &expected)? {
+        Wanted::Read(get) => {
+            AtomicOperation::Read(get.path.key, preconditions::for_write(&expected))
+        }
+        Wanted::Write(write) => AtomicOperation::Write(write),
+    };
+    Ok((expected, prepared))
+}
+
+/// Reports an operation to the counts and the audit log, and returns its outcome.
+fn report(
+    app: &App,
+    operation: &Operation<'_>,
+    begun: Option<BegunWrite<'_>>,
+    result: AtomicResult,
+) -> Result<OperationOutcome, Failure> {
+    let failure = match result {
+        AtomicResult::Read(read) => {
+            usage::note_read(app, &path(operation)?, Some(&read));
+            return Ok(OperationOutcome::Read(*read));
+        }
+        AtomicResult::Wrote(wrote) => {
+            begun.into_iter().for_each(|write| write.end(Ok(&wrote)));
+            return Ok(OperationOutcome::Wrote(wrote));
+        }
+        AtomicResult::Refused { error, .. } => error.into(),
+        AtomicResult::NotApplied => {
+            Failure::new(Code::NotApplied, "the condition of another operation does not hold")
+        }
+    };
+    begun.into_iter().for_each(|write| write.fail(failure.code()));
+    Err(failure)
+}

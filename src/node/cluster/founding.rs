@@ -1,0 +1,100 @@
+//! Decides the founders of the groups of exact buckets: of a new group, and of one that has lost its majority for good
+//! (`protocol/exact/survey.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::Register;
+use crate::node::below::Below;
+use crate::node::exact::Exact;
+use crate::node::layout::CurrentLayout;
+use crate::node::runtime::Runtime;
+use crate::node::runtime::runner::{Recurring, Report, Stand};
+use crate::peer::messages::ExactTrouble;
+use crate::protocol::cluster::ChangeError;
+use crate::protocol::cluster::groups::with_group;
+use crate::protocol::exact::{ExactGroup, GroupHealth};
+use crate::types::Bucket;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// See the module's head.
+pub struct GroupFounder {
+    runtime: Arc<Runtime>,
+    layout: Arc<CurrentLayout>,
+    register: Arc<Register>,
+    exact: Arc<Exact>,
+}
+
+struct FoundingRounds(Arc<GroupFounder>);
+
+impl Recurring for FoundingRounds {
+    const NAME: &'static str = "exact-founding";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        sleep(LOOK_EVERY).await;
+    }
+
+    async fn round(&mut self, _report: &Report) -> Stand {
+        let founder = &self.0;
+        let layout = founder.layout.get().expect("only a serving node goes on");
+        let mut troubles = founder.exact.troubles(&layout);
+        troubles.retain(|(_, it)| matches!(it, ExactTrouble::NoLeader | ExactTrouble::Lost));
+        join_all(troubles.iter().map(|(bucket, _)| founder.found(bucket, false))).await;
+        Stand::Done
+    }
+}
+
+impl GroupFounder {
+    pub fn new(below: &Below, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
+        let Below { runtime, layout, .. } = below.clone();
+        Self { runtime, layout, register: Arc::clone(register), exact: Arc::clone(exact) }
+    }
+
+    /// Founds groups as they need it, until the node stops.
+    pub fn start(self: &Arc<Self>) {
+        self.runtime.run(FoundingRounds(Arc::clone(self)));
+    }
+
+    /// Founds all groups again that wait for an operator to accept a loss. Returns how many there were.
+    pub async fn accept_loss(&self) -> u64 {
+        let Some(layout) = self.layout.get() else { return 0 };
+        let mut count = 0;
+        for (bucket, _) in layout.state.features.exact_buckets() {
+            count += u64::from(self.found(bucket, true).await);
+        }
+        count
+    }
+
+    /// Founds a bucket's group if it has no founders, or no majority. Returns whether it has ended a generation.
+    pub(super) async fn found(&self, bucket: &Bucket, accepts_loss: bool) -> bool {
+        let mut has_ended = false;
+        while let Ok(layout) = self.layout.serving()
+            && let Some(survey) = self.exact.survey(&layout, bucket).await
+        {
+            let next = match (survey.founding(), survey.health()) {
+                (Some(founding), _) => ExactGroup { founding: Some(founding), ..survey.group },
+                (None, GroupHealth::Lost) => survey.group.ended(),
+                (None, GroupHealth::LostWithWrites) if accepts_loss => survey.group.ended(),
+                (None, _) => break,
+            };
+            // The survey speaks of this state alone.
+            let proposed = self.register.propose(|state| match state.stamp() == layout.stamp {
+                true => Ok(with_group(state, bucket, next.clone())),
+                false => Err(ChangeError::EpochChanged),
+            });
+            let is_decided = proposed.await.is_ok();
+            if is_decided && next.founding.is_none() {
+                tracing::warn!(%bucket, "an exact bucket has lost its majority, and goes on from the latest copy");
+                has_ended = true;
+            } else if is_decided || !self.layout.is_past(&layout.stamp) {
+                break;
+            }
+        }
+        has_ended
+    }
+}

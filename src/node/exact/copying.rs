@@ -1,0 +1,160 @@
+//! Copies the state of a group to a member that the log can't bring up to date.
+//!
+//! The receiver reads a snapshot of the leader's store page by page, into a second copy. Its present state and log stay
+//! until the copy is complete, so it can still vote, and a crash only makes the copy start again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::driver::RunningMember;
+use super::{Exact, lock, peer_with};
+use crate::peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
+use crate::protocol::exact::{MemberId, StateHead};
+use crate::storage::schema::CopyKeys;
+use crate::storage::{Batch, Snapshot, Space, Syncing};
+
+/// A receiver that makes no progress for this long no longer holds a snapshot or the log.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long a page has to arrive, unless it is large.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a page is asked for before the copy is given up.
+const TRIES: usize = 4;
+
+/// How long a receiver waits after a failure.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// What a member keeps for those that copy its state, or catch up after a copy.
+#[derive(Default)]
+pub(super) struct CopySources(BTreeMap<MemberId, CopySource>);
+
+struct CopySource {
+    /// With its number and its copy. `None` once the receiver has installed the state.
+    snapshot: Option<(u64, CopyKeys, Arc<dyn Snapshot>)>,
+    /// The receiver needs the entries behind this index.
+    index: u64,
+    progressed: Instant,
+}
+
+impl CopySources {
+    /// Forgets the receivers that have made no progress lately.
+    pub fn forget_idle(&mut self) {
+        self.0.retain(|_, source| source.progressed.elapsed() < PATIENCE);
+    }
+
+    /// The index behind which the log is still needed. `matched` tells how far a member has it.
+    pub fn needed_after(&mut self, matched: impl Fn(MemberId) -> u64) -> u64 {
+        for (id, source) in self.0.iter_mut().filter(|(id, source)| matched(**id) > source.index) {
+            *source =
+                CopySource { snapshot: None, index: matched(*id), progressed: Instant::now() };
+        }
+        self.0.values().map(|source| source.index).min().unwrap_or(u64::MAX)
+    }
+}
+
+impl Exact {
+    /// A page of this member's state for another member; `None` if the copy has to start again.
+    pub(super) async fn copy_page(
+        &self,
+        member: &RunningMember,
+        to: MemberId,
+        cursor: Option<CopyCursor>,
+    ) -> Option<ExactAnswer> {
+        if cursor.is_none() {
+            let mut sources = lock(&member.sources);
+            // While the view is held, its copy is not replaced. The store may be ahead of it, never behind.
+            let view = member.view.borrow();
+            let keys = CopyKeys { group: member.group, copy: view.copy? };
+            let snapshot =
+                Some((self.runtime.random.u64(), keys, self.disk.store.snapshot().ok()?));
+            let index = view.head.applied.index;
+            sources.0.insert(to, CopySource { snapshot, index, progressed: Instant::now() });
+        }
+        let (number, keys, snapshot) = {
+            let mut sources = lock(&member.sources);
+            let source = sources.0.get_mut(&to)?;
+            source.progressed = Instant::now();
+            source.snapshot.clone()?
+        };
+        let range = match cursor {
+            Some(cursor) if cursor.snapshot != number => return None,
+            Some(cursor) => keys.all().resume_at(keys.key(&[&cursor.row])),
+            None => keys.all(),
+        };
+        let limit = self.runtime.instruments.copy_page();
+        let page = snapshot.scan(Space::Exact, range, limit).await.ok()?;
+        let rows = page.entries.into_iter().map(|(key, row)| (CopyKeys::rest_of(&key), row));
+        let next =
+            page.next.map(|key| CopyCursor { snapshot: number, row: CopyKeys::rest_of(&key) });
+        Some(ExactAnswer::Rows(rows.collect(), next))
+    }
+
+    /// Copies another member's state into a spare copy, and returns its head. The next fsync makes it durable.
+    pub(super) async fn copy_state(
+        &self,
+        member: &RunningMember,
+        from: MemberId,
+        into: u32,
+    ) -> Option<StateHead> {
+        let (copy, begun) = (self.state_copy(member.group, into), Instant::now());
+        let copied = match self.copy_rows(member, from, copy.keys).await {
+            Some(()) => copy.head().await.ok().flatten(),
+            None => None,
+        };
+        match &copied {
+            Some(StateHead { keys, bytes, .. }) => {
+                let seconds = begun.elapsed().as_secs_f64();
+                tracing::info!(bucket = %member.bucket, keys, bytes, seconds, "copied an exact bucket");
+            }
+            None => sleep(RETRY_AFTER).await,
+        }
+        copied
+    }
+
+    async fn copy_rows(
+        &self,
+        member: &RunningMember,
+        from: MemberId,
+        keys: CopyKeys,
+    ) -> Option<()> {
+        let (mut cursor, mut batch) = (None, Batch::new());
+        // An earlier copy may have ended halfway.
+        keys.delete(&mut batch);
+        loop {
+            self.disk.refuse_writes().ok()?;
+            let ask = ExactAsk::Copy(member.id, cursor);
+            let ExactAnswer::Rows(rows, next) = self.fetch_page(member, from, ask).await? else {
+                return None;
+            };
+            rows.into_iter()
+                .for_each(|(row, value)| batch.put(Space::Exact, keys.key(&[&row]), value));
+            self.disk.commit(std::mem::take(&mut batch), Syncing::Later).await.ok()?;
+            if next.is_none() {
+                return Some(());
+            }
+            cursor = next;
+        }
+    }
+
+    async fn fetch_page(
+        &self,
+        member: &RunningMember,
+        from: MemberId,
+        ask: ExactAsk,
+    ) -> Option<ExactAnswer> {
+        for _ in 0..TRIES {
+            let layout = self.layout.get()?;
+            let peer = peer_with(&layout, from.disk())?;
+            let deadline = Instant::now() + self.runtime.time_for_records(PAGE_TIMEOUT);
+            match self.call(&layout, peer, &member.bucket, ask.clone(), deadline).await {
+                Ok(answer) => return Some(answer),
+                Err(_) => sleep(RETRY_AFTER).await,
+            }
+        }
+        None
+    }
+}

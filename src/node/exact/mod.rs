@@ -1,0 +1,115 @@
+//! Runs the groups of exact buckets. The decisions are in `protocol/exact/`.
+//!
+//! | file | does |
+//! |---|---|
+//! | `operations` | turns clients' requests into transactions and queries, and their results into responses |
+//! | `routing` | finds the leader, and asks the next member if it is silent |
+//! | `serving` | responds to other nodes, and to this one |
+//! | `driver` | runs one member: its log, its packets, and the applying of entries |
+//! | `copying` | sends a state to a member that the log can't bring up to date |
+//! | `seats` | keeps this node's ids, and starts, founds, retires and deletes its members |
+//! | `upkeep` | once a second: applies to groups, leaves groups, and removes what has expired |
+//! | `stored` | reads and changes a state on the disk |
+
+mod copying;
+mod driver;
+mod operations;
+mod routing;
+mod seats;
+mod serving;
+mod stored;
+mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use self::driver::RunningMember;
+use self::routing::GroupRoute;
+pub use self::stored::{ExactStoreError, StoredBucket};
+use crate::node::below::Below;
+use crate::node::disk::Disk;
+use crate::node::layout::{CurrentLayout, Layout, Peer, ReplicaSet};
+use crate::node::peers::Peers;
+use crate::node::replica::Replica;
+use crate::node::runtime::Runtime;
+use crate::protocol::cluster::groups::partition_of_exact;
+use crate::protocol::exact::{DiskTag, WantedMembers, WantedVoter};
+use crate::storage::ReadError;
+use crate::types::{Bucket, GroupId};
+
+/// See the module's head.
+pub struct Exact {
+    runtime: Arc<Runtime>,
+    layout: Arc<CurrentLayout>,
+    disk: Arc<Disk>,
+    replica: Arc<Replica>,
+    peers: Arc<Peers>,
+    /// Held while a seat is changed.
+    seating: tokio::sync::Mutex<()>,
+    /// The groups in which this node has a seat.
+    seated: Mutex<BTreeSet<GroupId>>,
+    /// The groups that wait for an operator to accept a loss, by the last survey.
+    lost: Mutex<BTreeSet<GroupId>>,
+    members: Mutex<BTreeMap<GroupId, Arc<RunningMember>>>,
+    routes: Mutex<BTreeMap<GroupId, GroupRoute>>,
+}
+
+impl Exact {
+    /// Finds the groups in which this node has a seat. No member runs yet.
+    pub async fn open(below: &Below) -> Result<Self, ReadError> {
+        let Below { runtime, layout, disk, replica, peers } = below.clone();
+        Ok(Self {
+            seated: Mutex::new(seats::groups_on(&*disk.store).await?),
+            runtime,
+            layout,
+            disk,
+            replica,
+            peers,
+            seating: tokio::sync::Mutex::default(),
+            lost: Mutex::default(),
+            members: Mutex::default(),
+            routes: Mutex::default(),
+        })
+    }
+
+    /// This node's data directory, as member ids name it.
+    fn own_disk(&self) -> DiskTag {
+        self.runtime.opened.identity.incarnation.into()
+    }
+
+    /// This node's member of the group that a bucket has in a layout, if one runs.
+    fn member(&self, layout: &Layout, bucket: &Bucket) -> Option<Arc<RunningMember>> {
+        let group = layout.state.features.exact(bucket)?;
+        let member = lock(&self.members).get(&group.id).cloned()?;
+        let is_running = member.view.borrow().end.is_none();
+        (member.generation == group.generation && is_running).then_some(member)
+    }
+}
+
+/// The replicas of the partition that an exact bucket's name falls into.
+fn holders(layout: &Layout, bucket: &Bucket) -> ReplicaSet {
+    layout.set_in(bucket, partition_of_exact(&layout.state, bucket))
+}
+
+/// Who should be in a bucket's group.
+fn wanted_members(layout: &Layout, bucket: &Bucket) -> WantedMembers {
+    let set = holders(layout, bucket);
+    let (present, next) = set.peers.split_at(usize::from(set.n()));
+    let voter = |peer: &Arc<Peer>| WantedVoter { disk: disk_of(peer), is_gone: peer.is_gone() };
+    let voters: Vec<WantedVoter> = present.iter().map(voter).collect();
+    let is_new = |disk: &DiskTag| voters.iter().all(|voter| voter.disk != *disk);
+    WantedMembers { learners: next.iter().map(disk_of).filter(is_new).collect(), voters }
+}
+
+fn disk_of(peer: &Arc<Peer>) -> DiskTag {
+    peer.incarnation.into()
+}
+
+/// The node with a data directory, if it may live.
+fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
+    layout.peers.iter().find(|peer| disk_of(peer) == disk)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,484 @@
+//! Clients' requests in exact buckets: from the node's API to transactions and queries, and back.
+
+use std::num::NonZeroU8;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep_until, timeout_at};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::routing::reached;
+use super::{Exact, disk_of, holders, peer_with};
+use crate::node::layout::{Layout, Peer};
+use crate::node::memory::{SMALL_BYTES, Share};
+use crate::node::operation::{
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, Get, GetAnswer,
+    List, ListAnswer, ListError, ListedKey, Terms, Write,
+};
+use crate::node::view::{
+    ExplainReplica, ExplainVersion, ExplainView, GroupMemberView, GroupView, MemberRole, rfc3339,
+};
+use crate::peer::messages::{ExactAnswer, ExactAsk, ExactPage, ExactQuery, QueriedKeys};
+use crate::protocol::causality::{
+    BodyLengths, Content, ContextToken, Intent, New, Shown, Version, VersionHead,
+};
+use crate::protocol::cluster::groups::token_of;
+use crate::protocol::exact::{
+    KeyAction, KeyHead, KeyOperation, KeyState, MemberId, Transaction, TransactionEnd,
+    TransactionOutcome,
+};
+use crate::protocol::listing::Cursor;
+use crate::protocol::operation::{
+    ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
+};
+use crate::types::{Bucket, GroupId, Key, KeyPath, Level, PartitionId};
+
+/// How soon a wait for changes asks all members again, after one of them has failed.
+const WAIT_AGAIN: Duration = Duration::from_millis(500);
+
+/// How long a call for changes stays open at a member. A stop of that node does not wait for it.
+const LONGEST_CALL: Duration = Duration::from_secs(30);
+
+/// One request in one exact bucket.
+struct BucketCall<'a> {
+    exact: &'a Exact,
+    layout: Arc<Layout>,
+    bucket: &'a Bucket,
+    group: GroupId,
+    terms: &'a Terms,
+    /// It is a read at the level `one`.
+    is_stale: bool,
+}
+
+impl Exact {
+    /// Whether a bucket is exact in the present cluster state.
+    pub fn has(&self, bucket: &Bucket) -> bool {
+        self.layout.get().is_some_and(|layout| layout.state.features.exact(bucket).is_some())
+    }
+
+    fn begin<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        terms: &'a Terms,
+        is_read: bool,
+    ) -> Result<BucketCall<'a>, OperationError> {
+        let layout = self.layout.serving()?;
+        let group = layout
+            .state
+            .features
+            .exact(bucket)
+            .ok_or_else(|| ExactFailure::NotExact(bucket.clone()))?
+            .id;
+        let is_one = |level| level == Level::One || level == Level::Count(NonZeroU8::MIN);
+        let is_stale = is_read && terms.level.is_some_and(is_one);
+        if terms.sloppy == Some(true)
+            || !(is_stale || terms.level.is_none_or(|it| it == Level::Quorum))
+        {
+            return Err(OperationError::Level(format!(
+                "bucket {bucket} is exact: writes use the level quorum, reads use quorum or one, and neither is sloppy"
+            )));
+        }
+        Ok(BucketCall { exact: self, layout, bucket, group, terms, is_stale })
+    }
+
+    /// Reads a key.
+    pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
+        let call = self.begin(&get.path.bucket, &get.terms, true)?;
+        let mut page =
+            call.query(QueriedKeys::One(get.path.key.clone()), 1, get.with_bodies).await?;
+        let mut state = page.keys.pop().map(|(_, state)| state).unwrap_or_default();
+        if call.has_expired(&state) {
+            state = KeyState { head: KeyHead { bytes: None, ..state.head }, value: None };
+        }
+        let (head, mut answer) = (state.head, call.found(&get.path.key, state));
+        answer.left_out_bytes = head.bytes.filter(|_| !get.with_bodies);
+        let name = head.dot(call.group).filter(|_| head.is_live()).map(|dot| dot.to_string());
+        match get.version.clone().filter(|asked| Some(asked) != name.as_ref()) {
+            Some(version) => {
+                let GetAnswer { context, reached, epoch, .. } = answer;
+                Err(OperationError::VersionNotFound { version, context, reached, epoch })
+            }
+            None => Ok(answer),
+        }
+    }
+
+    /// Writes or deletes a key.
+    pub async fn write(&self, write: Write) -> Result<WriteAnswer, OperationError> {
+        let answer = self.atomic(Atomic::of(AtomicOperation::Write, write)).await?;
+        match answer.results.into_iter().next() {
+            Some(AtomicResult::Wrote(wrote)) => Ok(wrote),
+            Some(AtomicResult::Refused { error, .. }) => Err(error),
+            _ => Err(OperationError::KeyReused),
+        }
+    }
+
+    /// Does operations at one moment, or none of them.
+    pub async fn atomic(&self, atomic: Atomic) -> Result<AtomicAnswer, OperationError> {
+        let Atomic { bucket, operations, intent, terms } = atomic;
+        let call = self.begin(&bucket, &terms, false)?;
+        let intent = intent.or_else(|| intent_of_one(&operations));
+        let operations: Vec<KeyOperation> =
+            operations.into_iter().map(|it| it.into_key_operation(call.group)).collect();
+        let is_read = |operation: &KeyOperation| matches!(operation.action, KeyAction::Get);
+        let keys: Vec<(Key, bool)> =
+            operations.iter().map(|it| (it.key.clone(), is_read(it))).collect();
+        let TransactionOutcome { end, is_replay, .. } = call.transact(operations, intent).await?;
+        let (is_done, results) = match end {
+            TransactionEnd::Done(states) if states.len() == keys.len() => {
+                let result = |((key, is_read), state): (&(Key, bool), KeyState)| match is_read {
+                    true => Some(AtomicResult::Read(Box::new(call.found(key, state)))),
+                    false => call.wrote(key, &state.head, is_replay).map(AtomicResult::Wrote),
+                };
+                let results = keys.iter().zip(states).map(result).collect::<Option<_>>();
+                (true, results.ok_or(OperationError::KeyReused)?)
+            }
+            TransactionEnd::Refused(refused) => {
+                let result = |(place, (key, _)): (u32, &(Key, bool))| match refused
+                    .iter()
+                    .find(|it| it.0 == place)
+                {
+                    Some((_, head)) => call.refused(key, head),
+                    None => AtomicResult::NotApplied,
+                };
+                (false, (0..).zip(&keys).map(result).collect())
+            }
+            TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
+            TransactionEnd::Done(_) | TransactionEnd::KeyReused => {
+                return Err(OperationError::KeyReused);
+            }
+        };
+        Ok(AtomicAnswer { is_done, is_replay, results })
+    }
+
+    /// How many keys have values, behind all writes that were begun before. In a closed bucket that stays so.
+    pub async fn count_keys(&self, bucket: &Bucket, terms: &Terms) -> Result<u64, OperationError> {
+        Ok(self.begin(bucket, terms, false)?.transact(Vec::new(), None).await?.keys)
+    }
+
+    /// A page of a bucket's keys, in their order and all at one moment.
+    pub async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
+        let (selection, now_ms) = (&list.selection, self.runtime.clock.wall_ms());
+        let call = self.begin(&selection.bucket, &list.terms, true)?;
+        let (key, mut range) = (self.layout.token_key_of(&call.layout), selection.range());
+        if let Some(cursor) = &list.cursor
+            && let Some(bound) = Cursor::open(cursor, (selection, None), key, now_ms)?.bound
+        {
+            range = range.left_from(bound, selection.order);
+        }
+        let page = call
+            .query(QueriedKeys::Range(range, selection.order), list.limit, list.with_values)
+            .await?;
+        let next = page.keys.last().filter(|_| page.has_more).map(|(last, _)| {
+            let bound = Some(selection.order.behind(last.as_bytes()));
+            Cursor { made_ms: now_ms, partition: PartitionId::new(0), bound }
+                .seal((selection, None), key)
+        });
+        let shares = call.share_for(page.keys.iter().map(|(_, state)| state)).into_iter().collect();
+        let live = page.keys.into_iter().filter(|(_, state)| !call.has_expired(state));
+        let keys = live.map(|(key, state)| call.listed(key, state, list.with_values)).collect();
+        Ok(ListAnswer { keys, is_sorted: true, is_stale: call.is_stale, next, shares })
+    }
+
+    /// The keys of a list's bucket and prefix that have changed behind a revision, deleted ones too.
+    pub async fn changes(&self, list: &List, after: u64) -> Result<ExactChanges, OperationError> {
+        let call = self.begin(&list.selection.bucket, &list.terms, false)?;
+        let keys = QueriedKeys::Changed(after, Bytes::clone(&list.selection.prefix));
+        let ExactPage { keys, has_more, read_to, revision, complete_after } =
+            call.query(keys, list.limit, list.with_values).await?;
+        let keys = keys
+            .into_iter()
+            .map(|(key, state)| call.listed(key, state, list.with_values))
+            .collect();
+        Ok(ExactChanges { group: call.group, keys, has_more, read_to, revision, complete_after })
+    }
+
+    /// Waits until some member has applied a later revision than this one. False if none has by the deadline.
+    pub async fn wait_for_change(&self, bucket: &Bucket, revision: u64, deadline: Instant) -> bool {
+        let waiting = async {
+            while let Some(layout) = self.layout.serving().ok().filter(|_| self.has(bucket)) {
+                let set = holders(&layout, bucket);
+                let until = deadline.min(Instant::now() + LONGEST_CALL);
+                let ask = |peer| self.call(&layout, peer, bucket, ExactAsk::Wait(revision), until);
+                let mut calls: FuturesUnordered<_> = set
+                    .peers
+                    .iter()
+                    .filter(|peer| layout.is_up(peer))
+                    .map(|peer| ask(&**peer))
+                    .collect();
+                // A member that fails now may be the only one that is up later. So all are asked again after a while.
+                let mut until = until;
+                while let Ok(answer) = timeout_at(until, calls.next()).await {
+                    match answer {
+                        Some(Ok(ExactAnswer::Taken)) => return true,
+                        Some(_) => until = until.min(Instant::now() + WAIT_AGAIN),
+                        None => {
+                            sleep_until(until.min(Instant::now() + WAIT_AGAIN)).await;
+                            break;
+                        }
+                    }
+                }
+            }
+            false
+        };
+        timeout_at(deadline, waiting).await.unwrap_or(false)
+    }
+
+    /// The members of a bucket's group, for people; `None` if no member responds.
+    pub async fn group_view(&self, bucket: &Bucket) -> Option<GroupView> {
+        let layout = self.layout.serving().ok()?;
+        let survey = self.survey(&layout, bucket).await?;
+        let head = survey.latest_head()?;
+        let leads =
+            |id: &MemberId| survey.report_of(id.disk()).is_some_and(|it| it.leader == Some(*id));
+        let member = |id: MemberId| {
+            let role = if head.members.votes(id) { MemberRole::Voter } else { MemberRole::Learner };
+            let up = survey.report_of(id.disk()).is_some_and(|report| report.id == id);
+            Some(GroupMemberView { node: peer_with(&layout, id.disk())?.id.clone(), role, up })
+        };
+        let mut members: Vec<GroupMemberView> =
+            head.members.all().into_iter().filter_map(member).collect();
+        members.sort_by(|one, other| one.node.cmp(&other.node));
+        // A leader that was cut off may not know of its successor yet.
+        let term = |id: &MemberId| survey.report_of(id.disk())?.held.as_ref().map(|held| held.last);
+        let leader = head.members.all().into_iter().filter(leads).max_by_key(term);
+        let leader =
+            leader.and_then(|id| peer_with(&layout, id.disk())).map(|peer| peer.id.clone());
+        Some(GroupView {
+            id: survey.group.id.to_string(),
+            leader,
+            members,
+            revision: head.revision,
+            keys: head.keys,
+            bytes: head.bytes,
+        })
+    }
+
+    /// What each replica of an exact bucket holds of a key.
+    pub async fn explain(
+        &self,
+        path: &KeyPath,
+        deadline: Instant,
+    ) -> Result<ExplainView, OperationError> {
+        let layout = self.layout.serving()?;
+        let group = layout.state.features.exact(&path.bucket).map(|group| group.id);
+        let query =
+            ExactQuery { keys: QueriedKeys::One(path.key.clone()), limit: 1, with_bodies: false };
+        let version = |(_, KeyState { head, .. }): &(Key, KeyState)| {
+            let (deleted, bytes) = (!head.is_live(), head.bytes.unwrap_or_default());
+            let modified = rfc3339(head.stamp.wall_ms());
+            Some(ExplainVersion {
+                version: head.dot(group?)?.to_string(),
+                deleted,
+                bytes,
+                modified,
+            })
+        };
+        let ask = async |peer: &Arc<Peer>| {
+            let ask = ExactAsk::ReadStale(query.clone());
+            let (reachable, versions) =
+                match self.call(&layout, peer, &path.bucket, ask, deadline).await {
+                    Ok(ExactAnswer::Found(page)) => {
+                        (true, Some(page.keys.iter().filter_map(version).collect()))
+                    }
+                    answer => (answer.is_ok(), None),
+                };
+            let incomplete = reachable && versions.is_none();
+            ExplainReplica {
+                node: peer.id.clone(),
+                reachable,
+                incomplete,
+                versions,
+                leaf_hash: None,
+                hints: 0,
+            }
+        };
+        let set = holders(&layout, &path.bucket);
+        let mut peers = set.peers.clone();
+        peers.dedup_by_key(|peer| disk_of(peer));
+        Ok(ExplainView {
+            token: token_of(&layout.state, path).to_string(),
+            partition: set.vnode.partition.get(),
+            n: set.n(),
+            replicas: join_all(peers.iter().map(ask)).await,
+        })
+    }
+}
+
+/// The `Idempotency-Key` of a single write names it among the writes of its key, as in other buckets.
+fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
+    let [AtomicOperation::Write(write) | AtomicOperation::Touch(write)] = operations else {
+        return None;
+    };
+    let Intent { key, request } = write.intent?;
+    let key = xxh3_128(&[&key.to_be_bytes(), write.mutation.path.key.as_bytes()].concat());
+    Some(Intent { key, request })
+}
+
+impl AtomicOperation {
+    fn into_key_operation(self, group: GroupId) -> KeyOperation {
+        let (write, is_touch) = match self {
+            Self::Read(key, conditions) => {
+                return KeyOperation { key, conditions, action: KeyAction::Get };
+            }
+            Self::Write(write) => (*write, false),
+            Self::Touch(write) => (*write, true),
+        };
+        let (mutation, lifespan) = (write.mutation, write.lifespan);
+        let mut conditions = mutation.conditions;
+        conditions.extend(mutation.seen.as_condition(group));
+        let action = match mutation.content {
+            _ if is_touch => KeyAction::Touch(lifespan),
+            Content::Value(value) => KeyAction::Put(value, lifespan),
+            Content::Tombstone => KeyAction::Delete,
+        };
+        KeyOperation { key: mutation.path.key, conditions, action }
+    }
+}
+
+impl BucketCall<'_> {
+    async fn ask(&self, ask: ExactAsk) -> Result<ExactAnswer, OperationError> {
+        let runtime = &self.exact.runtime;
+        let _serving = runtime.clients.serve();
+        runtime.tasks.track(self.exact.ask_group(self.bucket, self.group, &ask, self.terms)).await
+    }
+
+    async fn transact(
+        &self,
+        operations: Vec<KeyOperation>,
+        intent: Option<Intent>,
+    ) -> Result<TransactionOutcome, OperationError> {
+        let (open, ttl) =
+            (self.exact.open_request(self.group), self.exact.layout.ttl_of(self.bucket));
+        match self
+            .ask(ExactAsk::Transact(Transaction { request: open.number, intent, ttl, operations }))
+            .await?
+        {
+            ExactAnswer::Ended(outcome) => Ok(outcome),
+            _ => Err(ExactFailure::Undecided(self.reached()).into()),
+        }
+    }
+
+    async fn query(
+        &self,
+        keys: QueriedKeys,
+        limit: usize,
+        with_bodies: bool,
+    ) -> Result<ExactPage, OperationError> {
+        let query =
+            ExactQuery { keys, limit: u32::try_from(limit).unwrap_or(u32::MAX), with_bodies };
+        match self
+            .ask(if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) })
+            .await?
+        {
+            ExactAnswer::Found(page) => Ok(page),
+            _ => Err(ExactFailure::NoMajority(self.reached()).into()),
+        }
+    }
+
+    /// Only a stale read judges by this node's clock. A leader has removed what had expired.
+    fn has_expired(&self, state: &KeyState) -> bool {
+        self.is_stale && state.head.has_expired(self.exact.runtime.shared_ms())
+    }
+
+    fn reached(&self) -> Reached {
+        reached(&self.layout, self.bucket, self.is_stale, |_| ReplicaOutcome::Ok)
+    }
+
+    fn context(&self, key: &Key, head: &KeyHead) -> String {
+        let path = KeyPath { bucket: self.bucket.clone(), key: key.clone() };
+        ContextToken::seal(
+            &head.context(self.group),
+            &path,
+            self.exact.layout.token_key_of(&self.layout),
+        )
+    }
+
+    /// Counts large values towards the memory of requests while the response holds them.
+    fn share_for<'s>(&self, states: impl Iterator<Item = &'s KeyState>) -> Option<Share> {
+        let bytes: usize =
+            states.filter_map(|it| it.value.as_ref()).map(|value| value.body.len()).sum();
+        (bytes > SMALL_BYTES).then(|| self.exact.runtime.memory.clients.take_anyway(bytes))
+    }
+
+    /// The last write of a key as a version; `None` if nothing is known of the key.
+    fn version(&self, KeyState { head, value }: KeyState) -> Option<Version> {
+        let new = New {
+            expires_ms: head.expires_ms,
+            ..New::from(value.map_or(Content::Tombstone, Content::Value))
+        };
+        Some(Version::new(head.dot(self.group)?, head.stamp, new))
+    }
+
+    fn found(&self, key: &Key, state: KeyState) -> GetAnswer {
+        let (head, share) = (state.head, self.share_for([&state].into_iter()).map(Arc::new));
+        let version = self.version(state);
+        // The leader has decided that the value is alive, whatever this node's clock says.
+        let dated = version.as_ref().map(|version| VersionHead { expires_ms: 0, ..version.head() });
+        let shown = shown(version);
+        GetAnswer {
+            siblings: shown.sibling_count(),
+            shown,
+            left_out_bytes: None,
+            expires_ms: expiry(&head),
+            modified: dated.map(|head| head.modified(self.exact.runtime.shared_ms())),
+            set: head.etag(self.group),
+            context: self.context(key, &head),
+            reached: self.reached(),
+            epoch: self.layout.state.epoch,
+            share,
+            exact: Some(ExactRead { revision: head.revision, is_stale: self.is_stale }),
+        }
+    }
+
+    fn listed(&self, key: Key, state: KeyState, with_body: bool) -> ListedKey {
+        let head = state.head;
+        let left_out = head.dot(self.group).zip(head.bytes).filter(|_| !with_body);
+        ListedKey {
+            shown: shown(self.version(state)),
+            lengths: left_out.into_iter().collect::<BodyLengths>(),
+            expires_ms: expiry(&head),
+            set: head.etag(self.group),
+            context: self.context(&key, &head),
+            revision: Some(head.revision),
+            key,
+        }
+    }
+
+    fn wrote(&self, key: &Key, head: &KeyHead, is_replay: bool) -> Option<WriteAnswer> {
+        Some(WriteAnswer {
+            version: head.dot(self.group)?,
+            siblings: 1,
+            set: head.is_live().then(|| head.etag(self.group)),
+            context: self.context(key, head),
+            acks: self.reached().acks,
+            epoch: self.layout.state.epoch,
+            is_replay,
+            expires_ms: expiry(head),
+            revision: Some(head.revision),
+        })
+    }
+
+    fn refused(&self, key: &Key, head: &KeyHead) -> AtomicResult {
+        let error = OperationError::PreconditionFailed {
+            set: head.is_live().then(|| head.etag(self.group)),
+            context: self.context(key, head),
+            reached: self.reached(),
+            epoch: self.layout.state.epoch,
+        };
+        AtomicResult::Refused { error, was_deleted: !head.is_live() && head.revision > 0 }
+    }
+}
+
+fn shown(version: Option<Version>) -> Shown {
+    match version {
+        Some(version) if !version.is_tombstone() => Shown::One(version),
+        deleted => Shown::Nothing { deleted: deleted.is_some() },
+    }
+}
+
+fn expiry(head: &KeyHead) -> Option<u64> {
+    Some(head.expires_ms).filter(|ms| *ms > 0 && head.is_live())
+}

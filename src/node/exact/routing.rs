@@ -1,0 +1,297 @@
+//! Takes a client's request to the leader of a group.
+//!
+//! If a member is silent, the next one is asked too, and the first call stays open: with slow disks it may be the only
+//! one that is ever answered. All copies of a transaction have the same number, so it takes effect once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Exact, disk_of, holders, lock, peer_with};
+use crate::node::layout::{Layout, Peer};
+use crate::node::operation::Terms;
+use crate::node::peers::calls::PeerFailure;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::peer::messages::{Answer, ExactAnswer, ExactAsk, ExactRequest, Request};
+use crate::protocol::exact::{DiskTag, RequestNumber};
+use crate::protocol::operation::{
+    Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, ReplicaReport,
+};
+use crate::types::{Bucket, GroupId, RequestId};
+
+/// How long a member may be silent before the next one is asked.
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(150);
+
+/// How long to wait before the next call once all members were asked in vain, as during an election.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// What this node knows of a group as a coordinator.
+#[derive(Debug)]
+pub(super) struct GroupRoute {
+    session: u64,
+    next_number: u64,
+    /// The numbers of the transactions that wait for their responses.
+    open: BTreeSet<u64>,
+    /// Where the last request succeeded.
+    leader: Option<DiskTag>,
+}
+
+/// The number of a transaction. Its receipt is kept at least until this is dropped.
+pub(super) struct OpenRequest<'a> {
+    exact: &'a Exact,
+    group: GroupId,
+    pub number: RequestNumber,
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        if let Some(route) = lock(&self.exact.routes).get_mut(&self.group) {
+            route.open.remove(&self.number.number);
+        }
+    }
+}
+
+/// The search for a member that does one request.
+struct LeaderSearch<'a> {
+    bucket: &'a Bucket,
+    /// Whom to ask next, if anybody was named.
+    hint: Option<DiskTag>,
+    calls: usize,
+    /// Members that have not responded: from when on each is asked again, and how long it had for that.
+    silent: BTreeMap<DiskTag, (Instant, Duration)>,
+    outcomes: BTreeMap<DiskTag, ReplicaOutcome>,
+    next_call: Instant,
+    may_be_applied: bool,
+    /// The error if no member does it, where a member has named a reason.
+    refusal: Option<OperationError>,
+}
+
+impl Exact {
+    /// Calls a node about a bucket, as background work.
+    pub(super) async fn call(
+        &self,
+        layout: &Layout,
+        peer: &Peer,
+        bucket: &Bucket,
+        ask: ExactAsk,
+        deadline: Instant,
+    ) -> Result<ExactAnswer, PeerFailure> {
+        self.call_for(layout, peer, ExactRequest { bucket: bucket.clone(), ask }, deadline, None)
+            .await
+    }
+
+    async fn call_for(
+        &self,
+        layout: &Layout,
+        peer: &Peer,
+        request: ExactRequest,
+        deadline: Instant,
+        request_id: Option<RequestId>,
+    ) -> Result<ExactAnswer, PeerFailure> {
+        let request = Request::Exact(Box::new(request));
+        match self.peers.call(&layout.stamp, peer, request, deadline, request_id).await? {
+            Answer::Exact(answer) => Ok(*answer),
+            _ => Err(PeerFailure::WrongAnswer),
+        }
+    }
+
+    fn with_route<T>(&self, group: GroupId, work: impl FnOnce(&mut GroupRoute) -> T) -> T {
+        let session = || self.runtime.random.u64();
+        let new = || GroupRoute {
+            session: session(),
+            next_number: 0,
+            open: BTreeSet::new(),
+            leader: None,
+        };
+        work(lock(&self.routes).entry(group).or_insert_with(new))
+    }
+
+    /// Numbers a transaction.
+    pub(super) fn open_request(&self, group: GroupId) -> OpenRequest<'_> {
+        let number = self.with_route(group, |route| {
+            let number = route.next_number;
+            route.next_number += 1;
+            route.open.insert(number);
+            let lowest_open = route.open.first().copied().unwrap_or(number);
+            RequestNumber { session: route.session, number, lowest_open }
+        });
+        OpenRequest { exact: self, group, number }
+    }
+
+    /// Asks members until one does a transaction or a read.
+    pub(super) async fn ask_group(
+        &self,
+        bucket: &Bucket,
+        group: GroupId,
+        ask: &ExactAsk,
+        terms: &Terms,
+    ) -> Result<ExactAnswer, OperationError> {
+        let (is_write, is_stale) =
+            (matches!(ask, ExactAsk::Transact(_)), matches!(ask, ExactAsk::ReadStale(_)));
+        let mut layout = self.layout.serving()?;
+        let leader = self.with_route(group, |route| route.leader);
+        let is_near = is_stale && self.member(&layout, bucket).is_some();
+        let mut search =
+            LeaderSearch::new(bucket, if is_near { Some(self.own_disk()) } else { leader });
+        let mut open = FuturesUnordered::new();
+        while Instant::now() < terms.deadline {
+            if Instant::now() >= search.next_call {
+                layout = self.layout.get().unwrap_or(layout);
+                let is_same = layout.state.features.exact(bucket).is_some_and(|it| it.id == group);
+                let is_hopeless = !is_stale && lacks_majority(&layout, bucket);
+                if !is_same || self.layout.serving().is_err() || (is_hopeless && open.is_empty()) {
+                    break;
+                }
+                if self.runtime.instruments.has(PlantedBug::FirstCallGivenUp) {
+                    search.may_be_applied |= is_write && !open.is_empty();
+                    open.clear();
+                }
+                if let Some(peer) = search.choose(&layout) {
+                    let request = ExactRequest { bucket: bucket.clone(), ask: ask.clone() };
+                    let (layout, id) = (Arc::clone(&layout), Some(terms.request_id.clone()));
+                    open.push(async move {
+                        (self.call_for(&layout, &peer, request, terms.deadline, id).await, peer)
+                    });
+                }
+            }
+            tokio::select! {
+                biased;
+                Some((answer, peer)) = open.next() => match search.hear(&peer, answer, is_write) {
+                    Some(Ok(answer)) => {
+                        if !is_stale {
+                            self.with_route(group, |route| route.leader = Some(disk_of(&peer)));
+                        }
+                        return Ok(answer);
+                    }
+                    Some(Err(error)) if open.is_empty() && !search.may_be_applied => return Err(error),
+                    _ => {}
+                },
+                () = sleep_until(search.next_call.min(terms.deadline)) => {}
+            }
+        }
+        search.may_be_applied |= is_write && !open.is_empty();
+        Err(search.failure(&layout, is_stale))
+    }
+}
+
+/// Whether too few replicas are up. Former holders may still be voters, so nothing is concluded while there are any.
+fn lacks_majority(layout: &Layout, bucket: &Bucket) -> bool {
+    let set = holders(layout, bucket);
+    let present = set.peers.iter().take(usize::from(set.n())).filter(|peer| !peer.is_gone());
+    let (up, down): (Vec<_>, Vec<_>) = present.partition(|peer| layout.is_up(peer));
+    up.len() <= down.len() && !layout.state.has_former(set.vnode.partition)
+}
+
+/// What responses say of the members: how many took part, and how each replica has responded.
+pub(super) fn reached(
+    layout: &Layout,
+    bucket: &Bucket,
+    is_stale: bool,
+    outcome: impl Fn(&Arc<Peer>) -> ReplicaOutcome,
+) -> Reached {
+    let set = holders(layout, bucket);
+    let required = if is_stale { 1 } else { set.n() / 2 + 1 };
+    let report = |peer: &Arc<Peer>| {
+        let outcome = if layout.is_up(peer) { outcome(peer) } else { ReplicaOutcome::Down };
+        ReplicaReport { node: peer.id.clone(), outcome }
+    };
+    let replicas = set.peers.iter().take(usize::from(set.n())).map(report).collect();
+    Reached { acks: Acks { got: required, required, n: set.n() }, replicas }
+}
+
+impl<'a> LeaderSearch<'a> {
+    fn new(bucket: &'a Bucket, hint: Option<DiskTag>) -> Self {
+        Self {
+            bucket,
+            hint,
+            calls: 0,
+            silent: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            next_call: Instant::now(),
+            may_be_applied: false,
+            refusal: None,
+        }
+    }
+
+    /// Whether a member still has time to respond. A call may have been lost, so it is repeated after a while.
+    fn is_awaited(&self, disk: DiskTag) -> bool {
+        self.silent.get(&disk).is_some_and(|(again, _)| Instant::now() < *again)
+    }
+
+    /// The member to ask now: the one that was named, or the next in turn.
+    fn choose(&mut self, layout: &Layout) -> Option<Arc<Peer>> {
+        let set = holders(layout, self.bucket);
+        let in_turn = set
+            .peers
+            .iter()
+            .cycle()
+            .skip(self.calls % set.peers.len().max(1))
+            .take(set.peers.len());
+        let named = self.hint.take().and_then(|disk| peer_with(layout, disk));
+        let mut candidates = named.into_iter().chain(in_turn.filter(|peer| layout.is_up(peer)));
+        let peer = candidates.find(|peer| !self.is_awaited(disk_of(peer))).cloned();
+        self.next_call = Instant::now() + ASK_NEXT_AFTER;
+        let disk = disk_of(peer.as_ref()?);
+        let patience = 2 * self.silent.get(&disk).map_or(ASK_NEXT_AFTER, |(_, patience)| *patience);
+        self.silent.insert(disk, (Instant::now() + patience, patience));
+        self.outcomes.insert(disk, ReplicaOutcome::Timeout);
+        self.calls += 1;
+        peer
+    }
+
+    /// Takes a response. Returns the result if it ends the search.
+    fn hear(
+        &mut self,
+        peer: &Arc<Peer>,
+        answer: Result<ExactAnswer, PeerFailure>,
+        is_write: bool,
+    ) -> Option<Result<ExactAnswer, OperationError>> {
+        let disk = disk_of(peer);
+        self.silent.remove(&disk);
+        self.outcomes.insert(
+            disk,
+            answer.as_ref().map_or_else(PeerFailure::outcome, |_| ReplicaOutcome::Ok),
+        );
+        match answer {
+            Ok(done @ (ExactAnswer::Ended(_) | ExactAnswer::Found(_))) => return Some(Ok(done)),
+            Ok(ExactAnswer::Elsewhere(leader)) => self.hint = leader.map(|id| id.disk()),
+            Ok(ExactAnswer::Closed) => {
+                let why = format!(
+                    "the properties of bucket {} are being changed; retry in a moment",
+                    self.bucket
+                );
+                self.refusal = Some(OperationError::NotReady(why));
+            }
+            // The leader hands over. If the next one is full too, or there is no other, waiting does not help.
+            Ok(ExactAnswer::DiskFull) => {
+                let is_final = matches!(self.refusal, Some(OperationError::DiskFull { .. }));
+                self.refusal = Some(OperationError::DiskFull { node: peer.id.clone() });
+                self.next_call = Instant::now() + ASK_NEXT_AFTER;
+                return self.refusal.clone().filter(|_| is_final).map(Err);
+            }
+            Ok(_) => self.may_be_applied |= is_write,
+            Err(failure) => self.may_be_applied |= is_write && !failure.is_unbegun(),
+        }
+        if !self.hint.is_some_and(|leader| self.is_awaited(leader)) {
+            self.next_call = Instant::now() + if self.calls < 3 { Duration::ZERO } else { PAUSE };
+        }
+        None
+    }
+
+    fn failure(self, layout: &Layout, is_stale: bool) -> OperationError {
+        let outcome = |peer: &Arc<Peer>| {
+            self.outcomes.get(&disk_of(peer)).copied().unwrap_or(ReplicaOutcome::NotSent)
+        };
+        let mut reached = reached(layout, self.bucket, is_stale, outcome);
+        reached.acks.got = 0;
+        match self.refusal {
+            _ if self.may_be_applied => ExactFailure::Undecided(reached).into(),
+            Some(refusal) => refusal,
+            None => ExactFailure::NoMajority(reached).into(),
+        }
+    }
+}

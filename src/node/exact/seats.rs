@@ -1,0 +1,276 @@
+//! This node's *seat* in a group: its member id, and which copy of the state belongs to that id.
+//!
+//! A node that may have forgotten a vote or an entry *retires*: it draws a new id, and joins again as an empty member.
+//! Its old data stays as a *remnant* until a newer state has arrived, because the group may have to be founded from it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::driver::{MemberEnd, RunningMember};
+use super::stored::{ExactStoreError, StateCopy, decode, encode, state_batch};
+use super::{Exact, lock, wanted_members};
+use crate::node::layout::Layout;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::protocol::exact::{
+    ExactGroup, GroupFounding, HeldState, Holding, LogHead, MemberId, MemberLog, SeatReport,
+    StateHead, StateMachine,
+};
+use crate::storage::schema::{CopyKeys, MetaKey};
+use crate::storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
+use crate::types::{Bucket, GroupId};
+
+/// See the module's head. It is kept among the node's own metadata, which no damage goes unnoticed in.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Seat {
+    pub generation: u32,
+    pub id: MemberId,
+    pub copy: u32,
+    pub remnant: Option<Remnant>,
+}
+
+/// The data of an id that is no longer used.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Remnant {
+    generation: u32,
+    copy: u32,
+    is_damaged: bool,
+}
+
+impl Seat {
+    /// Adds this seat to a batch, and the deletion of all data that it does not name.
+    pub fn replace_all(&self, group: GroupId, batch: &mut Batch) {
+        CopyKeys::delete_all(group, Some(self.remnant.map_or(self.copy, |it| it.copy)), batch);
+        batch.put(Space::Meta, MetaKey::Seat(group), encode(self));
+    }
+}
+
+/// The groups in which a directory has a seat.
+pub(super) async fn groups_on(store: &dyn Store) -> Result<BTreeSet<GroupId>, ReadError> {
+    let seats = store.scan_each(Space::Meta, vec![MetaKey::seats()], usize::MAX).await?;
+    let group = |(key, _): &(Bytes, Bytes)| match MetaKey::from_bytes(key)? {
+        MetaKey::Seat(group) => Some(group),
+        _ => None,
+    };
+    Ok(seats.iter().flatten().filter_map(group).collect())
+}
+
+impl Exact {
+    /// Retires from each group whose data may lack what this node has confirmed. Call this before the node serves.
+    pub async fn retire_after_loss(
+        &self,
+        is_behind: bool,
+        has_lost_data: bool,
+        doubts: &[Doubtful],
+    ) -> Result<(), ExactStoreError> {
+        let is_behind = is_behind && !self.runtime.instruments.has(PlantedBug::MemberIdKept);
+        let seated = lock(&self.seated).clone();
+        for group in seated {
+            let (first, last) =
+                (CopyKeys::of_group(group).start, CopyKeys { group, copy: u32::MAX }.head());
+            let concerns = |doubt: &Doubtful| {
+                matches!(doubt.space, Space::Exact | Space::Log)
+                    && doubt.first <= last
+                    && first <= doubt.last
+            };
+            let is_damaged = has_lost_data || doubts.iter().any(concerns);
+            if let Some(seat) = self.read_seat(group).await?.filter(|_| is_behind || is_damaged) {
+                self.retire(group, Some(seat), seat.generation, is_damaged).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings this node's seat in a bucket's group in line with a layout, and starts its member if the group is founded.
+    pub(super) async fn take_seat(
+        self: &Arc<Self>,
+        layout: &Layout,
+        bucket: &Bucket,
+    ) -> Result<(), ExactStoreError> {
+        let Some(group) = layout.state.features.exact(bucket) else { return Ok(()) };
+        let has_part = || {
+            lock(&self.seated).contains(&group.id)
+                || wanted_members(layout, bucket).contains(self.own_disk())
+        };
+        if self.member(layout, bucket).is_some() || !has_part() {
+            return Ok(());
+        }
+        let _seating = self.seating.lock().await;
+        if self.layout.is_past(&layout.stamp) || self.member(layout, bucket).is_some() {
+            return Ok(());
+        }
+        let end = self.stop_member(group.id).await?;
+        let is_usable = |seat: &Seat| {
+            seat.generation == group.generation
+                && seat.id.disk() == self.own_disk()
+                && end == MemberEnd::Stopped
+        };
+        let mut seat = match self.read_seat(group.id).await? {
+            Some(seat) if is_usable(&seat) => seat,
+            seat => {
+                self.retire(group.id, seat, group.generation, end == MemberEnd::Damaged).await?
+            }
+        };
+        lock(&self.members).remove(&group.id);
+        if group.founding.is_none() {
+            return Ok(());
+        }
+        let log = loop {
+            match self.found_and_load(group, &mut seat).await {
+                Err(ExactStoreError::Damaged) => {
+                    seat = self.retire(group.id, Some(seat), group.generation, true).await?;
+                }
+                log => break log?,
+            }
+        };
+        let member = RunningMember::start(self, bucket, group.id, seat, log);
+        lock(&self.members).insert(group.id, member);
+        Ok(())
+    }
+
+    /// Stops this node's member of a group, waits until all that it has written is on disk, and tells why it ended.
+    async fn stop_member(&self, group: GroupId) -> Result<MemberEnd, ExactStoreError> {
+        let member = lock(&self.members).get(&group).cloned();
+        let end = match member {
+            Some(member) => member.stop().await,
+            None => MemberEnd::Stopped,
+        };
+        self.disk.commit(Batch::new(), Syncing::Always).await?;
+        Ok(end)
+    }
+
+    async fn read_seat(&self, group: GroupId) -> Result<Option<Seat>, ExactStoreError> {
+        let stored = self.disk.store.get(Space::Meta, MetaKey::Seat(group).into()).await?;
+        stored.map(|stored| decode(&stored)).transpose()
+    }
+
+    pub(super) fn state_copy(&self, group: GroupId, copy: u32) -> StateCopy<'_> {
+        StateCopy { store: &*self.disk.store, keys: CopyKeys { group, copy } }
+    }
+
+    /// Takes a seat with a new id and no state.
+    async fn retire(
+        &self,
+        group: GroupId,
+        old: Option<Seat>,
+        generation: u32,
+        is_damaged: bool,
+    ) -> Result<Seat, ExactStoreError> {
+        let remnant = match old {
+            Some(Seat { generation, copy, remnant: None, .. }) => {
+                let has_rows = self.state_copy(group, copy).has_rows().await?;
+                has_rows.then_some(Remnant { generation, copy, is_damaged })
+            }
+            Some(Seat { remnant: Some(it), .. }) => {
+                Some(Remnant { is_damaged: it.is_damaged || is_damaged, ..it })
+            }
+            None => None,
+        };
+        let id = MemberId::new(self.own_disk(), self.runtime.random.u64());
+        // The number after the old copy's may hold half of a newer state.
+        let seat = Seat { generation, id, copy: old.map_or(0, |old| old.copy + 2), remnant };
+        let mut batch = Batch::new();
+        seat.replace_all(group, &mut batch);
+        CopyKeys { group, copy: seat.copy }.delete(&mut batch);
+        lock(&self.seated).insert(group);
+        self.disk.commit(batch, Syncing::Always).await?;
+        if remnant.is_some() {
+            tracing::warn!(%group, is_damaged, "this node joins the group of an exact bucket again, as a new member");
+        }
+        Ok(seat)
+    }
+
+    /// The log of a seat. A founder that has no state yet makes it first.
+    async fn found_and_load(
+        &self,
+        group: &ExactGroup,
+        seat: &mut Seat,
+    ) -> Result<MemberLog, ExactStoreError> {
+        let has_state = self.state_copy(group.id, seat.copy).head().await?.is_some();
+        if !has_state && group.founders().contains(&seat.id) {
+            let (copy, head) = match seat.remnant {
+                Some(remnant) if group.founding == Some(GroupFounding::FromRemnant(seat.id)) => {
+                    (remnant.copy, self.replay_all(group.id, remnant.copy).await?)
+                }
+                _ => (seat.copy, StateHead::default()),
+            };
+            let (keys, head) = (CopyKeys { group: group.id, copy }, head.founded(group));
+            let founder = Seat { copy, remnant: None, ..*seat };
+            let mut batch = state_batch(keys, &head, &[]);
+            batch.delete_range(Space::Log, keys.entry(0), keys.entry(u64::MAX));
+            batch.put(Space::Log, keys.head(), encode(&LogHead::behind(&head)));
+            founder.replace_all(group.id, &mut batch);
+            self.disk.commit(batch, Syncing::Always).await?;
+            *seat = founder;
+        }
+        self.state_copy(group.id, seat.copy).log().await
+    }
+
+    /// Applies the whole log of a remnant, and returns the head then. After a crash it goes on where it was.
+    async fn replay_all(&self, group: GroupId, copy: u32) -> Result<StateHead, ExactStoreError> {
+        let copy = self.state_copy(group, copy);
+        let (mut head, _) = copy.outline().await?;
+        loop {
+            let mut machine = StateMachine::new(group, head);
+            let has_moved = copy.replay(&mut machine).await?;
+            let rows;
+            (head, rows) = machine.into_changes();
+            if !has_moved {
+                return Ok(head);
+            }
+            self.disk.commit(state_batch(copy.keys, &head, &rows), Syncing::Later).await?;
+        }
+    }
+
+    /// Deletes this node's data of a group, with its id. Does nothing while a backup holds the node, or if the
+    /// layout has passed in which that was decided.
+    pub(super) async fn leave(
+        &self,
+        layout: &Layout,
+        group: GroupId,
+    ) -> Result<(), ExactStoreError> {
+        let _seating = self.seating.lock().await;
+        let removal = self.replica.holds.removal();
+        if removal.is_none() || self.layout.is_past(&layout.stamp) {
+            return Ok(());
+        }
+        self.stop_member(group).await?;
+        let mut batch = Batch::new();
+        CopyKeys::delete_all(group, None, &mut batch);
+        batch.delete(Space::Meta, MetaKey::Seat(group));
+        self.disk.commit(batch, Syncing::Always).await?;
+        lock(&self.members).remove(&group);
+        lock(&self.seated).remove(&group);
+        tracing::info!(%group, "this node has deleted its copy of an exact bucket");
+        Ok(())
+    }
+
+    /// This node's part in a bucket's group. Fails if the layout has passed.
+    pub(super) async fn seat_report(
+        self: &Arc<Self>,
+        layout: &Layout,
+        bucket: &Bucket,
+    ) -> Result<Option<SeatReport>, ExactStoreError> {
+        self.take_seat(layout, bucket).await?;
+        let Some(group) = layout.state.features.exact(bucket) else { return Ok(None) };
+        let running = self.member(layout, bucket).map(|member| member.report());
+        if running.as_ref().is_some_and(|report| report.held.is_some()) {
+            return Ok(running);
+        }
+        let _seating = self.seating.lock().await;
+        let seat = self.read_seat(group.id).await?;
+        if self.layout.is_past(&layout.stamp) {
+            return Err(ExactStoreError::Failed("the cluster state has changed".into()));
+        }
+        let Some(Seat { id, remnant, .. }) = seat else { return Ok(None) };
+        let mut report = running.unwrap_or(SeatReport { id, leader: None, held: None });
+        if let Some(Remnant { generation, copy, is_damaged }) = remnant {
+            let (head, last) = self.state_copy(group.id, copy).outline().await?;
+            let holding = if is_damaged { Holding::Damaged } else { Holding::Remnant };
+            report.held = Some(HeldState { generation, holding, last, head });
+        }
+        Ok(Some(report))
+    }
+}

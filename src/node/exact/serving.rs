@@ -1,0 +1,171 @@
+//! Responds to requests about exact buckets, from other nodes and from this one.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::timeout_at;
+
+use super::Exact;
+use super::driver::{MemberEnd, MemberEvent, RunningMember};
+use super::stored::{ExactStoreError, StateCopy};
+use crate::node::peers::calls::CallTerms;
+use crate::node::runtime::instruments::PlantedBug;
+use crate::peer::messages::{
+    ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, QueriedKeys, Refusal,
+};
+use crate::protocol::exact::{Dated, KeyState, Work};
+use crate::storage::ScanLimit;
+use crate::types::Key;
+
+/// A page ends once its values have this many bytes.
+const PAGE_BYTES: usize = 2 << 20;
+
+impl Exact {
+    /// Responds to a node that works with the same cluster state.
+    pub async fn answer(
+        self: &Arc<Self>,
+        ExactRequest { bucket, ask }: ExactRequest,
+        terms: &CallTerms,
+    ) -> Result<ExactAnswer, Refusal> {
+        let layout = self.layout.serving_at(&terms.at)?;
+        let member = self.member(&layout, &bucket);
+        if let ExactAsk::Survey(applicant) = ask {
+            if let Some((member, id)) = member.zip(applicant) {
+                member.tell(MemberEvent::Applicant(id));
+            }
+            let report = timeout_at(terms.deadline, self.seat_report(&layout, &bucket)).await;
+            return Ok(ExactAnswer::Seat(
+                report.ok().and_then(Result::ok).ok_or(Refusal::NotServing)?,
+            ));
+        }
+        let Some(member) = member else { return Ok(ExactAnswer::Elsewhere(None)) };
+        let late = match ask {
+            ExactAsk::Transact(_) => ExactAnswer::Undecided,
+            _ => ExactAnswer::Elsewhere(None),
+        };
+        Ok(timeout_at(terms.deadline, self.answer_as(&member, ask)).await.unwrap_or(late))
+    }
+
+    async fn answer_as(&self, member: &RunningMember, ask: ExactAsk) -> ExactAnswer {
+        let done = match ask {
+            ExactAsk::Packet(packet) => {
+                member.tell(MemberEvent::Packet(packet));
+                Some(ExactAnswer::Taken)
+            }
+            ExactAsk::Transact(transaction) => {
+                Some(member.propose(Work::Transaction(transaction)).await)
+            }
+            ExactAsk::Read(query) => self.read_as_leader(member, &query).await,
+            ExactAsk::ReadStale(query) => self.read(member, &query).await.map(ExactAnswer::Found),
+            ExactAsk::Copy(to, cursor) => self.copy_page(member, to, cursor).await,
+            ExactAsk::Wait(revision) => {
+                member
+                    .view
+                    .wait_for(|view| view.head.revision > revision || view.end.is_some())
+                    .await;
+                member.view.borrow().end.is_none().then_some(ExactAnswer::Taken)
+            }
+            ExactAsk::Survey(_) => None,
+        };
+        done.unwrap_or(ExactAnswer::Elsewhere(None))
+    }
+
+    /// Reads once the majority is confirmed. A value that has expired is first removed through the log, so that a
+    /// later leader with a slower clock can't show it again.
+    async fn read_as_leader(
+        &self,
+        member: &RunningMember,
+        query: &ExactQuery,
+    ) -> Option<ExactAnswer> {
+        let now_ms = self.runtime.shared_ms();
+        let is_trusted = self.runtime.instruments.has(PlantedBug::LeaderReadsAlone)
+            && member.view.borrow().leader == Some(member.id);
+        loop {
+            if !is_trusted {
+                let (reader, confirmed) = oneshot::channel();
+                member.tell(MemberEvent::Confirm(reader));
+                let index = match confirmed.await.ok()? {
+                    Ok(index) => index,
+                    Err(leader) => return Some(ExactAnswer::Elsewhere(leader)),
+                };
+                member
+                    .view
+                    .wait_for(|view| view.head.applied.index >= index || view.end.is_some())
+                    .await;
+            }
+            let page = self.read(member, query).await?;
+            let expired = page.keys.iter().filter(|(_, state)| state.head.has_expired(now_ms));
+            let expired: Vec<Dated> =
+                expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect();
+            if expired.is_empty() {
+                return Some(ExactAnswer::Found(page));
+            }
+            matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
+        }
+    }
+
+    /// Reads this member's state as it is; `None` if it has none, or the disk fails.
+    async fn read(&self, member: &RunningMember, query: &ExactQuery) -> Option<ExactPage> {
+        let (number, revision) = {
+            let view = member.view.borrow();
+            (view.copy?, view.head.revision)
+        };
+        let copy = self.state_copy(member.group, number);
+        let page = match &query.keys {
+            QueriedKeys::One(key) => copy.key(key).await.map(|state| ExactPage {
+                keys: vec![(key.clone(), state)],
+                ..ExactPage::default()
+            }),
+            QueriedKeys::Range(range, order) => {
+                let limit = ScanLimit { entries: query.limit.max(1) as usize, bytes: PAGE_BYTES };
+                let values = copy.values(range, *order, limit).await;
+                values.map(|(keys, has_more)| ExactPage { keys, has_more, ..ExactPage::default() })
+            }
+            QueriedKeys::Changed(after, prefix) => {
+                changed(copy, *after, prefix, query.limit, revision).await
+            }
+        };
+        // A copy that was replaced meanwhile reads as empty.
+        (member.view.borrow().copy == Some(number)).then_some(())?;
+        if page.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {
+            member.tell(MemberEvent::End(MemberEnd::Damaged));
+        }
+        let mut page = page.ok()?;
+        if !query.with_bodies {
+            let values = page.keys.iter_mut().filter_map(|(_, state)| state.value.as_mut());
+            values.for_each(|value| value.body = Bytes::new());
+        }
+        Some(page)
+    }
+}
+
+/// A page of changes. A key that changes meanwhile comes with its newer state, and once more on a later page.
+/// `revision` is one that the state had before.
+async fn changed(
+    copy: StateCopy<'_>,
+    after: u64,
+    prefix: &[u8],
+    limit: u32,
+    revision: u64,
+) -> Result<ExactPage, ExactStoreError> {
+    let (changes, mut has_more) = copy.changes(after).await?;
+    let (mut keys, mut bytes, mut read_to): (Vec<(Key, KeyState)>, usize, u64) =
+        (Vec::new(), 0, after);
+    for (changed_at, key) in changes {
+        if keys.len() >= limit as usize || bytes >= PAGE_BYTES {
+            has_more = true;
+            break;
+        }
+        if key.as_bytes().starts_with(prefix) {
+            let state = copy.key(&key).await?;
+            bytes += state.head.bytes.unwrap_or_default() as usize;
+            keys.push((key, state));
+        }
+        read_to = changed_at;
+    }
+    // Read last: a deletion may have left the list while it was read.
+    let complete_after = copy.head().await?.unwrap_or_default().complete_after;
+    let read_to = if has_more { read_to } else { read_to.max(revision) };
+    Ok(ExactPage { keys, has_more, read_to, revision, complete_after })
+}

@@ -1,0 +1,348 @@
+//! A copy of a group's state and log on the disk: reading it, and applying entries to it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::protocol::causality::Value;
+use crate::protocol::exact::{
+    Dated, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition, LogWrite,
+    MemberLog, RowName, StateHead, StateMachine, StateRow, TransactionOutcome,
+};
+use crate::storage::schema::CopyKeys;
+use crate::storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Store, frame};
+use crate::types::{GroupId, Key, Order};
+
+/// The format of all values of exact buckets.
+const FORMAT: u8 = 1;
+
+/// How much is read at once.
+pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
+
+/// Why the data of an exact bucket could not be read or written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExactStoreError {
+    /// Trying again does not help.
+    #[error("the stored data of an exact bucket is damaged")]
+    Damaged,
+    /// The store failed. Trying again may help.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<ReadError> for ExactStoreError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Corrupt { .. } => Self::Damaged,
+            other => Self::Failed(other.to_string()),
+        }
+    }
+}
+
+impl From<CommitError> for ExactStoreError {
+    fn from(error: CommitError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Bytes {
+    frame::encode(FORMAT, value)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(stored: &[u8]) -> Result<T, ExactStoreError> {
+    frame::decode(stored, FORMAT).map_err(|_| ExactStoreError::Damaged)
+}
+
+/// See the module's head.
+#[derive(Clone, Copy)]
+pub(super) struct StateCopy<'a> {
+    pub store: &'a dyn Store,
+    pub keys: CopyKeys,
+}
+
+impl StateCopy<'_> {
+    async fn get<T: DeserializeOwned>(
+        self,
+        space: Space,
+        key: Bytes,
+    ) -> Result<Option<T>, ExactStoreError> {
+        self.store.get(space, key).await?.map(|stored| decode(&stored)).transpose()
+    }
+
+    /// The head of the state; `None` if there is no state.
+    pub async fn head(self) -> Result<Option<StateHead>, ExactStoreError> {
+        self.get(Space::Exact, self.keys.head()).await
+    }
+
+    /// Whether any row of the state is there.
+    pub async fn has_rows(self) -> Result<bool, ExactStoreError> {
+        let first = self.store.scan(Space::Exact, self.keys.all(), ScanLimit::ONE).await?;
+        Ok(!first.entries.is_empty())
+    }
+
+    /// The first page of the entries with these indexes.
+    pub async fn entries(self, indexes: Range<u64>) -> Result<Vec<LogEntry>, ExactStoreError> {
+        let page = self.store.scan(Space::Log, self.keys.entries(indexes), PAGE).await?;
+        page.entries.iter().map(|(_, stored)| decode(stored)).collect()
+    }
+
+    /// The log of a member, with its state.
+    pub async fn log(self) -> Result<MemberLog, ExactStoreError> {
+        let head: Option<LogHead> = self.get(Space::Log, self.keys.head()).await?;
+        let mut log =
+            MemberLog::new(head.unwrap_or_default(), self.head().await?.unwrap_or_default());
+        loop {
+            let entries = self.entries(log.last().index + 1..u64::MAX).await?;
+            if entries.is_empty() && log.is_whole() {
+                return Ok(log);
+            }
+            if entries.is_empty() || !entries.into_iter().all(|entry| log.restore(entry)) {
+                return Err(ExactStoreError::Damaged);
+            }
+        }
+    }
+
+    /// The head of the state and the last entry of the log, as far as they can be read.
+    pub async fn outline(self) -> Result<(StateHead, LogPosition), ExactStoreError> {
+        let head = or_default_if_damaged(self.head().await)?.unwrap_or_default();
+        let all = vec![self.keys.entries(0..u64::MAX)];
+        let last = self.store.walk(Space::Log, all, Order::Descending, ScanLimit::ONE).await?;
+        let last = last.entries.first().and_then(|(_, stored)| decode::<LogEntry>(stored).ok());
+        let last = last.map_or(head.applied, |entry| entry.at.max(head.applied));
+        Ok((head, last))
+    }
+
+    /// A key with its value. Of a key without one it tells the deletion, if that is remembered.
+    pub async fn key(self, key: &Key) -> Result<KeyState, ExactStoreError> {
+        let row = |name: RowName| self.get(Space::Exact, self.keys.row(&name));
+        if let Some(StateRow::Value(head, value)) = row(RowName::Value(key.clone())).await? {
+            return Ok(KeyState { head, value: Some(value) });
+        }
+        Ok(match row(RowName::Key(key.clone())).await? {
+            // A value that was written between the two reads is left to the next reader.
+            Some(StateRow::Key(head)) if !head.is_live() => KeyState { head, value: None },
+            _ => KeyState::default(),
+        })
+    }
+
+    /// The first values of a range, all at one moment, and whether there are more.
+    pub async fn values(
+        self,
+        range: &KeyRange,
+        order: Order,
+        limit: ScanLimit,
+    ) -> Result<(Vec<(Key, KeyState)>, bool), ExactStoreError> {
+        let page =
+            self.store.walk(Space::Exact, vec![self.keys.values(range)], order, limit).await?;
+        let value =
+            |(key, stored): &(Bytes, Bytes)| match (CopyKeys::key_of_value(key), decode(stored)?) {
+                (Some(key), StateRow::Value(head, value)) => {
+                    Ok((key, KeyState { head, value: Some(value) }))
+                }
+                _ => Err(ExactStoreError::Damaged),
+            };
+        Ok((page.entries.iter().map(value).collect::<Result<_, _>>()?, page.next.is_some()))
+    }
+
+    /// The first changes behind a revision, and whether there are more.
+    pub async fn changes(self, after: u64) -> Result<(Vec<(u64, Key)>, bool), ExactStoreError> {
+        let page = self.store.scan(Space::Exact, self.keys.changes_after(after), PAGE).await?;
+        let change = |(key, stored): &(Bytes, Bytes)| match (
+            CopyKeys::revision_of_change(key),
+            decode(stored)?,
+        ) {
+            (Some(revision), StateRow::Change(key)) => Ok((revision, key)),
+            _ => Err(ExactStoreError::Damaged),
+        };
+        Ok((page.entries.iter().map(change).collect::<Result<_, _>>()?, page.next.is_some()))
+    }
+
+    /// The earliest dated rows of each kind.
+    pub async fn dated(self, each: usize) -> Result<Vec<Dated>, ExactStoreError> {
+        let mut all = Vec::new();
+        for range in self.keys.dated() {
+            let page = self.store.scan(Space::Exact, range, ScanLimit { entries: each, ..PAGE });
+            for (_, stored) in page.await?.entries {
+                let StateRow::Dated(dated) = decode(&stored)? else {
+                    return Err(ExactStoreError::Damaged);
+                };
+                all.push(dated);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Loads the rows that a command needs, and applies it. Returns its response, and the length of the loaded rows.
+    /// `forgives`: a damaged row counts as absent.
+    pub async fn apply(
+        self,
+        machine: &mut StateMachine,
+        command: LogCommand,
+        forgives: bool,
+    ) -> Result<(Option<TransactionOutcome>, usize), ExactStoreError> {
+        let mut bytes = 0;
+        loop {
+            let lacking = machine.lacks(&command);
+            if lacking.is_empty() {
+                return Ok((machine.apply(command), bytes));
+            }
+            for name in lacking {
+                let stored = self.store.get(Space::Exact, self.keys.row(&name)).await?;
+                bytes += stored.as_ref().map_or(0, Bytes::len);
+                let row = stored.map(|stored| decode(&stored)).transpose();
+                machine.load(name, if forgives { or_default_if_damaged(row)? } else { row? });
+            }
+        }
+    }
+
+    /// Applies the next page of the log, committed or not. False at the end of the log, or at a gap in a damaged one.
+    pub async fn replay(self, machine: &mut StateMachine) -> Result<bool, ExactStoreError> {
+        let before = machine.head.applied;
+        for entry in or_default_if_damaged(self.entries(before.index + 1..u64::MAX).await)? {
+            if entry.at.index != machine.head.applied.index + 1 {
+                break;
+            }
+            if let Some(command) = or_default_if_damaged(command_of(&entry))? {
+                self.apply(machine, command, true).await?;
+            }
+            machine.head.applied = entry.at;
+        }
+        Ok(machine.head.applied != before)
+    }
+}
+
+/// The command in an entry, if it has one.
+pub(super) fn command_of(entry: &LogEntry) -> Result<Option<LogCommand>, ExactStoreError> {
+    match &entry.payload {
+        LogPayload::Command(command) if !command.is_empty() => {
+            postcard::from_bytes(command).map(Some).map_err(|_| ExactStoreError::Damaged)
+        }
+        _ => Ok(None),
+    }
+}
+
+fn or_default_if_damaged<T: Default>(
+    read: Result<T, ExactStoreError>,
+) -> Result<T, ExactStoreError> {
+    read.or_else(
+        |error| if error == ExactStoreError::Damaged { Ok(T::default()) } else { Err(error) },
+    )
+}
+
+/// The batch that stores a head with the rows that have changed.
+pub(super) fn state_batch(
+    keys: CopyKeys,
+    head: &StateHead,
+    rows: &[(RowName, Option<StateRow>)],
+) -> Batch {
+    let mut batch = Batch::new();
+    for (name, row) in rows {
+        match row {
+            Some(row) => batch.put(Space::Exact, keys.row(name), encode(row)),
+            None => batch.delete(Space::Exact, keys.row(name)),
+        }
+    }
+    batch.put(Space::Exact, keys.head(), encode(head));
+    batch
+}
+
+/// The batch for a write of the log. Entries are deleted one by one: many deleted ranges would slow all reads down.
+pub(super) fn log_batch(keys: CopyKeys, write: LogWrite) -> Batch {
+    let mut batch = Batch::new();
+    write
+        .removed
+        .into_iter()
+        .flatten()
+        .for_each(|index| batch.delete(Space::Log, keys.entry(index)));
+    for entry in &write.entries {
+        batch.put(Space::Log, keys.entry(entry.at.index), encode(entry));
+    }
+    batch.put(Space::Log, keys.head(), encode(&write.head));
+    batch
+}
+
+/// An exact bucket in a store that no node runs on, such as a backup, with all of its log applied. Nothing is written.
+pub struct StoredBucket<'a> {
+    copy: StateCopy<'a>,
+    /// Of two stores with the same bucket, the one with the greater rank has every write that the other had committed.
+    pub rank: (u64, LogPosition),
+    /// The values that the rest of the log has changed.
+    replayed: BTreeMap<Key, Option<(KeyHead, Value)>>,
+}
+
+impl<'a> StoredBucket<'a> {
+    /// The bucket with this group; `None` if the store has no complete copy of it.
+    ///
+    /// # Errors
+    /// [`ExactStoreError`].
+    pub async fn open(
+        store: &'a dyn Store,
+        group: GroupId,
+    ) -> Result<Option<Self>, ExactStoreError> {
+        // A copy gets its log once it is complete. The copy of a member that has no state yet has only a log.
+        let mut range = CopyKeys::of_group(group);
+        while let Some((key, _)) =
+            store.scan(Space::Log, range.clone(), ScanLimit::ONE).await?.entries.pop()
+        {
+            let copy =
+                StateCopy { store, keys: CopyKeys::of(&key).ok_or(ExactStoreError::Damaged)? };
+            if let Some(head) = copy.head().await? {
+                return Self::replay(copy, head).await.map(Some);
+            }
+            range = range.resume_at(CopyKeys { copy: copy.keys.copy + 1, group }.key(&[]));
+        }
+        Ok(None)
+    }
+
+    async fn replay(copy: StateCopy<'a>, head: StateHead) -> Result<Self, ExactStoreError> {
+        let mut machine = StateMachine::new(copy.keys.group, head);
+        while copy.replay(&mut machine).await? {}
+        let (head, rows) = machine.into_changes();
+        let replayed = rows.into_iter().filter_map(|row| match row {
+            (RowName::Value(key), Some(StateRow::Value(head, value))) => {
+                Some((key, Some((head, value))))
+            }
+            (RowName::Value(key), _) => Some((key, None)),
+            _ => None,
+        });
+        Ok(Self { copy, rank: (head.generation(), head.applied), replayed: replayed.collect() })
+    }
+
+    /// The next values behind a key, in the order of their keys; none at the end. Expired values are among them.
+    ///
+    /// # Errors
+    /// [`ExactStoreError`].
+    pub async fn values(
+        &self,
+        after: Option<&Key>,
+    ) -> Result<Vec<(Key, KeyHead, Value)>, ExactStoreError> {
+        let mut range =
+            after.map_or(KeyRange::all(), |key| KeyRange::all().resume_behind(key.as_bytes()));
+        loop {
+            let (stored, has_more) = self.copy.values(&range, Order::Ascending, PAGE).await?;
+            let last = stored.last().map(|(key, _)| key.clone()).filter(|_| has_more);
+            let stored =
+                stored.into_iter().map(|(key, it)| (key, it.value.map(|value| (it.head, value))));
+            let mut page: BTreeMap<Key, Option<(KeyHead, Value)>> = stored.collect();
+            let is_in = |key: &Key| {
+                range.contains(key.as_bytes()) && last.as_ref().is_none_or(|it| key <= it)
+            };
+            page.extend(
+                self.replayed
+                    .iter()
+                    .filter(|(key, _)| is_in(key))
+                    .map(|(key, it)| (key.clone(), it.clone())),
+            );
+            let live =
+                page.into_iter().filter_map(|(key, it)| it.map(|(head, value)| (key, head, value)));
+            let live: Vec<(Key, KeyHead, Value)> = live.collect();
+            match last {
+                Some(last) if live.is_empty() => range = range.resume_behind(last.as_bytes()),
+                _ => return Ok(live),
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What only exact buckets offer.
+
+use super::{Condition, GetAnswer, ListedKey, OperationError, Terms, Write, WriteAnswer};
+use crate::protocol::causality::Intent;
+use crate::types::{Bucket, GroupId, Key};
+
+/// Operations in one exact bucket that take effect at one moment, or not at all.
+#[derive(Clone, Debug)]
+pub struct Atomic {
+    /// Which bucket.
+    pub bucket: Bucket,
+    /// Each sees the effects of those before it.
+    pub operations: Vec<AtomicOperation>,
+    /// The `Idempotency-Key` of all of them together.
+    pub intent: Option<Intent>,
+    /// Level, deadline, request id.
+    pub terms: Terms,
+}
+
+/// One of the operations of an [`Atomic`].
+#[derive(Clone, Debug)]
+pub enum AtomicOperation {
+    /// Reads a key. Its conditions are conditions of all operations.
+    Read(Key, Vec<Condition>),
+    /// Writes or deletes a key.
+    Write(Box<Write>),
+    /// Gives the key's value the lifespan of this write, whose content is ignored.
+    Touch(Box<Write>),
+}
+
+impl Atomic {
+    /// One write by itself.
+    pub fn of(operation: fn(Box<Write>) -> AtomicOperation, write: Write) -> Self {
+        let (bucket, terms) = (write.mutation.path.bucket.clone(), write.terms.clone());
+        Self { bucket, operations: vec![operation(Box::new(write))], intent: None, terms }
+    }
+}
+
+/// What became of an [`Atomic`].
+#[derive(Clone, Debug)]
+pub struct AtomicAnswer {
+    /// All conditions held. Otherwise nothing was written.
+    pub is_done: bool,
+    /// This is the response to an earlier request with the same `Idempotency-Key`.
+    pub is_replay: bool,
+    /// In the order of the operations.
+    pub results: Vec<AtomicResult>,
+}
+
+/// What became of one of its operations.
+#[derive(Clone, Debug)]
+pub enum AtomicResult {
+    /// It has read its key.
+    Read(Box<GetAnswer>),
+    /// It has written its key.
+    Wrote(WriteAnswer),
+    /// Its condition failed.
+    Refused {
+        /// Always [`OperationError::PreconditionFailed`].
+        error: OperationError,
+        /// The key had a value that was deleted.
+        was_deleted: bool,
+    },
+    /// The condition of another operation failed.
+    NotApplied,
+}
+
+/// What a read in an exact bucket tells beside the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExactRead {
+    /// The revision of the key's last write; 0 if none is known.
+    pub revision: u64,
+    /// One member was read without asking the others.
+    pub is_stale: bool,
+}
+
+/// A page of the changes of an exact bucket.
+#[derive(Debug)]
+pub struct ExactChanges {
+    /// Revisions of different groups have nothing to do with one another.
+    pub group: GroupId,
+    /// The changed keys, each with its latest state.
+    pub keys: Vec<ListedKey>,
+    /// Whether there are further changes.
+    pub has_more: bool,
+    /// The next page begins behind this revision.
+    pub read_to: u64,
+    /// The bucket's revision before the page was read.
+    pub revision: u64,
+    /// The list lacks no deletion behind this revision.
+    pub complete_after: u64,
+}

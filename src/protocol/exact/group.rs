@@ -1,0 +1,101 @@
+//! The group of an exact bucket, as the cluster state lists it, and the names of its members.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::types::{DataIncarnation, GroupId};
+
+/// Names a node's data directory in member ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DiskTag(u32);
+
+impl From<DataIncarnation> for DiskTag {
+    fn from(disk: DataIncarnation) -> Self {
+        Self(xxh3_64(&disk.get().to_be_bytes()) as u32)
+    }
+}
+
+/// One uninterrupted membership of a node in a group. A node that may have forgotten a vote or an entry draws a new id.
+/// The upper half names the node's data directory, so an id also tells where to send messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MemberId(pub(super) u64);
+
+impl MemberId {
+    /// A new id for a data directory. `random` comes from the node's generator.
+    pub fn new(disk: DiskTag, random: u64) -> Self {
+        // Raft reads 0 as "nobody".
+        Self(u64::from(disk.0) << 32 | u64::from(random as u32).max(1))
+    }
+
+    /// The data directory of the member.
+    pub const fn disk(self) -> DiskTag {
+        DiskTag((self.0 >> 32) as u32)
+    }
+}
+
+/// Who is in a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupMembers {
+    /// A majority of them decides.
+    pub voters: BTreeSet<MemberId>,
+    /// The voters before a change. While there are any, decisions need a majority of them, too.
+    pub outgoing: BTreeSet<MemberId>,
+    /// They receive the log, and don't vote.
+    pub learners: BTreeSet<MemberId>,
+}
+
+impl GroupMembers {
+    /// All members, in the order of their ids.
+    pub fn all(&self) -> BTreeSet<MemberId> {
+        self.voters.iter().chain(&self.outgoing).chain(&self.learners).copied().collect()
+    }
+
+    /// Whether a member has a vote.
+    pub fn votes(&self, id: MemberId) -> bool {
+        self.voters.contains(&id) || self.outgoing.contains(&id)
+    }
+
+    /// Whether an id belongs to a voter or a learner.
+    pub fn contains(&self, id: MemberId) -> bool {
+        self.votes(id) || self.learners.contains(&id)
+    }
+}
+
+/// What the cluster state says of an exact bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExactGroup {
+    /// Drawn when the bucket became exact.
+    pub id: GroupId,
+    /// How often the group was founded again, after it had lost its majority.
+    pub generation: u32,
+    /// The first voters of this generation. `None` until they are decided; no member runs meanwhile.
+    pub founding: Option<GroupFounding>,
+}
+
+/// The first voters of a generation, and the state that they begin with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupFounding {
+    /// These begin with an empty bucket.
+    Empty(BTreeSet<MemberId>),
+    /// This one begins alone, with what it has kept of an earlier generation.
+    FromRemnant(MemberId),
+}
+
+impl ExactGroup {
+    /// The first voters of this generation; none if they are not decided yet.
+    pub fn founders(&self) -> BTreeSet<MemberId> {
+        match &self.founding {
+            None => BTreeSet::new(),
+            Some(GroupFounding::Empty(founders)) => founders.clone(),
+            Some(GroupFounding::FromRemnant(founder)) => [*founder].into(),
+        }
+    }
+
+    /// The next generation, whose founders are not decided yet.
+    #[must_use]
+    pub fn ended(&self) -> Self {
+        Self { id: self.id, generation: self.generation + 1, founding: None }
+    }
+}

@@ -1,0 +1,354 @@
+//! A member's log, as the crate `raft` reads it.
+//!
+//! Raft reads without waiting, so the log is kept in memory. Of an applied entry only the term and the length stay
+//! there. A member that still needs such an entry gets it from the disk.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+use serde::{Deserialize, Serialize};
+
+use super::group::{GroupMembers, MemberId};
+use super::rows::StateHead;
+
+/// What an entry takes beside its payload, in bytes.
+const ENTRY_OVERHEAD: u64 = 32;
+
+/// Names an entry. Of two logs, the one whose last position is greater is the later one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogPosition {
+    /// The term of the leader that made the entry.
+    pub term: u64,
+    /// Its place in the log.
+    pub index: u64,
+}
+
+/// An entry, as it is stored and sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEntry {
+    /// Which entry.
+    pub at: LogPosition,
+    /// What it says.
+    pub payload: LogPayload,
+}
+
+/// What an entry says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogPayload {
+    /// An encoded [`LogCommand`](super::LogCommand). Empty in the first entry of a leader.
+    Command(Bytes),
+    /// The group has these members from now on.
+    Members(GroupMembers),
+}
+
+/// What a member stores beside its entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogHead {
+    /// The latest term that it knows.
+    pub term: u64,
+    /// Whom it has voted for in that term.
+    pub vote: Option<MemberId>,
+    /// It knew this index to be committed when it wrote its last entries.
+    pub commit: u64,
+    /// The entry before the first one that it keeps.
+    pub base: LogPosition,
+}
+
+/// Changes of the stored log. They have to be written together, and fsynced.
+#[derive(Debug)]
+pub struct LogWrite {
+    /// The copied state takes the place of the present one, and the log begins again.
+    pub installs_copy: bool,
+    /// The new head.
+    pub head: LogHead,
+    /// The indexes to delete.
+    pub removed: [Range<u64>; 2],
+    /// The entries to store.
+    pub entries: Vec<LogEntry>,
+}
+
+/// How much of the applied log a member keeps for others that were away.
+#[derive(Clone, Copy, Debug)]
+pub struct LogLimit {
+    /// The most entries.
+    pub entries: u64,
+    /// The most bytes.
+    pub bytes: u64,
+}
+
+#[derive(Debug)]
+struct LogSlot {
+    term: u64,
+    bytes: u64,
+    /// `None` once the entry is applied.
+    payload: Option<LogPayload>,
+}
+
+/// See the module's head.
+#[derive(Debug)]
+pub struct MemberLog {
+    head: LogHead,
+    slots: VecDeque<LogSlot>,
+    /// The state that the applied entries have led to.
+    state: StateHead,
+    applied_bytes: u64,
+    unapplied_bytes: u64,
+    /// The indexes on the disk, once the last write is done.
+    stored: Range<u64>,
+    /// The first index that has changed since the last write.
+    changed_from: u64,
+    installs_copy: bool,
+}
+
+impl LogEntry {
+    /// About how long it is, in bytes.
+    pub fn bytes(&self) -> u64 {
+        match &self.payload {
+            LogPayload::Command(command) => ENTRY_OVERHEAD + command.len() as u64,
+            LogPayload::Members(_) => ENTRY_OVERHEAD,
+        }
+    }
+
+    /// A change of members has the members that result in its context. Raft's own description of it is dropped.
+    pub(super) fn from_raft(entry: &Entry) -> Self {
+        let payload = match entry.entry_type {
+            EntryType::EntryNormal => LogPayload::Command(entry.data.clone()),
+            _ => LogPayload::Members(
+                postcard::from_bytes(&entry.context).expect("this process has encoded them"),
+            ),
+        };
+        Self { at: LogPosition { term: entry.term, index: entry.index }, payload }
+    }
+
+    pub(super) fn into_raft(self) -> Entry {
+        let entry = Entry { term: self.at.term, index: self.at.index, ..Entry::default() };
+        match self.payload {
+            LogPayload::Command(data) => Entry { data, ..entry },
+            LogPayload::Members(members) => Entry {
+                entry_type: EntryType::EntryConfChangeV2,
+                context: members.to_context().into(),
+                ..entry
+            },
+        }
+    }
+}
+
+impl GroupMembers {
+    pub(super) fn to_context(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("plain data always encodes")
+    }
+
+    fn to_raft(&self) -> ConfState {
+        let raw = |ids: &BTreeSet<MemberId>| ids.iter().map(|id| id.0).collect();
+        ConfState {
+            voters: raw(&self.voters),
+            voters_outgoing: raw(&self.outgoing),
+            learners: raw(&self.learners),
+            ..ConfState::default()
+        }
+    }
+}
+
+impl StateHead {
+    /// Raft's snapshot of this state. It holds no rows: members copy those by themselves.
+    pub(super) fn to_snapshot(&self) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        let about = snapshot.mut_metadata();
+        (about.index, about.term) = (self.applied.index, self.applied.term);
+        about.set_conf_state(self.members.to_raft());
+        snapshot
+    }
+}
+
+impl LogHead {
+    /// The head of an empty log that goes on behind a state.
+    pub const fn behind(state: &StateHead) -> Self {
+        let base = state.applied;
+        Self { term: base.term, vote: None, commit: base.index, base }
+    }
+}
+
+impl MemberLog {
+    /// A log without entries. Those on the disk are to be [restored](Self::restore) in their order.
+    pub fn new(head: LogHead, state: StateHead) -> Self {
+        let first = head.base.index + 1;
+        Self {
+            head: LogHead { commit: head.commit.max(state.applied.index), ..head },
+            slots: VecDeque::new(),
+            state,
+            applied_bytes: 0,
+            unapplied_bytes: 0,
+            stored: first..first,
+            changed_from: first,
+            installs_copy: false,
+        }
+    }
+
+    /// Takes the next stored entry. False if it does not follow the last one.
+    pub fn restore(&mut self, entry: LogEntry) -> bool {
+        if entry.at.index != self.last().index + 1 {
+            return false;
+        }
+        let (index, bytes) = (entry.at.index, entry.bytes());
+        let payload = (index > self.state.applied.index).then_some(entry.payload);
+        match payload {
+            Some(_) => self.unapplied_bytes += bytes,
+            None => self.applied_bytes += bytes,
+        }
+        self.slots.push_back(LogSlot { term: entry.at.term, bytes, payload });
+        (self.stored.end, self.changed_from) = (index + 1, index + 1);
+        true
+    }
+
+    /// Whether the restored entries fit the head and the state.
+    pub fn is_whole(&self) -> bool {
+        self.head.base.index <= self.state.applied.index && self.head.commit <= self.last().index
+    }
+
+    /// The last entry.
+    pub fn last(&self) -> LogPosition {
+        let base = self.head.base;
+        let index = base.index + self.slots.len() as u64;
+        LogPosition { term: self.slots.back().map_or(base.term, |slot| slot.term), index }
+    }
+
+    /// The state that the applied entries have led to.
+    pub const fn state(&self) -> &StateHead {
+        &self.state
+    }
+
+    /// The entries that are not applied yet, up to an index.
+    pub fn unapplied(&self, last: u64) -> impl Iterator<Item = LogEntry> {
+        (self.state.applied.index + 1..=last).map(|index| self.entry(index))
+    }
+
+    pub(super) const fn unapplied_bytes(&self) -> u64 {
+        self.unapplied_bytes
+    }
+
+    fn place(&self, index: u64) -> usize {
+        (index - self.head.base.index - 1) as usize
+    }
+
+    /// An applied entry has an empty payload here.
+    fn entry(&self, index: u64) -> LogEntry {
+        let slot = &self.slots[self.place(index)];
+        let payload = slot.payload.clone().unwrap_or(LogPayload::Command(Bytes::new()));
+        LogEntry { at: LogPosition { term: slot.term, index }, payload }
+    }
+
+    /// Adds entries. They replace all others from their first index on.
+    pub(super) fn append(&mut self, entries: &[Entry]) {
+        let Some(first) = entries.first() else { return };
+        let replaced = self.slots.drain(self.place(first.index)..);
+        self.unapplied_bytes -= replaced.map(|slot| slot.bytes).sum::<u64>();
+        self.changed_from = self.changed_from.min(first.index);
+        for entry in entries.iter().map(LogEntry::from_raft) {
+            let (term, bytes) = (entry.at.term, entry.bytes());
+            self.unapplied_bytes += bytes;
+            self.slots.push_back(LogSlot { term, bytes, payload: Some(entry.payload) });
+        }
+    }
+
+    pub(super) fn set_hard_state(&mut self, hard: &HardState) {
+        let vote = (hard.vote != 0).then_some(MemberId(hard.vote));
+        self.head = LogHead { term: hard.term, vote, commit: hard.commit, ..self.head };
+    }
+
+    /// Begins again behind a copied state.
+    pub(super) fn install(&mut self, state: StateHead) {
+        *self = Self::new(LogHead { base: state.applied, ..self.head }, state);
+        self.installs_copy = true;
+    }
+
+    /// Notes the state that more entries have led to.
+    pub(super) fn set_state(&mut self, state: StateHead) {
+        for index in self.state.applied.index + 1..=state.applied.index {
+            let place = self.place(index);
+            let slot = &mut self.slots[place];
+            slot.payload = None;
+            self.unapplied_bytes -= slot.bytes;
+            self.applied_bytes += slot.bytes;
+        }
+        self.state = state;
+    }
+
+    /// Drops the oldest applied entries that exceed a limit, but none behind `last`. The next write deletes them.
+    pub(super) fn purge(&mut self, limit: LogLimit, last: u64) {
+        let applied = self.state.applied.index;
+        while self.head.base.index < last.min(applied)
+            && (applied - self.head.base.index > limit.entries || self.applied_bytes > limit.bytes)
+            && let Some(slot) = self.slots.pop_front()
+        {
+            self.applied_bytes -= slot.bytes;
+            self.head.base = LogPosition { term: slot.term, index: self.head.base.index + 1 };
+        }
+    }
+
+    /// All changes since the last write.
+    pub(super) fn take_write(&mut self) -> LogWrite {
+        let kept = self.head.base.index + 1..self.last().index + 1;
+        let write = LogWrite {
+            installs_copy: std::mem::take(&mut self.installs_copy),
+            head: self.head,
+            removed: [self.stored.start..kept.start, kept.end..self.stored.end],
+            entries: (self.changed_from..kept.end).map(|index| self.entry(index)).collect(),
+        };
+        (self.changed_from, self.stored) = (kept.end, kept);
+        write
+    }
+}
+
+impl Storage for MemberLog {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        let LogHead { term, vote, commit, .. } = self.head;
+        let vote = vote.map_or(0, |id| id.0);
+        let hard = HardState { term, vote, commit, ..HardState::default() };
+        Ok(RaftState::new(hard, self.state.members.to_raft()))
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        max_bytes: impl Into<Option<u64>>,
+        _: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
+        if low <= self.head.base.index {
+            return Err(StorageError::Compacted.into());
+        }
+        let (max_bytes, mut bytes) = (max_bytes.into().unwrap_or(u64::MAX), 0);
+        let fits = |index: &u64| {
+            bytes += self.slots[self.place(*index)].bytes;
+            *index == low || bytes <= max_bytes
+        };
+        Ok((low..high).take_while(fits).map(|index| self.entry(index).into_raft()).collect())
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        let base = self.head.base;
+        if index < base.index {
+            Err(StorageError::Compacted.into())
+        } else if index == base.index {
+            Ok(base.term)
+        } else {
+            let slot = self.slots.get(self.place(index));
+            slot.map(|slot| slot.term).ok_or(StorageError::Unavailable.into())
+        }
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.head.base.index + 1)
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.last().index)
+    }
+
+    fn snapshot(&self, _at_least: u64, _to: u64) -> raft::Result<Snapshot> {
+        Ok(self.state.to_snapshot())
+    }
+}

@@ -1,0 +1,348 @@
+//! Applies commands to the state of an exact bucket.
+//!
+//! The machine reads nothing itself. Its caller asks which rows a command [lacks](StateMachine::lacks), loads them,
+//! applies the command, and in the end stores the changed rows in one batch.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::command::{
+    KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
+    Transaction, TransactionEnd, TransactionOutcome, Work,
+};
+use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
+use crate::protocol::causality::{Hlc, Value};
+use crate::types::{GroupId, HlcStamp, Key, Lifespan, Ttl};
+
+/// A session in use is dated again after this time, in ms.
+const REDATE_MS: u64 = 3_600_000;
+
+/// See the module's head.
+#[derive(Debug)]
+pub struct StateMachine {
+    group: GroupId,
+    /// The caller keeps `applied` and `members` up to date.
+    pub head: StateHead,
+    /// The rows that were loaded or changed; `None` for a row that does not exist.
+    rows: BTreeMap<RowName, Option<StateRow>>,
+    changed: BTreeSet<RowName>,
+}
+
+/// The keys that a transaction has written so far, before it is known to succeed.
+struct Draft<'a> {
+    machine: &'a StateMachine,
+    time_ms: u64,
+    ttl: Option<Ttl>,
+    revision: u64,
+    written: BTreeMap<Key, KeyState>,
+}
+
+impl StateMachine {
+    /// A machine for the state with this head.
+    pub fn new(group: GroupId, head: StateHead) -> Self {
+        Self { group, head, rows: BTreeMap::new(), changed: BTreeSet::new() }
+    }
+
+    /// The rows to load before a command can be applied. Ask again after loading them, until there are none.
+    pub fn lacks(&self, command: &LogCommand) -> BTreeSet<RowName> {
+        let mut needed = BTreeSet::new();
+        match &command.work {
+            Work::Tidy(all) => needed.extend(all.iter().map(|dated| match &dated.row {
+                DatedRow::Expiry(key) | DatedRow::Deletion(key) => RowName::Key(key.clone()),
+                DatedRow::Named(_) => RowName::Dated(dated.clone()),
+                DatedRow::Session(session) => RowName::Session(*session),
+            })),
+            Work::Transaction(Transaction { request, intent, operations, .. }) => {
+                needed.insert(RowName::Session(request.session));
+                needed.extend(self.receipt_name(request));
+                needed.extend(intent.map(|intent| RowName::Named(intent.key)));
+                needed.extend(operations.iter().map(|it| RowName::Key(it.key.clone())));
+                if !self.reads_too_much(operations) {
+                    let live = |it: &&KeyOperation| self.key(&it.key).is_live();
+                    let read = operations.iter().filter(|it| it.needs_value()).filter(live);
+                    needed.extend(read.map(|it| RowName::Value(it.key.clone())));
+                }
+            }
+        }
+        needed.retain(|name| !self.rows.contains_key(name));
+        needed
+    }
+
+    /// Takes a row as it is stored.
+    pub fn load(&mut self, name: RowName, row: Option<StateRow>) {
+        self.rows.insert(name, row);
+    }
+
+    /// Applies a command. Returns the response to a transaction, except to a late copy of a request that has ended.
+    pub fn apply(&mut self, command: LogCommand) -> Option<TransactionOutcome> {
+        match command.work {
+            Work::Transaction(transaction) => self.once(transaction, command.time_ms),
+            Work::Tidy(all) => {
+                all.into_iter().for_each(|dated| self.tidy(dated));
+                None
+            }
+        }
+    }
+
+    /// The head, and each changed row with what it holds now.
+    pub fn into_changes(mut self) -> (StateHead, Vec<(RowName, Option<StateRow>)>) {
+        let with_row = |name: RowName| self.rows.remove_entry(&name);
+        (self.head, self.changed.into_iter().filter_map(with_row).collect())
+    }
+
+    fn row(&self, name: &RowName) -> Option<&StateRow> {
+        self.rows.get(name)?.as_ref()
+    }
+
+    fn set(&mut self, name: RowName, row: Option<StateRow>) {
+        self.changed.insert(name.clone());
+        self.rows.insert(name, row);
+    }
+
+    fn set_dated(&mut self, dated: Dated) {
+        self.set(RowName::Dated(dated.clone()), Some(StateRow::Dated(dated)));
+    }
+
+    fn key(&self, key: &Key) -> KeyHead {
+        match self.row(&RowName::Key(key.clone())) {
+            Some(StateRow::Key(head)) => *head,
+            _ => KeyHead::default(),
+        }
+    }
+
+    /// The row with the response to a request, if its session lists one.
+    fn receipt_name(&self, request: &RequestNumber) -> Option<RowName> {
+        let Some(StateRow::Session { receipts, .. }) = self.row(&RowName::Session(request.session))
+        else {
+            return None;
+        };
+        let name = RowName::Receipt(request.session, request.number);
+        receipts.contains(&request.number).then_some(name)
+    }
+
+    /// Whether the stored values that operations read are too large. A touch needs its value whatever the size.
+    fn reads_too_much(&self, operations: &[KeyOperation]) -> bool {
+        let reads = operations.iter().filter(|it| matches!(it.action, KeyAction::Get));
+        reads.filter_map(|it| self.key(&it.key).bytes).sum::<u64>() > MOST_READ_BYTES
+    }
+
+    /// Does a transaction unless a copy of it was done before, and keeps its receipt.
+    fn once(&mut self, transaction: Transaction, time_ms: u64) -> Option<TransactionOutcome> {
+        let request = transaction.request;
+        let receipt = self.receipt_name(&request).and_then(|name| self.row(&name));
+        if let Some(StateRow::Receipt(outcome)) = receipt {
+            return Some(outcome.clone());
+        }
+        if !self.enter_in_session(&request, time_ms) {
+            return None;
+        }
+        let outcome = self.named_once(transaction, time_ms);
+        let receipt = StateRow::Receipt(outcome.clone());
+        self.set(RowName::Receipt(request.session, request.number), Some(receipt));
+        Some(outcome)
+    }
+
+    /// Lists a request in its session, and drops the receipts that nobody waits for. False if the request is too late.
+    fn enter_in_session(&mut self, request: &RequestNumber, time_ms: u64) -> bool {
+        let (session, name) = (request.session, RowName::Session(request.session));
+        let (dated_ms, lowest, mut receipts) = match self.rows.get_mut(&name) {
+            Some(Some(StateRow::Session { lowest_open, .. })) if request.number < *lowest_open => {
+                return false;
+            }
+            Some(Some(StateRow::Session { dated_ms, lowest_open, receipts })) => {
+                (Some(*dated_ms), *lowest_open, std::mem::take(receipts))
+            }
+            _ => (None, 0, BTreeSet::new()),
+        };
+        let lowest_open = lowest.max(request.lowest_open);
+        while let Some(&number) = receipts.first().filter(|number| **number < lowest_open) {
+            receipts.remove(&number);
+            self.set(RowName::Receipt(session, number), None);
+        }
+        receipts.insert(request.number);
+        let dated = |ms| Dated { row: DatedRow::Session(session), ms };
+        let dated_ms = dated_ms.filter(|ms| time_ms < ms + REDATE_MS).unwrap_or_else(|| {
+            dated_ms.inspect(|old| self.set(RowName::Dated(dated(*old)), None));
+            self.set_dated(dated(time_ms));
+            time_ms
+        });
+        self.set(name, Some(StateRow::Session { dated_ms, lowest_open, receipts }));
+        true
+    }
+
+    /// Does a transaction unless its `Idempotency-Key` is known.
+    fn named_once(&mut self, transaction: Transaction, time_ms: u64) -> TransactionOutcome {
+        let intent = transaction.intent;
+        let known = intent.and_then(|intent| self.row(&RowName::Named(intent.key)));
+        let (end, is_replay) = match (known, intent) {
+            (Some(StateRow::Named(request, first)), Some(intent)) if *request == intent.request => {
+                (first.end.clone(), true)
+            }
+            (Some(_), _) => (TransactionEnd::KeyReused, false),
+            (None, _) => (self.transact(transaction, time_ms), false),
+        };
+        let outcome = TransactionOutcome { end, is_replay, keys: self.head.keys };
+        if let Some(intent) = intent.filter(|it| self.row(&RowName::Named(it.key)).is_none()) {
+            let receipt = StateRow::Named(intent.request, outcome.clone());
+            self.set(RowName::Named(intent.key), Some(receipt));
+            self.set_dated(Dated { row: DatedRow::Named(intent.key), ms: time_ms });
+            self.head.named += 1;
+        }
+        outcome
+    }
+
+    fn transact(&mut self, transaction: Transaction, time_ms: u64) -> TransactionEnd {
+        let Transaction { ttl, operations, .. } = transaction;
+        if self.reads_too_much(&operations) {
+            return TransactionEnd::TooLarge;
+        }
+        // The removal stays even if the transaction is refused: its response shows that the value is gone.
+        for operation in &operations {
+            if self.key(&operation.key).has_expired(time_ms) {
+                self.expire(&operation.key);
+            }
+        }
+        let revision = self.head.revision;
+        let mut draft = Draft { machine: self, time_ms, ttl, revision, written: BTreeMap::new() };
+        let (mut results, mut refused) = (Vec::with_capacity(operations.len()), Vec::new());
+        for (place, operation) in (0..).zip(operations) {
+            let before = self.key(&operation.key);
+            match draft.perform(operation) {
+                Some(result) => results.push(result),
+                None => refused.push((place, before)),
+            }
+        }
+        if !refused.is_empty() {
+            return TransactionEnd::Refused(refused);
+        }
+        let values = results.iter().filter_map(|result| result.value.as_ref());
+        if values.map(|value| value.body.len() as u64).sum::<u64>() > MOST_READ_BYTES {
+            return TransactionEnd::TooLarge;
+        }
+        let Draft { revision, written, .. } = draft;
+        self.head.revision = revision;
+        written.into_iter().for_each(|(key, state)| self.replace(&key, state));
+        TransactionEnd::Done(results)
+    }
+
+    /// Replaces an expired value by a deletion that is dated at its expiry.
+    fn expire(&mut self, key: &Key) {
+        self.head.revision += 1;
+        let before = self.key(key);
+        let stamp = stamp_after(&before, before.expires_ms);
+        let head = KeyHead { revision: self.head.revision, stamp, ..KeyHead::default() };
+        self.replace(key, KeyState { head, value: None });
+    }
+
+    /// Changes all rows of a key. The default state removes them.
+    fn replace(&mut self, key: &Key, KeyState { head, value }: KeyState) {
+        let before = self.key(key);
+        if before.revision > 0 {
+            self.set(RowName::Change(before.revision), None);
+        }
+        if let Some(dated) = Dated::of_key(key, &before) {
+            self.set(RowName::Dated(dated), None);
+        }
+        let is_known = head.revision > 0;
+        if is_known {
+            self.set(RowName::Change(head.revision), Some(StateRow::Change(key.clone())));
+        }
+        if let Some(dated) = Dated::of_key(key, &head) {
+            self.set_dated(dated);
+        }
+        if before.is_live() || head.is_live() {
+            self.set(RowName::Value(key.clone()), value.map(|value| StateRow::Value(head, value)));
+        }
+        self.set(RowName::Key(key.clone()), is_known.then_some(StateRow::Key(head)));
+        let size =
+            |head: KeyHead| head.bytes.map_or(0, |bytes| bytes + key.as_bytes().len() as u64);
+        let StateHead { keys, bytes, .. } = &mut self.head;
+        *keys = (*keys + u64::from(head.is_live())).saturating_sub(u64::from(before.is_live()));
+        *bytes = (*bytes + size(head)).saturating_sub(size(before));
+    }
+
+    /// Removes what an entry of the index names, unless that has changed since the leader read the entry.
+    fn tidy(&mut self, dated: Dated) {
+        match &dated.row {
+            DatedRow::Expiry(key) | DatedRow::Deletion(key) => {
+                let head = self.key(key);
+                let is_unchanged = Dated::of_key(key, &head).as_ref() == Some(&dated);
+                if is_unchanged && head.is_live() {
+                    self.expire(key);
+                } else if is_unchanged {
+                    self.head.complete_after = self.head.complete_after.max(head.revision);
+                    self.replace(key, KeyState::default());
+                }
+            }
+            DatedRow::Named(key) if self.row(&RowName::Dated(dated.clone())).is_some() => {
+                self.set(RowName::Named(*key), None);
+                self.head.named = self.head.named.saturating_sub(1);
+            }
+            DatedRow::Named(_) => {}
+            DatedRow::Session(session) => {
+                let name = RowName::Session(*session);
+                if let Some(StateRow::Session { dated_ms, receipts, .. }) = self.row(&name)
+                    && *dated_ms == dated.ms
+                {
+                    for number in receipts.clone() {
+                        self.set(RowName::Receipt(*session, number), None);
+                    }
+                    self.set(name, None);
+                }
+            }
+        }
+        self.set(RowName::Dated(dated), None);
+    }
+}
+
+impl KeyOperation {
+    const fn needs_value(&self) -> bool {
+        matches!(self.action, KeyAction::Get | KeyAction::Touch(_))
+    }
+}
+
+impl Draft<'_> {
+    /// Does an operation, and returns its result. `None` if one of its conditions fails.
+    fn perform(&mut self, operation: KeyOperation) -> Option<KeyState> {
+        let KeyOperation { key, conditions, action } = operation;
+        let before = self.written.get(&key).map_or_else(|| self.machine.key(&key), |it| it.head);
+        if !conditions.iter().all(|condition| before.meets(condition, self.machine.group)) {
+            return None;
+        }
+        let (value, lifespan) = match action {
+            KeyAction::Get => return Some(KeyState { head: before, value: self.value(&key) }),
+            KeyAction::Put(value, lifespan) => (Some(value), lifespan),
+            KeyAction::Touch(lifespan) => (Some(self.value(&key)?), lifespan),
+            KeyAction::Delete => (None, Lifespan::Endless),
+        };
+        self.revision += 1;
+        let expires_ms = match lifespan {
+            Lifespan::Kept if before.is_live() => before.expires_ms,
+            lifespan => lifespan.end_ms(self.time_ms, self.ttl, std::iter::empty()),
+        };
+        let head = KeyHead {
+            revision: self.revision,
+            stamp: stamp_after(&before, self.time_ms),
+            expires_ms,
+            bytes: value.as_ref().map(|value| value.body.len() as u64),
+        };
+        self.written.insert(key, KeyState { head, value });
+        Some(KeyState { head, value: None })
+    }
+
+    fn value(&self, key: &Key) -> Option<Value> {
+        match (self.written.get(key), self.machine.row(&RowName::Value(key.clone()))) {
+            (Some(written), _) => written.value.clone(),
+            (None, Some(StateRow::Value(_, value))) => Some(value.clone()),
+            (None, _) => None,
+        }
+    }
+}
+
+/// The stamp of a key's next write. It is later than the last one, even if this leader's clock is behind.
+fn stamp_after(before: &KeyHead, time_ms: u64) -> HlcStamp {
+    let before_s = (before.revision > 0).then(|| before.stamp.wall_ms() / 1_000);
+    Hlc::new(before.stamp).tick_after(time_ms, before_s)
+}

@@ -1,0 +1,180 @@
+use proptest::collection::vec;
+use proptest::prelude::{any, prop_assert_eq, proptest};
+
+use super::*;
+use crate::protocol::causality::Intent;
+use crate::protocol::operation::Condition;
+
+const GROUP: GroupId = GroupId::new(7);
+
+/// A bucket whose rows are stored after each command.
+#[derive(Default)]
+struct TestBucket {
+    head: StateHead,
+    rows: BTreeMap<RowName, StateRow>,
+    now_ms: u64,
+    requests: u64,
+}
+
+fn key(name: &str) -> Key {
+    Key::new(name.as_bytes().to_vec()).expect("valid")
+}
+
+fn operation(name: &str, action: KeyAction) -> KeyOperation {
+    KeyOperation { key: key(name), conditions: Vec::new(), action }
+}
+
+fn put(name: &str, lifespan: &str) -> KeyOperation {
+    let value = Value { body: "value".into(), ..Value::default() };
+    operation(name, KeyAction::Put(value, lifespan.parse().expect("valid")))
+}
+
+fn if_absent(operation: KeyOperation) -> KeyOperation {
+    KeyOperation { conditions: vec![Condition::NothingLive], ..operation }
+}
+
+impl TestBucket {
+    fn apply(&mut self, work: Work) -> Option<TransactionOutcome> {
+        let command = LogCommand { time_ms: self.now_ms, work };
+        let mut machine = StateMachine::new(GROUP, self.head.clone());
+        while let Some(name) = machine.lacks(&command).pop_first() {
+            machine.load(name.clone(), self.rows.get(&name).cloned());
+        }
+        let outcome = machine.apply(command);
+        let (head, rows) = machine.into_changes();
+        self.head = head;
+        for (name, row) in rows {
+            match row {
+                Some(row) => self.rows.insert(name, row),
+                None => self.rows.remove(&name),
+            };
+        }
+        outcome
+    }
+
+    /// The next request of a coordinator that waits for no other.
+    fn request(&mut self, operations: Vec<KeyOperation>) -> Transaction {
+        self.requests += 1;
+        let request =
+            RequestNumber { session: 1, number: self.requests, lowest_open: self.requests };
+        Transaction { request, intent: None, ttl: None, operations }
+    }
+
+    fn send(&mut self, transaction: &Transaction) -> Option<TransactionEnd> {
+        self.apply(Work::Transaction(transaction.clone())).map(|outcome| outcome.end)
+    }
+
+    fn run(&mut self, operations: Vec<KeyOperation>) -> TransactionEnd {
+        let transaction = self.request(operations);
+        self.send(&transaction).expect("it is not late")
+    }
+
+    fn dated(&self) -> Vec<Dated> {
+        let dated =
+            |row: &StateRow| if let StateRow::Dated(it) = row { Some(it.clone()) } else { None };
+        self.rows.values().filter_map(dated).collect()
+    }
+}
+
+#[test]
+fn one_failed_condition_keeps_all_operations_from_taking_effect() {
+    let mut bucket = TestBucket::default();
+    bucket.run(vec![put("taken", "none")]);
+    let end = bucket.run(vec![put("other", "none"), if_absent(put("taken", "none"))]);
+    assert!(
+        matches!(&end, TransactionEnd::Refused(failed) if failed.len() == 1 && failed[0].0 == 1),
+        "{end:?}"
+    );
+    assert_eq!((bucket.head.revision, bucket.head.keys), (1, 1));
+}
+
+#[test]
+fn each_operation_sees_those_before_it() {
+    let all = vec![
+        put("a", "none"),
+        operation("a", KeyAction::Delete),
+        if_absent(put("a", "none")),
+        operation("a", KeyAction::Get),
+    ];
+    let TransactionEnd::Done(states) = TestBucket::default().run(all) else { panic!("refused") };
+    assert_eq!(states.iter().map(|state| state.head.revision).collect::<Vec<_>>(), [1, 2, 3, 3]);
+    assert!(states[3].value.is_some());
+}
+
+#[test]
+fn a_copy_of_a_refused_request_never_takes_effect() {
+    let mut bucket = TestBucket::default();
+    bucket.run(vec![put("a", "none")]);
+    let refused = bucket.request(vec![if_absent(put("a", "none"))]);
+    let first = bucket.send(&refused);
+    let mut delete = bucket.request(vec![operation("a", KeyAction::Delete)]);
+    delete.request.lowest_open = refused.request.number;
+    bucket.send(&delete);
+    assert_eq!(bucket.send(&refused), first, "its coordinator still waits");
+    bucket.run(Vec::new());
+    assert_eq!((bucket.send(&refused), bucket.head.keys), (None, 0), "its receipt is gone");
+}
+
+#[test]
+fn an_idempotency_key_gives_the_first_response_to_the_same_request_only() {
+    let mut bucket = TestBucket::default();
+    let mut send = |request| {
+        let intent = Some(Intent { key: 1, request });
+        let transaction =
+            Transaction { intent, ..bucket.request(vec![if_absent(put("a", "none"))]) };
+        bucket.apply(Work::Transaction(transaction)).expect("it is not late")
+    };
+    let (first, again, other) = (send(1), send(1), send(2));
+    assert_eq!(again, TransactionOutcome { is_replay: true, ..first });
+    assert_eq!(other.end, TransactionEnd::KeyReused);
+}
+
+#[test]
+fn a_value_that_one_command_found_expired_stays_gone_for_a_slower_clock() {
+    let mut bucket = TestBucket::default();
+    bucket.run(vec![put("a", "1s")]);
+    bucket.now_ms = 1_000;
+    assert!(matches!(
+        bucket.run(vec![operation("a", KeyAction::Touch(Lifespan::Endless))]),
+        TransactionEnd::Refused(_)
+    ));
+    bucket.now_ms = 500;
+    assert!(matches!(bucket.run(vec![if_absent(put("a", "none"))]), TransactionEnd::Done(_)));
+}
+
+#[test]
+fn a_late_removal_spares_a_value_that_was_written_since() {
+    let mut bucket = TestBucket::default();
+    bucket.run(vec![put("a", "1s")]);
+    let due = bucket.dated();
+    bucket.run(vec![put("a", "2s")]);
+    bucket.apply(Work::Tidy(due));
+    assert_eq!(bucket.head.keys, 1);
+}
+
+proptest! {
+    #[test]
+    fn nothing_is_left_once_all_is_deleted_and_tidied(steps in vec((0..4u8, 0..4u8, any::<bool>(), 0..5_000_000u64), 0..40)) {
+        let (mut bucket, names) = (TestBucket::default(), ["a", "b", "c", "d"]);
+        for (name, kind, is_named, wait_ms) in steps {
+            bucket.now_ms += wait_ms;
+            let name = names[usize::from(name)];
+            let operation = match kind {
+                0 => put(name, "none"),
+                1 => if_absent(put(name, "1h")),
+                2 => operation(name, KeyAction::Touch("2h".parse().expect("valid"))),
+                _ => operation(name, KeyAction::Delete),
+            };
+            let intent = is_named.then_some(Intent { key: bucket.requests.into(), request: 0 });
+            let transaction = Transaction { intent, ..bucket.request(vec![operation]) };
+            bucket.send(&transaction);
+            let count = |is_it: fn(&RowName) -> bool| bucket.rows.keys().filter(|it| is_it(it)).count() as u64;
+            prop_assert_eq!(count(|it| matches!(it, RowName::Value(_))), bucket.head.keys);
+            prop_assert_eq!(count(|it| matches!(it, RowName::Change(_))), count(|it| matches!(it, RowName::Key(_))));
+        }
+        bucket.run(names.map(|name| operation(name, KeyAction::Delete)).into());
+        bucket.apply(Work::Tidy(bucket.dated()));
+        let StateHead { keys, bytes, named, revision, complete_after, .. } = bucket.head;
+        prop_assert_eq!((bucket.rows.len(), keys, bytes, named, complete_after), (0, 0, 0, 0, revision));
+    }
+}

@@ -1,0 +1,521 @@
+//! One member of a group: the crate `raft`, and the rules around it that keep it from panicking or losing data.
+//!
+//! Packets, ticks and reports of the disk come in as calls. The caller then takes what there is to do: the
+//! [effects](GroupMember::take_effects), the next [write](GroupMember::take_write) of the log, and the
+//! [committed entries](GroupMember::committed). One write is under way at a time, so a failed one leaves no gap.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, Message,
+    MessageType,
+};
+use raft::{Config, RawNode, SnapshotStatus, StateRole};
+
+use super::group::{GroupMembers, MemberId};
+use super::log::{LogEntry, LogLimit, LogPosition, LogWrite, MemberLog};
+use super::packet::{Packet, PacketBody};
+use super::rows::StateHead;
+use super::steering::{SteeringStep, WantedMembers};
+
+/// The time between two ticks, in ms.
+pub const TICK_MS: u64 = 20;
+
+const HEARTBEAT_TICKS: usize = 5;
+
+/// The first voter in line stands for election after this many ticks without a leader, the others two ticks apart.
+const ELECTION_TICKS: usize = 10;
+
+/// Each election in vain makes the next wait longer, up to this many ticks. Slow networks and disks need that.
+const LONGEST_ELECTION_TICKS: usize = 100;
+
+/// A group sleeps after this many ticks without work.
+const SLEEP_TICKS: usize = 15;
+
+/// A leader takes no more commands while entries of this many bytes are not applied. A follower takes twice as many.
+const BACKLOG_BYTES: u64 = 32 << 20;
+
+/// What a member's caller has to do.
+#[derive(Debug)]
+pub enum MemberEffect {
+    /// Send this packet, after [prepending](Packet::prepend) the stored entries with these indexes.
+    Send(Packet, Range<u64>),
+    /// The reads of this round may be answered once this index is applied.
+    Confirmed {
+        /// As it was passed to [`GroupMember::confirm`].
+        round: u64,
+        /// All writes that were completed before the round began are at or below it.
+        index: u64,
+    },
+    /// The leader's log no longer reaches back to this member's. Copy the state of that member, and call
+    /// [`GroupMember::install`].
+    Copy(MemberId),
+    /// The leader knows entries as stored here that this member lacks. Its id must not be used any longer.
+    Forgotten,
+}
+
+/// What Raft has handed out since a write began, and what has to wait until it is on disk.
+#[derive(Debug, Default)]
+struct Unwritten {
+    /// The number of the last `Ready`; 0 if there was none.
+    number: u64,
+    messages: Vec<Message>,
+    needs_sync: bool,
+    has_vote: bool,
+    /// The last index of a copy that is installed.
+    installs: Option<u64>,
+}
+
+/// See the module's head.
+pub struct GroupMember {
+    id: MemberId,
+    raw: RawNode<MemberLog>,
+    effects: Vec<MemberEffect>,
+    writing: Option<Unwritten>,
+    unwritten: Unwritten,
+    /// The last index that is committed and on this member's disk.
+    committed: u64,
+    /// The term and the vote that Raft handed out last.
+    vote: (u64, u64),
+    /// The leader's last message that asked for a copy.
+    copy_asked: Option<Message>,
+    is_asleep: bool,
+    quiet_ticks: usize,
+    /// How many ticks ago a leader was known.
+    leaderless_ticks: usize,
+    /// What was committed at the last step of steering.
+    steered_at: u64,
+}
+
+impl GroupMember {
+    /// A member with a [whole](MemberLog::is_whole) log.
+    pub fn new(id: MemberId, log: MemberLog) -> Self {
+        let applied = log.state().applied.index;
+        let config = Config {
+            id: id.0,
+            applied,
+            heartbeat_tick: HEARTBEAT_TICKS,
+            // A member that still trusts the leader ignores candidates, so trust has to end before the first election.
+            election_tick: ELECTION_TICKS - 1,
+            min_election_tick: ELECTION_TICKS,
+            max_election_tick: LONGEST_ELECTION_TICKS + 1,
+            max_size_per_msg: 1 << 20,
+            max_inflight_msgs: 32,
+            check_quorum: true,
+            pre_vote: true,
+            skip_bcast_commit: true,
+            ..Config::default()
+        };
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let raw = RawNode::new(&config, log, &logger).expect("the settings are valid");
+        let mut member = Self {
+            id,
+            vote: (raw.raft.term, raw.raft.vote),
+            raw,
+            effects: Vec::new(),
+            writing: None,
+            unwritten: Unwritten::default(),
+            committed: applied,
+            copy_asked: None,
+            is_asleep: false,
+            quiet_ticks: 0,
+            leaderless_ticks: 0,
+            steered_at: applied,
+        };
+        member.pump(None);
+        member
+    }
+
+    /// Its log, with the state that it has applied.
+    pub fn log(&self) -> &MemberLog {
+        self.raw.store()
+    }
+
+    /// Whom it takes for the leader.
+    pub fn leader(&self) -> Option<MemberId> {
+        Some(MemberId(self.raw.raft.leader_id)).filter(|id| id.0 != 0)
+    }
+
+    /// Its term, if it is the leader.
+    pub fn leads(&self) -> Option<u64> {
+        (self.raw.raft.state == StateRole::Leader).then_some(self.raw.raft.term)
+    }
+
+    /// Whether it needs no ticks.
+    pub const fn is_asleep(&self) -> bool {
+        self.is_asleep
+    }
+
+    /// The last index that a leader knows to be on a member's disk.
+    pub fn matched(&self, id: MemberId) -> u64 {
+        self.raw.raft.prs().get(id.0).map_or(0, |progress| progress.matched)
+    }
+
+    /// What there is to do since the last call.
+    pub fn take_effects(&mut self) -> Vec<MemberEffect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    /// Lets [`TICK_MS`] pass.
+    pub fn tick(&mut self) {
+        if self.is_asleep || self.must_not_stand() {
+            return;
+        }
+        self.raw.tick();
+        self.quiet_ticks += 1;
+        self.leaderless_ticks = if self.leader().is_some() { 0 } else { self.leaderless_ticks + 1 };
+        // Between two heartbeats, when the responses to the last one are there.
+        let is_between = self.raw.raft.heartbeat_elapsed() == HEARTBEAT_TICKS / 2;
+        if self.quiet_ticks > SLEEP_TICKS && is_between && self.may_send_to_sleep() {
+            self.tell_all(&PacketBody::Sleep(self.log().last()));
+            self.is_asleep = true;
+        }
+        self.pump(None);
+    }
+
+    /// Raft panics at an election while a copy is being installed, and if a sole voter has unwritten entries. And a
+    /// candidate whose vote is not on disk yet has asked nobody, so it has no reason to give up.
+    fn must_not_stand(&self) -> bool {
+        let members = &self.log().state().members;
+        let is_alone = members.voters.union(&members.outgoing).all(|id| *id == self.id);
+        let holds_back =
+            |it: &Unwritten| it.installs.is_some() || it.has_vote || (is_alone && it.needs_sync);
+        self.leads().is_none() && self.writing.iter().chain([&self.unwritten]).any(holds_back)
+    }
+
+    fn is_idle(&self) -> bool {
+        let is_written = self.writing.is_none() && !self.unwritten.needs_sync;
+        is_written && self.log().state().applied == self.log().last()
+    }
+
+    /// A member that is down keeps nobody awake. When it is back, it asks for votes, which wakes the others.
+    fn may_send_to_sleep(&self) -> bool {
+        let (raft, last) = (&self.raw.raft, self.log().last().index);
+        self.leads().is_some()
+            && self.is_idle()
+            && raft.lead_transferee.is_none()
+            && raft.pending_read_count() == 0
+            && raft.prs().iter().all(|(_, it)| it.matched == last || !it.recent_active)
+    }
+
+    fn tell(&mut self, to: MemberId, body: PacketBody) {
+        self.effects.push(MemberEffect::Send(Packet { from: self.id, to, body }, 0..0));
+    }
+
+    fn tell_all(&mut self, body: &PacketBody) {
+        let (others, id) = (self.log().state().members.all(), self.id);
+        others.into_iter().filter(|to| *to != id).for_each(|to| self.tell(to, body.clone()));
+    }
+
+    /// There is work: all members tick again.
+    pub fn wake(&mut self) {
+        if self.is_asleep {
+            self.tell_all(&PacketBody::Wake);
+        }
+        self.wake_alone();
+    }
+
+    fn wake_alone(&mut self) {
+        self.quiet_ticks = 0;
+        if std::mem::take(&mut self.is_asleep) {
+            self.raw.ping();
+            self.pump(None);
+        }
+    }
+
+    /// Takes a packet.
+    pub fn receive(&mut self, Packet { from, to, body }: Packet) {
+        match body {
+            _ if to != self.id => {}
+            PacketBody::Wake => self.wake_alone(),
+            PacketBody::Sleep(last) => {
+                if self.leader() == Some(from) && self.log().last() == last && self.is_idle() {
+                    self.is_asleep = true;
+                } else {
+                    self.tell(from, PacketBody::Wake);
+                }
+            }
+            PacketBody::Raft(message) => {
+                if let Some(message) = message.into_raft(from, to) {
+                    self.step(message);
+                }
+            }
+        }
+    }
+
+    fn step(&mut self, mut message: Message) {
+        use MessageType::{
+            MsgAppend, MsgHeartbeat, MsgHeartbeatResponse, MsgSnapshot, MsgTimeoutNow,
+        };
+        let (kind, from, log) = (message.msg_type, MemberId(message.from), self.raw.store());
+        // A member that was removed asks for votes until its node notices. That keeps nobody awake.
+        if kind != MsgHeartbeatResponse && log.state().members.contains(from) {
+            self.is_asleep = false;
+            self.quiet_ticks = if kind == MsgHeartbeat { self.quiet_ticks } else { 0 };
+        }
+        let (raft, is_applying) = (&self.raw.raft, self.committed > log.state().applied.index);
+        let is_busy = is_applying || self.unwritten.needs_sync;
+        match kind {
+            MsgHeartbeat if message.term >= raft.term && message.commit > log.last().index => {
+                return self.effects.push(MemberEffect::Forgotten);
+            }
+            MsgAppend if is_busy && log.unapplied_bytes() > 2 * BACKLOG_BYTES => return,
+            MsgTimeoutNow if self.must_not_stand() => return,
+            MsgSnapshot => {
+                let at = LogPosition { term: message.log_term, index: message.index };
+                let has_it = at.index < raft.raft_log.committed
+                    || raft.raft_log.match_term(at.index, at.term);
+                if message.term >= raft.term && !has_it {
+                    self.copy_asked = Some(message);
+                    return self.effects.push(MemberEffect::Copy(from));
+                }
+                // Raft only answers how far this member is.
+                message
+                    .set_snapshot(StateHead { applied: at, ..log.state().clone() }.to_snapshot());
+            }
+            _ => {}
+        }
+        // Raft refuses responses from members that were removed.
+        drop(self.raw.step(message));
+        self.pump(None);
+    }
+
+    /// Offers a copied state with this head, while no entries are being applied. Returns whether the member takes it:
+    /// the next write then puts it in place. A member that has caught up meanwhile does not.
+    pub fn install(&mut self, copied: StateHead) -> bool {
+        let Some(mut message) = self.copy_asked.take() else { return false };
+        message.set_snapshot(copied.to_snapshot());
+        drop(self.raw.step(message));
+        let is_taken = self.raw.snap().is_some();
+        self.pump(Some(copied));
+        is_taken
+    }
+
+    /// Whether a copied state is taken, and not on disk yet.
+    pub fn is_installing(&self) -> bool {
+        self.writing.iter().chain([&self.unwritten]).any(|it| it.installs.is_some())
+    }
+
+    /// Appends encoded commands to a leader's log. Returns the position of the first one; `None` if none was appended.
+    pub fn propose(&mut self, commands: Vec<Bytes>) -> Option<LogPosition> {
+        self.wake();
+        // A follower would pass them on to the leader, and nobody would hear of the outcome.
+        let term = self.leads().filter(|_| self.log().unapplied_bytes() <= BACKLOG_BYTES)?;
+        let first = LogPosition { term, index: self.log().last().index + 1 };
+        let entries = commands.into_iter().map(|data| Entry { data, ..Entry::default() }).collect();
+        let (msg_type, from) = (MessageType::MsgPropose, self.id.0);
+        self.raw.raft.step(Message { msg_type, from, entries, ..Message::default() }).ok()?;
+        self.pump(None);
+        Some(first)
+    }
+
+    /// Has a leader make sure of its majority. False if it can't yet: Raft would drop the request silently.
+    pub fn confirm(&mut self, round: u64) -> bool {
+        let is_able = self.leads().is_some() && self.raw.raft.commit_to_current_term();
+        if is_able {
+            self.raw.read_index(round.to_be_bytes().to_vec());
+            self.pump(None);
+        }
+        is_able
+    }
+
+    /// Has a leader hand over to a voter that has stored its whole log, if there is one.
+    pub fn hand_over(&mut self) {
+        let last = self.log().last().index;
+        let others = self.log().state().members.voters.iter().filter(|id| **id != self.id);
+        let is_active = |id: u64| self.raw.raft.prs().get(id).is_some_and(|it| it.recent_active);
+        let ready = others.filter(|id| self.matched(**id) == last);
+        let successor = ready.max_by_key(|id| is_active(id.0)).copied();
+        if let Some(successor) = successor.filter(|_| self.leads().is_some()) {
+            self.wake();
+            self.raw.transfer_leader(successor.0);
+            self.pump(None);
+        }
+    }
+
+    /// Has a leader take the next step towards the members that the ring wants.
+    pub fn steer(&mut self, wanted: &WantedMembers, applicants: &[MemberId]) {
+        let raft = &self.raw.raft;
+        // Raft turns a change that comes too early into an empty entry.
+        let is_free = !raft.has_pending_conf() && raft.lead_transferee.is_none();
+        if self.leads().is_none() || !is_free || !raft.commit_to_current_term() {
+            return;
+        }
+        let mark = std::mem::replace(&mut self.steered_at, raft.raft_log.committed);
+        let has_caught_up = |id: MemberId| self.matched(id) >= mark.max(1);
+        let members = &self.log().state().members;
+        match wanted.next_step(members, self.id, applicants, has_caught_up) {
+            None => {}
+            Some(SteeringStep::Change(next)) => {
+                let change = change_between(members, &next);
+                self.wake();
+                drop(self.raw.propose_conf_change(next.to_context(), change));
+            }
+            // Raft panics if a leader removes itself.
+            Some(SteeringStep::HandOver) => {
+                let best = members.voters.iter().max_by_key(|id| self.matched(**id)).copied();
+                self.wake();
+                best.inspect(|successor| self.raw.transfer_leader(successor.0));
+            }
+        }
+        self.pump(None);
+    }
+
+    /// The next write of the log, unless one is under way. Report its end with [`Self::written`].
+    pub fn take_write(&mut self) -> Option<LogWrite> {
+        if self.writing.is_some() || !self.unwritten.needs_sync {
+            return None;
+        }
+        self.writing = Some(std::mem::take(&mut self.unwritten));
+        Some(self.raw.mut_store().take_write())
+    }
+
+    /// The last write is fsynced.
+    pub fn written(&mut self) {
+        if let Some(written) = self.writing.take() {
+            self.release(written);
+        }
+        self.pump(None);
+    }
+
+    fn release(&mut self, written: Unwritten) {
+        self.raw.on_persist_ready(written.number);
+        if let Some(index) = written.installs {
+            self.raw.advance_apply_to(index);
+        }
+        written.messages.into_iter().for_each(|message| self.send(message));
+    }
+
+    /// The entries to apply next. Report with [`Self::applied`] after each change of members at the latest.
+    pub fn committed(&self) -> impl Iterator<Item = LogEntry> {
+        self.log().unapplied(self.committed)
+    }
+
+    /// The state with this head is stored. If its members are new, it is fsynced: otherwise a restart would go back to
+    /// the old ones.
+    pub fn applied(&mut self, state: StateHead) {
+        let (index, before) = (state.applied.index, &self.log().state().members);
+        let change = (*before != state.members).then(|| change_between(before, &state.members));
+        let is_removed = !state.members.votes(self.id);
+        self.raw.mut_store().set_state(state);
+        if let Some(change) = change {
+            self.raw
+                .apply_conf_change(&change)
+                .expect("the leader derived it from the same members");
+            if is_removed && self.leads().is_some() {
+                let term = self.raw.raft.term;
+                self.raw.raft.become_follower(term, 0);
+            }
+        }
+        self.raw.advance_apply_to(index);
+        self.pump(None);
+    }
+
+    /// Drops applied entries that exceed a limit, but none behind `last`.
+    pub fn purge(&mut self, limit: LogLimit, last: u64) {
+        self.raw.mut_store().purge(limit, last);
+    }
+
+    fn send(&mut self, message: Message) {
+        if message.msg_type == MessageType::MsgSnapshot {
+            // The receiver copies by itself. It is asked again after each heartbeat until it has caught up.
+            self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
+        }
+        let packet = Packet::from_raft(message, self.log().state().applied.index);
+        self.effects.extend(packet.map(|(packet, stored)| MemberEffect::Send(packet, stored)));
+    }
+
+    /// Takes over all that Raft has ready. `copied` is the head of a state that Raft may have taken.
+    fn pump(&mut self, mut copied: Option<StateHead>) {
+        loop {
+            if self.raw.has_ready() {
+                self.take_ready(copied.take());
+            } else if self.writing.is_none()
+                && !self.unwritten.needs_sync
+                && self.unwritten.number > 0
+            {
+                let needs_no_write = std::mem::take(&mut self.unwritten);
+                self.release(needs_no_write);
+            } else {
+                break;
+            }
+        }
+        self.line_up();
+    }
+
+    fn take_ready(&mut self, copied: Option<StateHead>) {
+        let mut ready = self.raw.ready();
+        if let Some(copied) = copied.filter(|_| !ready.snapshot().is_empty()) {
+            self.committed = copied.applied.index;
+            self.unwritten.installs = Some(self.committed);
+            self.raw.mut_store().install(copied);
+        }
+        self.raw.mut_store().append(ready.entries());
+        if let Some(hard) = ready.hs() {
+            self.raw.mut_store().set_hard_state(hard);
+            let vote = (hard.term, hard.vote);
+            self.unwritten.has_vote |= std::mem::replace(&mut self.vote, vote) != vote;
+        }
+        self.unwritten.number = ready.number();
+        self.unwritten.needs_sync |= ready.must_sync();
+        if let Some(last) = ready.take_committed_entries().last() {
+            self.committed = last.index;
+        }
+        for read in ready.take_read_states() {
+            let round = read.request_ctx.first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
+            self.effects.push(MemberEffect::Confirmed { round, index: read.index });
+        }
+        let messages = ready.take_messages().into_iter().map(|message| (true, message));
+        // The response to a heartbeat promises nothing about the log. A slow disk must not silence it.
+        let needs_no_log = |it: &Message| it.msg_type == MessageType::MsgHeartbeatResponse;
+        let later = ready.take_persisted_messages().into_iter();
+        let later = later.map(|message| (needs_no_log(&message), message));
+        self.raw.advance_append_async(ready);
+        // A sole voter leads before its vote is on disk.
+        let is_vote_stored = self.writing.iter().chain([&self.unwritten]).all(|it| !it.has_vote);
+        for (needs_no_log, message) in messages.chain(later) {
+            match needs_no_log && is_vote_stored {
+                true => self.send(message),
+                false => self.unwritten.messages.push(message),
+            }
+        }
+    }
+
+    /// Gives each voter its own place in the line for the next election. Raft's random timeouts would let two of them
+    /// stand at once, and would differ between two runs of the simulator.
+    fn line_up(&mut self) {
+        let voters = &self.log().state().members.voters;
+        let rank = voters.range(..self.id).count();
+        let place = (rank + self.raw.raft.term as usize) % voters.len().max(1);
+        let wait = ELECTION_TICKS.max(self.leaderless_ticks / 3);
+        let ticks = (wait * (5 + place) / 5).min(LONGEST_ELECTION_TICKS - rank.min(ELECTION_TICKS));
+        self.raw.raft.set_randomized_election_timeout(ticks);
+    }
+}
+
+/// Raft's description of one step of [`WantedMembers::next_step`].
+fn change_between(before: &GroupMembers, after: &GroupMembers) -> ConfChangeV2 {
+    let mut change = ConfChangeV2::default();
+    if !before.outgoing.is_empty() {
+        // The empty change ends the joint phase.
+        return change;
+    }
+    if !after.outgoing.is_empty() {
+        // With an automatic end, a leader that has to go would remove itself.
+        change.transition = ConfChangeTransition::Explicit;
+    }
+    let all = before.all();
+    let removed =
+        all.iter().filter(|id| !after.voters.contains(id) && !after.learners.contains(id));
+    let steps = (after.voters.difference(&before.voters).map(|id| (id, ConfChangeType::AddNode)))
+        .chain(after.learners.difference(&all).map(|id| (id, ConfChangeType::AddLearnerNode)))
+        .chain(removed.map(|id| (id, ConfChangeType::RemoveNode)));
+    let single = |(id, change_type): (&MemberId, _)| ConfChangeSingle {
+        change_type,
+        node_id: id.0,
+        ..ConfChangeSingle::default()
+    };
+    change.changes = steps.map(single).collect();
+    change
+}

@@ -1,0 +1,34 @@
+//! Exact buckets: all keys of such a bucket share one history (correctness, "Exact buckets").
+//!
+//! Each exact bucket is a Raft group. The crate `raft` orders the commands, and everything here decides around it:
+//!
+//! | file | decides |
+//! |---|---|
+//! | `group` | what the cluster state says of a group, and who its members are |
+//! | `command`, `rows`, `machine` | what a command does to the bucket's state |
+//! | `member`, `log`, `packet` | what one member sends, stores and applies |
+//! | `steering` | how the members follow the ring |
+//! | `survey` | whether a group has lost its majority for good, and who founds it again |
+
+mod command;
+mod group;
+mod log;
+mod machine;
+mod member;
+mod packet;
+mod rows;
+mod steering;
+mod survey;
+
+pub use command::{
+    KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
+    Transaction, TransactionEnd, TransactionOutcome, Work,
+};
+pub use group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, MemberId};
+pub use log::{LogEntry, LogHead, LogLimit, LogPayload, LogPosition, LogWrite, MemberLog};
+pub use machine::StateMachine;
+pub use member::{GroupMember, MemberEffect, TICK_MS};
+pub use packet::{Packet, PacketBody};
+pub use rows::{Dated, DatedRow, RowName, StateHead, StateRow};
+pub use steering::{WantedMembers, WantedVoter};
+pub use survey::{GroupHealth, GroupSurvey, HeldState, Holding, SeatReport};

@@ -1,0 +1,131 @@
+//! What the members of a group send one another. The encoding is our own, so it does not change with the crate `raft`.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use raft::eraftpb::{Message, MessageType};
+use serde::{Deserialize, Serialize};
+
+use super::group::MemberId;
+use super::log::{LogEntry, LogPosition};
+
+/// The kinds of Raft's messages that leave a member. A packet names its kind by the place in this list, so the list
+/// only grows at its end.
+const KINDS: [MessageType; 10] = [
+    MessageType::MsgAppend,
+    MessageType::MsgAppendResponse,
+    MessageType::MsgHeartbeat,
+    MessageType::MsgHeartbeatResponse,
+    MessageType::MsgRequestPreVote,
+    MessageType::MsgRequestPreVoteResponse,
+    MessageType::MsgRequestVote,
+    MessageType::MsgRequestVoteResponse,
+    MessageType::MsgSnapshot,
+    MessageType::MsgTimeoutNow,
+];
+
+/// A message from one member to another. It may be lost, late, or arrive twice.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Packet {
+    /// The sender.
+    pub from: MemberId,
+    /// The receiver.
+    pub to: MemberId,
+    /// What it says.
+    pub body: PacketBody,
+}
+
+/// What a packet says.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PacketBody {
+    /// One of Raft's messages.
+    Raft(RaftMessage),
+    /// The leader has nothing to do. A member with this last entry, applied, stops ticking.
+    Sleep(LogPosition),
+    /// The group has work, or the sender can't sleep yet.
+    Wake,
+}
+
+/// The fields of Raft's message, with the same meanings.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RaftMessage {
+    kind: u8,
+    term: u64,
+    /// In a snapshot's message: the last entry of the snapshot.
+    log: LogPosition,
+    commit: LogPosition,
+    entries: Vec<LogEntry>,
+    /// A refusal, with its hint.
+    reject: Option<u64>,
+    context: Bytes,
+}
+
+impl Packet {
+    /// Raft's message as a packet, and the indexes of its first entries, which have to come from the disk.
+    pub(super) fn from_raft(message: Message, applied: u64) -> Option<(Self, Range<u64>)> {
+        let kind = KINDS.iter().position(|kind| *kind == message.msg_type)? as u8;
+        let log = match message.snapshot.as_ref().map(|snapshot| snapshot.get_metadata()) {
+            Some(snapshot) => LogPosition { term: snapshot.term, index: snapshot.index },
+            None => LogPosition { term: message.log_term, index: message.index },
+        };
+        let stored = message.entries.iter().take_while(|entry| entry.index <= applied).count();
+        let body = PacketBody::Raft(RaftMessage {
+            kind,
+            term: message.term,
+            log,
+            commit: LogPosition { term: message.commit_term, index: message.commit },
+            entries: message.entries.iter().skip(stored).map(LogEntry::from_raft).collect(),
+            reject: message.reject.then_some(message.reject_hint),
+            context: message.context,
+        });
+        let packet = Self { from: MemberId(message.from), to: MemberId(message.to), body };
+        Some((packet, log.index + 1..log.index + 1 + stored as u64))
+    }
+
+    /// Puts the entries from the disk before the others.
+    pub fn prepend(&mut self, stored: Vec<LogEntry>) {
+        if let PacketBody::Raft(message) = &mut self.body {
+            message.entries.splice(..0, stored);
+        }
+    }
+
+    /// The length of its entries, in bytes.
+    pub fn entry_bytes(&self) -> u64 {
+        let PacketBody::Raft(message) = &self.body else { return 0 };
+        message.entries.iter().map(LogEntry::bytes).sum()
+    }
+
+    /// Whether it is part of the stream of entries. All other packets may overtake that.
+    pub fn is_of_the_log(&self) -> bool {
+        let PacketBody::Raft(message) = &self.body else { return false };
+        matches!(message.kind(), Some(MessageType::MsgAppend | MessageType::MsgAppendResponse))
+    }
+}
+
+impl RaftMessage {
+    fn kind(&self) -> Option<MessageType> {
+        KINDS.get(usize::from(self.kind)).copied()
+    }
+
+    /// `None` for a message that no member makes. Raft would panic at some of those.
+    pub(super) fn into_raft(self, from: MemberId, to: MemberId) -> Option<Message> {
+        let is_at = |(index, entry): (u64, &LogEntry)| entry.at.index == index;
+        let is_in_order = (self.log.index.checked_add(1)?..).zip(&self.entries).all(is_at);
+        (is_in_order && self.term > 0).then_some(())?;
+        Some(Message {
+            msg_type: self.kind()?,
+            from: from.0,
+            to: to.0,
+            term: self.term,
+            log_term: self.log.term,
+            index: self.log.index,
+            commit: self.commit.index,
+            commit_term: self.commit.term,
+            reject: self.reject.is_some(),
+            reject_hint: self.reject.unwrap_or_default(),
+            context: self.context,
+            entries: self.entries.into_iter().map(LogEntry::into_raft).collect(),
+            ..Message::default()
+        })
+    }
+}

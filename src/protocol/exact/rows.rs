@@ -1,0 +1,130 @@
+//! The state of an exact bucket, as named rows. All members have the same rows after the same entry.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::{KeyHead, TransactionOutcome};
+use super::group::{ExactGroup, GroupMembers};
+use super::log::LogPosition;
+use crate::protocol::causality::Value;
+use crate::types::Key;
+
+/// Each generation begins its revisions at a multiple of 2 to this power. So they keep growing even if the last
+/// writes were lost.
+const GENERATION_SHIFT: u32 = 40;
+
+/// What concerns the bucket as a whole. It is stored with every change of the other rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateHead {
+    /// The last entry that was applied.
+    pub applied: LogPosition,
+    /// The members as of that entry.
+    pub members: GroupMembers,
+    /// The revision of the last write.
+    pub revision: u64,
+    /// The list of changes is complete behind this revision. Earlier deletions may have left it.
+    pub complete_after: u64,
+    /// How many keys have values.
+    pub keys: u64,
+    /// The length of these keys and their values together.
+    pub bytes: u64,
+    /// How many receipts of `Idempotency-Key`s there are.
+    pub named: u64,
+}
+
+impl StateHead {
+    /// The generation of the group that the state belongs to.
+    pub const fn generation(&self) -> u64 {
+        self.revision >> GENERATION_SHIFT
+    }
+
+    /// The head with which a generation begins on top of this state.
+    #[must_use]
+    pub fn founded(&self, group: &ExactGroup) -> Self {
+        let revision = self.revision.max(u64::from(group.generation) << GENERATION_SHIFT);
+        // The log begins behind an entry that nobody has, so each new member has to copy the state.
+        let applied = LogPosition { term: self.applied.term + 1, index: self.applied.index + 1 };
+        let members = GroupMembers { voters: group.founders(), ..GroupMembers::default() };
+        Self { applied, members, revision, complete_after: revision, ..*self }
+    }
+}
+
+/// Names a row.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RowName {
+    /// Holds [`StateRow::Key`], also for a key that was deleted lately.
+    Key(Key),
+    /// Holds [`StateRow::Value`].
+    Value(Key),
+    /// Holds [`StateRow::Change`]. There is one for the last revision of each key.
+    Change(u64),
+    /// Holds [`StateRow::Dated`].
+    Dated(Dated),
+    /// Holds [`StateRow::Session`].
+    Session(u64),
+    /// Holds [`StateRow::Receipt`], for a session and a number.
+    Receipt(u64, u64),
+    /// Holds [`StateRow::Named`], for the hash of an `Idempotency-Key`.
+    Named(u128),
+}
+
+/// What a row holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StateRow {
+    /// A key's last write. Conditions need only this row.
+    Key(KeyHead),
+    /// A value. Reads and lists need only this row.
+    Value(KeyHead, Value),
+    /// The key that a revision has changed.
+    Change(Key),
+    /// The row's own name.
+    Dated(Dated),
+    /// What is remembered of a coordinator's process.
+    Session {
+        /// When it was dated last, in ms since 1970.
+        dated_ms: u64,
+        /// Requests with lower numbers have no effect.
+        lowest_open: u64,
+        /// The numbers that have receipts.
+        receipts: BTreeSet<u64>,
+    },
+    /// The response to a coordinator's request.
+    Receipt(TransactionOutcome),
+    /// The hash of a request with an `Idempotency-Key`, and its response.
+    Named(u64, TransactionOutcome),
+}
+
+/// An entry in the index of what is to be removed some time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Dated {
+    /// What is to be removed.
+    pub row: DatedRow,
+    /// When a value expires, or when anything else was written; in ms since 1970.
+    pub ms: u64,
+}
+
+/// What can be removed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DatedRow {
+    /// A value with a `ttl`.
+    Expiry(Key),
+    /// What is remembered of a deleted key.
+    Deletion(Key),
+    /// The receipt of an `Idempotency-Key`.
+    Named(u128),
+    /// A session with its receipts.
+    Session(u64),
+}
+
+impl Dated {
+    /// The entry that a key has in this state, if it has one.
+    pub fn of_key(key: &Key, head: &KeyHead) -> Option<Self> {
+        let (row, ms) = match head.is_live() {
+            true if head.expires_ms > 0 => (DatedRow::Expiry(key.clone()), head.expires_ms),
+            false if head.revision > 0 => (DatedRow::Deletion(key.clone()), head.stamp.wall_ms()),
+            _ => return None,
+        };
+        Some(Self { row, ms })
+    }
+}

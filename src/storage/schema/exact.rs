@@ -1,0 +1,149 @@
+//! The keys of exact buckets.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::protocol::exact::{Dated, DatedRow, RowName};
+use crate::storage::{Batch, KeyRange, Space};
+use crate::types::{GroupId, Key};
+
+/// The length of group and copy.
+const PREFIX_BYTES: usize = 12;
+
+/// Names one copy of a group's state and log on a node. A node has a second one while it receives a newer state.
+///
+/// Each key begins with the group (8 bytes) and the number of a copy of its state (4). Numbers
+/// are big-endian, and each value is a [`frame`](crate::storage::frame).
+///
+/// | space | then | value |
+/// |---|---|---|
+/// | `Exact` | `h` | the head of the state |
+/// | `Exact` | `k` or `v`, key | the key's last write; the same with its value |
+/// | `Exact` | `c`, revision (8) | the key that it changed |
+/// | `Exact` | `d`, kind (1), date (8), name | something to remove later |
+/// | `Exact` | `s`, session (8); `r`, session, number (8); `n`, hash (16) | a session; its receipts; the receipt of an `Idempotency-Key` |
+/// | `Log` | `h` | term, vote, and where the log begins |
+/// | `Log` | `l`, index (8) | an entry |
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyKeys {
+    /// Which group.
+    pub group: GroupId,
+    /// Which copy.
+    pub copy: u32,
+}
+
+impl CopyKeys {
+    /// The key that goes on with these parts.
+    pub fn key(self, parts: &[&[u8]]) -> Bytes {
+        let mut key = Vec::with_capacity(64);
+        key.extend_from_slice(&self.group.get().to_be_bytes());
+        key.extend_from_slice(&self.copy.to_be_bytes());
+        parts.iter().for_each(|part| key.extend_from_slice(part));
+        key.into()
+    }
+
+    /// What follows group and copy in a key.
+    pub fn rest_of(key: &Bytes) -> Bytes {
+        key.slice(PREFIX_BYTES.min(key.len())..)
+    }
+
+    /// The copy that a key belongs to.
+    pub fn of(key: &[u8]) -> Option<Self> {
+        let (group, rest) = key.split_first_chunk()?;
+        let group = GroupId::new(u64::from_be_bytes(*group));
+        Some(Self { group, copy: u32::from_be_bytes(*rest.first_chunk()?) })
+    }
+
+    /// All keys of this copy.
+    pub fn all(self) -> KeyRange {
+        KeyRange::prefix(self.key(&[]))
+    }
+
+    /// All keys of all copies of a group.
+    pub fn of_group(group: GroupId) -> KeyRange {
+        KeyRange::new(Self { group, copy: 0 }.key(&[]), Self { group, copy: u32::MAX }.key(&[]))
+    }
+
+    /// The key of the state's head in `Space::Exact`, and of the log's head in `Space::Log`.
+    pub fn head(self) -> Bytes {
+        self.key(&[b"h"])
+    }
+
+    /// The key of a row.
+    pub fn row(self, name: &RowName) -> Bytes {
+        match name {
+            RowName::Key(key) => self.key(&[b"k", key.as_bytes()]),
+            RowName::Value(key) => self.key(&[b"v", key.as_bytes()]),
+            RowName::Change(revision) => self.key(&[b"c", &revision.to_be_bytes()]),
+            RowName::Session(session) => self.key(&[b"s", &session.to_be_bytes()]),
+            RowName::Receipt(session, number) => {
+                self.key(&[b"r", &session.to_be_bytes(), &number.to_be_bytes()])
+            }
+            RowName::Named(hash) => self.key(&[b"n", &hash.to_be_bytes()]),
+            RowName::Dated(Dated { row, ms }) => {
+                let key =
+                    |kind: u8, name: &[u8]| self.key(&[b"d", &[kind], &ms.to_be_bytes(), name]);
+                match row {
+                    DatedRow::Expiry(name) => key(0, name.as_bytes()),
+                    DatedRow::Deletion(name) => key(1, name.as_bytes()),
+                    DatedRow::Named(hash) => key(2, &hash.to_be_bytes()),
+                    DatedRow::Session(session) => key(3, &session.to_be_bytes()),
+                }
+            }
+        }
+    }
+
+    /// The dated rows, in one range for each kind. Each range begins with its earliest date.
+    pub fn dated(self) -> [KeyRange; 4] {
+        [0, 1, 2, 3].map(|kind| KeyRange::prefix(self.key(&[b"d", &[kind]])))
+    }
+
+    /// The values of a range of keys.
+    pub fn values(self, keys: &KeyRange) -> KeyRange {
+        let end = keys.end.as_ref().map_or_else(|| self.key(&[b"w"]), |end| self.key(&[b"v", end]));
+        KeyRange::new(self.key(&[b"v", &keys.start]), end)
+    }
+
+    /// The client's key in the key of a value.
+    pub fn key_of_value(key: &Bytes) -> Option<Key> {
+        Key::new(key.slice((PREFIX_BYTES + 1).min(key.len())..)).ok()
+    }
+
+    /// The changes behind a revision.
+    pub fn changes_after(self, revision: u64) -> KeyRange {
+        KeyRange::prefix(self.key(&[b"c"])).resume_behind(&self.row(&RowName::Change(revision)))
+    }
+
+    /// The revision in the key of a change.
+    pub fn revision_of_change(key: &[u8]) -> Option<u64> {
+        key.last_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// The key of an entry of the log.
+    pub fn entry(self, index: u64) -> Bytes {
+        self.key(&[b"l", &index.to_be_bytes()])
+    }
+
+    /// The entries with these indexes.
+    pub fn entries(self, indexes: Range<u64>) -> KeyRange {
+        KeyRange::new(self.entry(indexes.start), self.entry(indexes.end))
+    }
+
+    /// Adds the deletion of this copy to a batch.
+    pub fn delete(self, batch: &mut Batch) {
+        for space in [Space::Exact, Space::Log] {
+            batch.delete_range(space, self.key(&[]), Self { copy: self.copy + 1, ..self }.key(&[]));
+        }
+    }
+
+    /// Adds the deletion of all copies of a group to a batch, except one.
+    pub fn delete_all(group: GroupId, except: Option<u32>, batch: &mut Batch) {
+        let begin = |copy| Self { group, copy }.key(&[]);
+        let kept = except.map_or(0..0, |copy| copy..copy + 1);
+        for space in [Space::Exact, Space::Log] {
+            batch.delete_range(space, begin(0), begin(kept.start));
+            batch.delete_range(space, begin(kept.end), begin(u32::MAX));
+        }
+    }
+}
