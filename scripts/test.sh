@@ -141,6 +141,7 @@ simulator_seeds() {
     "$CARGO_TARGET_DIR/debug/starling-sim" \
         --seeds "${SIMULATOR_SEEDS:-$seeds}" --from "$((16#${first:-0}))" \
         --file tests/simulator/seeds.txt
+    "$CARGO_TARGET_DIR/debug/starling-sim" --exact --seeds "$((${SIMULATOR_SEEDS:-$seeds} / 5))" --from "$((16#${first:-0}))"
 }
 
 documentation() {

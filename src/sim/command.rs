@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use clap::Parser;
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 
-use super::levels;
 use super::run::{Options, RunOutcome, run};
 use super::scenario::Scenario;
 use super::shrink::shrink;
 use super::trace::Detail;
 use super::world::Selection;
+use super::{exact, levels};
 use crate::fuzz::{Fuzzing, Measure};
 use crate::node::PlantedBug;
 
@@ -35,6 +35,9 @@ pub struct Arguments {
     /// Runs this seed alone.
     #[arg(long)]
     seed: Option<u64>,
+    /// Plays runs of an exact bucket, in place of the usual ones.
+    #[arg(long, conflicts_with_all = ["shrink", "levels", "only_faults", "only_actions", "only_steps"])]
+    exact: bool,
     /// Prints the timeline of the run.
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -109,7 +112,12 @@ fn show_levels(arguments: &Arguments) {
 }
 
 fn parse_bug(name: &str) -> Result<PlantedBug, String> {
-    let all = || PlantedBug::ALL.into_iter().chain(PlantedBug::OF_CHANGES);
+    let all = || {
+        PlantedBug::ALL
+            .into_iter()
+            .chain(PlantedBug::OF_CHANGES)
+            .chain(PlantedBug::OF_EXACT_BUCKETS)
+    };
     let known = all().find(|bug| format!("{bug:?}") == name);
     known.ok_or_else(|| {
         let names: Vec<String> = all().map(|bug| format!("{bug:?}")).collect();
@@ -121,6 +129,10 @@ impl Arguments {
     fn threads(&self) -> usize {
         let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         self.threads.unwrap_or_else(cores).max(1)
+    }
+
+    fn run(&self, seed: u64, options: &Options) -> RunOutcome {
+        if self.exact { exact::run(seed, options) } else { run(Scenario::from_seed(seed), options) }
     }
 
     fn options(&self) -> Result<Options, String> {
@@ -155,14 +167,14 @@ fn parse_step(text: &str) -> Option<(usize, usize)> {
 
 fn show_one(seed: u64, arguments: &Arguments) -> Result<bool, String> {
     let options = arguments.options()?;
-    let scenario = Scenario::from_seed(seed);
-    let described = describe(&scenario);
-    let outcome = run(scenario, &options);
+    let outcome = arguments.run(seed, &options);
     if arguments.trace {
-        println!("{described}");
+        if !arguments.exact {
+            println!("{}", describe(&Scenario::from_seed(seed)));
+        }
         print!("{}", outcome.traced.text);
     }
-    report(seed, &outcome, &options.only);
+    report(seed, &outcome, &options.only, arguments);
     println!(
         "seed {seed}: {} operations, {} of them answered; {} events; trace {:016x}",
         outcome.operations, outcome.succeeded, outcome.traced.events, outcome.traced.hash
@@ -203,18 +215,22 @@ fn show_shrunk(seed: u64, arguments: &Arguments) -> Result<bool, String> {
         println!("seed {seed} breaks nothing");
         return Ok(true);
     };
-    report(seed, &shrunk.outcome, &shrunk.only);
+    report(seed, &shrunk.outcome, &shrunk.only, arguments);
     println!("shrunk in {} runs", shrunk.runs);
     Ok(false)
 }
 
 /// Prints what was broken, and how to see it again.
-fn report(seed: u64, outcome: &RunOutcome, only: &Selection) {
+fn report(seed: u64, outcome: &RunOutcome, only: &Selection, arguments: &Arguments) {
     for violation in &outcome.violations {
         println!("\nseed {seed} breaks {}:\n{}", violation.property, violation.text);
     }
     if !outcome.is_good() {
-        println!("\nto see it again:\n  {}", command(seed, only));
+        println!(
+            "\nto see it again:\n  {}{}",
+            command(seed, only),
+            if arguments.exact { " --exact" } else { "" }
+        );
     }
 }
 
@@ -256,7 +272,7 @@ fn run_many(arguments: &Arguments) -> Result<bool, String> {
     let bar = ProgressBar::new(seeds.len() as u64);
     let style = "{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left {msg}";
     bar.set_style(ProgressStyle::with_template(style).expect("a valid template"));
-    let total = play_all(&seeds, threads, &options, &bar);
+    let total = play_all(&seeds, arguments, &options, &bar);
     bar.finish_and_clear();
     let seconds = bar.elapsed().as_secs_f64().max(0.001);
     if arguments.hashes {
@@ -278,15 +294,15 @@ fn run_many(arguments: &Arguments) -> Result<bool, String> {
 }
 
 /// Runs every seed; failures are printed as they come.
-fn play_all(seeds: &[u64], threads: usize, options: &Options, bar: &ProgressBar) -> Total {
+fn play_all(seeds: &[u64], arguments: &Arguments, options: &Options, bar: &ProgressBar) -> Total {
     let next = AtomicUsize::new(0);
 
     let total = Mutex::new(Total::default());
     std::thread::scope(|scope| {
-        for _ in 0..threads {
+        for _ in 0..arguments.threads() {
             scope.spawn(|| {
                 while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let outcome = run(Scenario::from_seed(*seed), options);
+                    let outcome = arguments.run(*seed, options);
                     let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
                     total.operations += outcome.operations;
                     total.virtual_ms += outcome.virtual_ms;
@@ -295,7 +311,7 @@ fn play_all(seeds: &[u64], threads: usize, options: &Options, bar: &ProgressBar)
                         total.failed.push(*seed);
                         total.failed.sort_unstable();
                         bar.set_message(format!("({} failed)", total.failed.len()));
-                        bar.suspend(|| report(*seed, &outcome, &options.only));
+                        bar.suspend(|| report(*seed, &outcome, &options.only, arguments));
                     }
                     drop(total);
                     bar.inc(1);

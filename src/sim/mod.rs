@@ -20,6 +20,7 @@ pub mod command;
 mod describe;
 mod disk;
 mod evidence;
+pub mod exact;
 mod followers;
 mod history;
 pub mod levels;

@@ -56,9 +56,14 @@ thread_local! {
 
 /// Plays a scenario.
 pub fn run(scenario: Scenario, options: &Options) -> RunOutcome {
+    guarded(|| in_world(scenario, options, play))
+}
+
+/// Runs something, and counts each panic on its way as a violation.
+pub(super) fn guarded(run: impl FnOnce() -> RunOutcome) -> RunOutcome {
     note_panics();
     PANICS.set(Some(Vec::new()));
-    let played = catch_unwind(AssertUnwindSafe(|| play(scenario, options)));
+    let played = catch_unwind(AssertUnwindSafe(run));
     let mut outcome = played.unwrap_or_default();
     for panic in PANICS.take().unwrap_or_default() {
         outcome.violations.push(Violation::new("no panic", panic));
@@ -66,39 +71,45 @@ pub fn run(scenario: Scenario, options: &Options) -> RunOutcome {
     outcome
 }
 
-fn play(scenario: Scenario, options: &Options) -> RunOutcome {
+/// Plays something in the world of a scenario, and adds the trace to its outcome.
+pub(super) fn in_world(
+    scenario: Scenario,
+    options: &Options,
+    play: impl AsyncFnOnce(&Arc<World>) -> RunOutcome,
+) -> RunOutcome {
     in_virtual_time(async {
         let trace = Trace::new(options.detail);
         let is_kept = options.detail > Detail::Hash;
         let _logs = TraceLog::install(is_kept.then(|| trace.clone()));
         let world = World::new(scenario, options.only.clone(), options.bug, trace.clone());
-        if let Following::Plot(number) = world.scenario.following {
-            let (violations, virtual_ms) = (plots::play(&world, number).await, trace.now_ms());
-            shut_down(&world);
-            return RunOutcome {
-                violations,
-                traced: trace.finish(),
-                virtual_ms,
-                ..RunOutcome::default()
-            };
-        }
-        let (mut violations, keys) = phases::play(&world).await;
-        let recorded = world.history.recorded();
-        let operations = recorded.attempts.len();
-        let has_succeeded = |told: &ClientOutcome| {
-            matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
-        };
-        let succeeded =
-            recorded.attempts.iter().filter(|attempt| has_succeeded(&attempt.outcome)).count();
-        let evidence = Evidence::new(&world.scenario, recorded, keys);
-        violations.extend(properties::check(&evidence, &world.observer));
-        for violation in &violations {
+        let outcome = play(&world).await;
+        for violation in &outcome.violations {
             trace.note("BROKEN", &format!("{}: {}", violation.property, violation.text));
         }
         let virtual_ms = trace.now_ms();
         shut_down(&world);
-        RunOutcome { violations, traced: trace.finish(), operations, succeeded, virtual_ms }
+        RunOutcome { traced: trace.finish(), virtual_ms, ..outcome }
     })
+}
+
+async fn play(world: &Arc<World>) -> RunOutcome {
+    if let Following::Plot(number) = world.scenario.following {
+        return RunOutcome {
+            violations: plots::play(world, number).await,
+            ..RunOutcome::default()
+        };
+    }
+    let (mut violations, keys) = phases::play(world).await;
+    let recorded = world.history.recorded();
+    let operations = recorded.attempts.len();
+    let has_succeeded = |told: &ClientOutcome| {
+        matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
+    };
+    let succeeded =
+        recorded.attempts.iter().filter(|attempt| has_succeeded(&attempt.outcome)).count();
+    let evidence = Evidence::new(&world.scenario, recorded, keys);
+    violations.extend(properties::check(&evidence, &world.observer));
+    RunOutcome { violations, operations, succeeded, ..RunOutcome::default() }
 }
 
 /// Runs something on this thread alone, where time passes only while all tasks wait.

@@ -1,5 +1,5 @@
 use starling::sim::scenario::Scenario;
-use starling::sim::{Detail, Options, RunOutcome, run};
+use starling::sim::{Detail, Options, RunOutcome, exact, run};
 
 const SEEDS: u64 = 50;
 
@@ -44,4 +44,13 @@ fn runs_are_as_large_as_promised() {
     }
     // Some worlds are so hostile that little gets through; on the whole most does.
     assert!(succeeded * 2 > operations, "{succeeded} of {operations}");
+}
+
+#[test]
+fn a_run_of_an_exact_bucket_is_the_same_each_time() {
+    for seed in 0..6 {
+        let [first, second] = [0, 1].map(|_| exact::run(seed, &Options::default()));
+        assert!(first.succeeded > 200, "seed {seed}: {} responses", first.succeeded);
+        assert_eq!(first.traced.hash, second.traced.hash, "seed {seed}");
+    }
 }

@@ -5,7 +5,7 @@ use std::thread;
 
 use starling::node::PlantedBug;
 use starling::sim::scenario::Scenario;
-use starling::sim::{Options, run};
+use starling::sim::{Options, exact, run};
 
 /// How many seeds are tried for each bug.
 const SEEDS: u64 = 200;
@@ -21,7 +21,10 @@ const ALARMING: PlantedBug = PlantedBug::LeftoversTakenIn;
 fn find(bug: PlantedBug) -> Option<(u64, Vec<&'static str>)> {
     let options = Options { bug: Some(bug), ..Options::default() };
     (0..SEEDS).find_map(|seed| {
-        let outcome = run(Scenario::from_seed(seed), &options);
+        let outcome = match PlantedBug::OF_EXACT_BUCKETS.contains(&bug) {
+            true => exact::run(seed, &options),
+            false => run(Scenario::from_seed(seed), &options),
+        };
         let mut broken: Vec<_> = outcome.violations.iter().map(|broken| broken.property).collect();
         broken.retain(|property| *property != ALARM || bug == ALARMING);
         broken.dedup();
@@ -31,10 +34,11 @@ fn find(bug: PlantedBug) -> Option<(u64, Vec<&'static str>)> {
 
 #[test]
 fn every_planted_bug_is_found() {
-    let next = AtomicU64::new(0);
+    let (next, all) =
+        (AtomicU64::new(0), [&PlantedBug::ALL[..], &PlantedBug::OF_EXACT_BUCKETS].concat());
     let search = || {
         let mut missed = Vec::new();
-        while let Some(bug) = PlantedBug::ALL.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
+        while let Some(bug) = all.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
             match find(*bug) {
                 Some((seed, broken)) => {
                     println!("{bug:?}: found after {} seeds, by {}", seed + 1, broken.join(", "));

@@ -1,0 +1,374 @@
+//! The clients of an exact bucket, and the record of what they were told.
+//!
+//! Each value is a number that no other write has. A transaction without an `Idempotency-Key` also writes a key of its
+//! own, so the last list shows whether and when it took effect. One with a key is repeated until its outcome is known.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::{Instant, sleep};
+
+use super::Stage;
+use crate::node::operation::{
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Get, GetAnswer, List,
+    Mutation, Seen, Selection, Service, Terms, Write,
+};
+use crate::protocol::causality::{Content, Intent, Shown, Value};
+use crate::types::{Bucket, Key, KeyPath, Level, Lifespan, Order, RequestId};
+
+/// The keys that all clients use. The values of the last one expire.
+const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
+
+/// How long a client waits for a response.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often a request with an `Idempotency-Key` is sent at most.
+const TRIES: usize = 500;
+
+/// A key as a response shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SeenKey {
+    /// Of its last write or removal; 0 if the response does not tell.
+    pub revision: u64,
+    pub value: Option<u64>,
+}
+
+/// What an operation does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deed {
+    Get,
+    Put(u64),
+    Delete,
+}
+
+/// One operation of a transaction.
+#[derive(Clone, Debug)]
+pub struct PlannedOperation {
+    pub key: String,
+    pub deed: Deed,
+    /// `Some(None)`: the key must have no value. Otherwise the revision and the ETag that it must have.
+    pub condition: Option<Option<(u64, EtagSet)>>,
+}
+
+/// What a client was told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExactResponse {
+    /// For each operation, its key afterwards.
+    Done(Vec<SeenKey>),
+    /// The places of the failed conditions.
+    Refused(Vec<usize>),
+    /// All keys with this prefix that have values.
+    Listed(&'static str, BTreeMap<String, SeenKey>),
+    /// What one member had of the key.
+    Stale(SeenKey),
+    /// A repeated request got another response than before.
+    Contradicted(String),
+    NotDone,
+    Unknown,
+}
+
+/// A request with its response. `begun` and `ended` count the events of all clients.
+#[derive(Clone, Debug)]
+pub struct ExactCall {
+    pub begun: u64,
+    pub ended: u64,
+    pub operations: Vec<PlannedOperation>,
+    pub response: ExactResponse,
+}
+
+impl ExactCall {
+    pub fn is_answered(&self) -> bool {
+        !matches!(self.response, ExactResponse::NotDone | ExactResponse::Unknown)
+    }
+}
+
+/// Whether the values of a key expire.
+pub fn expires(key: &str) -> bool {
+    key == KEYS[3]
+}
+
+/// See the module's head.
+pub struct ExactClients {
+    stage: Stage,
+    pub are_done: AtomicBool,
+    counter: AtomicU64,
+    calls: Mutex<Vec<ExactCall>>,
+    /// The last value of each key that any client has seen.
+    known: Mutex<BTreeMap<String, (u64, EtagSet)>>,
+}
+
+fn terms(level: Option<Level>) -> Terms {
+    Terms {
+        level,
+        sloppy: None,
+        deadline: Instant::now() + TIMEOUT,
+        request_id: RequestId::from_random(0),
+    }
+}
+
+fn path(bucket: &Bucket, key: &str) -> KeyPath {
+    KeyPath { bucket: bucket.clone(), key: Key::new(key.as_bytes().to_vec()).expect("a valid key") }
+}
+
+fn value_in(shown: &Shown) -> Option<u64> {
+    let Shown::One(version) = shown else { return None };
+    version.value()?.body.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+impl PlannedOperation {
+    fn of(key: &str, deed: Deed) -> Self {
+        Self { key: key.into(), deed, condition: None }
+    }
+
+    fn to_atomic(&self, bucket: &Bucket) -> AtomicOperation {
+        let condition = |it: Option<(u64, EtagSet)>| {
+            it.map_or(Condition::NothingLive, |(_, etag)| Condition::SetIsOneOf(vec![etag]))
+        };
+        let (path, conditions) =
+            (path(bucket, &self.key), self.condition.map(condition).into_iter().collect());
+        let content = match self.deed {
+            Deed::Get => return AtomicOperation::Read(path.key, conditions),
+            Deed::Put(value) => Content::Value(Value {
+                body: value.to_be_bytes().to_vec().into(),
+                ..Value::default()
+            }),
+            Deed::Delete => Content::Tombstone,
+        };
+        let lifespan =
+            if expires(&self.key) { "400ms".parse().expect("valid") } else { Lifespan::Endless };
+        let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions };
+        AtomicOperation::Write(Box::new(Write {
+            mutation,
+            intent: None,
+            lifespan,
+            terms: terms(None),
+        }))
+    }
+}
+
+impl ExactClients {
+    pub fn new(stage: &Stage) -> Arc<Self> {
+        Arc::new(Self {
+            stage: stage.clone(),
+            are_done: AtomicBool::new(false),
+            counter: AtomicU64::new(1),
+            calls: Mutex::default(),
+            known: Mutex::default(),
+        })
+    }
+
+    /// All requests that have ended.
+    pub fn calls(&self) -> Vec<ExactCall> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn count(&self) -> u64 {
+        self.counter.fetch_add(1, Ordering::Relaxed)
+    }
+
+    async fn record(
+        &self,
+        operations: Vec<PlannedOperation>,
+        work: impl Future<Output = ExactResponse>,
+    ) -> bool {
+        let (begun, trace) = (self.count(), &self.stage.world.common.trace);
+        let response = work.await;
+        let call = ExactCall { begun, ended: self.count(), operations, response };
+        trace.fine("client", &call.ended.to_be_bytes(), || format!("{call:?}"));
+        let is_answered = call.is_answered();
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
+        is_answered
+    }
+
+    /// One client, until all are done.
+    pub async fn run(self: Arc<Self>, seed: u64) {
+        let mut random = StdRng::seed_from_u64(seed);
+        while !self.are_done.load(Ordering::Relaxed) {
+            let members = self.stage.members();
+            let (node, key) = (
+                members[random.random_range(0..members.len())],
+                KEYS[random.random_range(0..KEYS.len())],
+            );
+            match random.random_range(0..20) {
+                0..5 => self.read(node, key, None).await,
+                5 => self.read(node, key, Some(Level::One)).await,
+                6 => self.list(node, "k/").await,
+                7 | 8 => self.transact(node, self.plan(&mut random)).await,
+                _ => self.transact_once(self.plan(&mut random), &mut random).await,
+            };
+            sleep(Duration::from_millis(random.random_range(0..60))).await;
+        }
+    }
+
+    fn plan(&self, random: &mut StdRng) -> Vec<PlannedOperation> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = if random.random_bool(0.6) { 1 } else { random.random_range(2..=4) };
+        let operation = |_| {
+            let key = KEYS[random.random_range(0..KEYS.len())];
+            let deed = [Deed::Get, Deed::Delete, Deed::Put(self.count())]
+                [random.random_range(0..6).min(2)];
+            let condition = match random.random_range(0..6) {
+                0 => Some(None),
+                1 | 2 => known.get(key).copied().map(Some),
+                _ => None,
+            };
+            PlannedOperation { key: key.into(), deed, condition }
+        };
+        (0..count).map(operation).collect()
+    }
+
+    fn seen(&self, key: &str, revision: u64, value: Option<u64>, etag: Option<EtagSet>) -> SeenKey {
+        if let Some(etag) = etag.filter(|_| value.is_some()) {
+            self.known
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(key.into(), (revision, etag));
+        }
+        SeenKey { revision, value }
+    }
+
+    fn seen_in(&self, key: &str, got: &GetAnswer) -> SeenKey {
+        self.seen(
+            key,
+            got.exact.map_or(0, |read| read.revision),
+            value_in(&got.shown),
+            Some(got.set),
+        )
+    }
+
+    /// Reads a key through a node. Returns whether it was answered.
+    pub async fn read(&self, node: usize, key: &'static str, level: Option<Level>) -> bool {
+        let reading = self.stage.through(node, async move |node, bucket| {
+            node.get(Get {
+                path: path(&bucket, key),
+                version: None,
+                with_bodies: true,
+                terms: terms(level),
+            })
+            .await
+        });
+        let response = async {
+            match reading.await {
+                Some(Ok(got)) if level.is_some() => ExactResponse::Stale(self.seen_in(key, &got)),
+                Some(Ok(got)) => ExactResponse::Done(vec![self.seen_in(key, &got)]),
+                _ => ExactResponse::NotDone,
+            }
+        };
+        self.record(vec![PlannedOperation::of(key, Deed::Get)], response).await
+    }
+
+    async fn list(&self, node: usize, prefix: &'static str) -> bool {
+        let listing = self.stage.through(node, async move |node, bucket| {
+            let selection = Selection {
+                bucket,
+                prefix: prefix.into(),
+                start: "".into(),
+                end: None,
+                order: Order::Ascending,
+            };
+            node.list(List {
+                selection,
+                limit: 100_000,
+                with_values: true,
+                cursor: None,
+                terms: terms(None),
+            })
+            .await
+        });
+        let response = async {
+            let Some(Ok(page)) = listing.await else { return ExactResponse::NotDone };
+            let keys = page.keys.into_iter().map(|listed| {
+                let seen = SeenKey {
+                    revision: listed.revision.unwrap_or_default(),
+                    value: value_in(&listed.shown),
+                };
+                (String::from_utf8_lossy(listed.key.as_bytes()).into_owned(), seen)
+            });
+            ExactResponse::Listed(prefix, keys.collect())
+        };
+        self.record(Vec::new(), response).await
+    }
+
+    /// Lists the whole bucket.
+    pub async fn list_all(&self) -> bool {
+        self.list(self.stage.holders()[0], "").await
+    }
+
+    /// Writes the key that [`Self::read_probe`] reads. Returns whether it was answered.
+    pub async fn write_probe(&self, node: usize) -> bool {
+        self.transact(node, vec![PlannedOperation::of("probe", Deed::Put(self.count()))]).await
+    }
+
+    /// Reads the key that no client writes.
+    pub async fn read_probe(self: Arc<Self>, node: usize) -> bool {
+        self.read(node, "probe", None).await
+    }
+
+    /// Sends a transaction once, without an `Idempotency-Key`.
+    async fn transact(&self, node: usize, mut operations: Vec<PlannedOperation>) -> bool {
+        let number = self.count();
+        operations.push(PlannedOperation::of(&format!("done/{number}"), Deed::Put(number)));
+        self.record(operations.clone(), self.send(node, &operations, None)).await
+    }
+
+    /// Sends a transaction with an `Idempotency-Key` until its outcome is known, and now and then once more.
+    async fn transact_once(&self, operations: Vec<PlannedOperation>, random: &mut StdRng) -> bool {
+        let intent = Some(Intent { key: self.count().into(), request: 0 });
+        let response = async {
+            let (mut first, repeats) = (None, random.random_bool(0.1));
+            for _ in 0..TRIES {
+                let members = self.stage.members();
+                match (
+                    self.send(members[random.random_range(0..members.len())], &operations, intent)
+                        .await,
+                    &first,
+                ) {
+                    (ExactResponse::NotDone | ExactResponse::Unknown, _) => {}
+                    (again, Some(first)) if again != *first => {
+                        return ExactResponse::Contradicted(format!("{first:?}, then {again:?}"));
+                    }
+                    (response, None) if repeats => first = Some(response),
+                    (response, _) => return response,
+                }
+                sleep(Duration::from_millis(150)).await;
+            }
+            ExactResponse::Unknown
+        };
+        self.record(operations.clone(), response).await
+    }
+
+    async fn send(
+        &self,
+        node: usize,
+        operations: &[PlannedOperation],
+        intent: Option<Intent>,
+    ) -> ExactResponse {
+        let atomic = operations.iter().map(|it| it.to_atomic(&self.stage.bucket)).collect();
+        let sending = self.stage.through(node, async move |node, bucket| {
+            node.atomic(Atomic { bucket, operations: atomic, intent, terms: terms(None) }).await
+        });
+        let AtomicAnswer { is_done, results, .. } = match sending.await {
+            Some(Ok(answer)) => answer,
+            Some(Err(error)) if !error.maybe_applied() => return ExactResponse::NotDone,
+            _ => return ExactResponse::Unknown,
+        };
+        if !is_done {
+            let is_refused =
+                |place: &usize| matches!(results[*place], AtomicResult::Refused { .. });
+            return ExactResponse::Refused((0..results.len()).filter(is_refused).collect());
+        }
+        let seen = operations.iter().zip(&results).filter_map(|(operation, result)| match result {
+            AtomicResult::Read(got) => Some(self.seen_in(&operation.key, got)),
+            AtomicResult::Wrote(wrote) => {
+                let value = if let Deed::Put(value) = operation.deed { Some(value) } else { None };
+                Some(self.seen(&operation.key, wrote.revision?, value, wrote.set))
+            }
+            _ => None,
+        });
+        ExactResponse::Done(seen.collect())
+    }
+}
