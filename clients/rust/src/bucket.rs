@@ -3,14 +3,20 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
 
 use crate::calls::scope::Scope;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{
-    Delete, Entry, Error, Format, Get, GetMany, Key, List, PageOf, Put, Touch, Ttl, Update,
-    WriteMany,
+    Atomic, Delete, Entry, Error, Format, Get, GetMany, Key, List, PageOf, Put, Request, Touch,
+    Ttl, Update, WriteMany,
 };
+
+/// All nodes have to agree on a change of properties, so it has at least this much time.
+const CONFIGURE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A bucket whose values are of one kind. [`Client::json`], `text` and `bytes` open it.
 ///
@@ -109,6 +115,19 @@ impl<F: Format> Bucket<F> {
         keys: impl IntoIterator<Item = K, IntoIter: Send + 'a>,
     ) -> WriteMany<'a> {
         WriteMany::deletes(self.scope.clone(), keys)
+    }
+
+    /// Begins a batch whose operations all take effect, or none does. The bucket must be exact.
+    pub fn atomic(&self) -> Atomic<F> {
+        Atomic::new(self.scope.clone(), self.values.clone())
+    }
+
+    /// Changes properties of the bucket in the cluster, such as `json!({"exact": true})`, and keeps the others. The
+    /// response has all of them.
+    pub fn configure(&self, properties: &impl Serialize) -> Request {
+        let path = format!("/v1/buckets/{}", self.scope.bucket);
+        let request = Request::new(self.scope.clone(), "PATCH", path).in_bucket().json(properties);
+        request.timeout(self.scope.options.timeout.max(CONFIGURE_TIMEOUT))
     }
 
     /// Goes through all keys that begin with `prefix`, by [`List::next`]. In a bucket with `group_by` they are sorted.

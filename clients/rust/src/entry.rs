@@ -26,6 +26,8 @@ pub struct Entry<V = ()> {
     pub version: Option<String>,
     /// From when on the key reads as deleted; `None`: never.
     pub expires: Option<SystemTime>,
+    /// In an exact bucket, the number of the write. A later write of the bucket has a greater one.
+    pub revision: Option<u64>,
     /// What the node said of the key.
     pub seen: Seen,
 }
@@ -61,8 +63,8 @@ pub struct Version {
 impl<V> Entry<V> {
     /// The same entry with another value.
     pub(crate) fn with<W>(self, value: W) -> Entry<W> {
-        let Self { key, value: _, exists, version, expires, seen } = self;
-        Entry { key, value, exists, version, expires, seen }
+        let Self { key, value: _, exists, version, expires, revision, seen } = self;
+        Entry { key, value, exists, version, expires, revision, seen }
     }
 
     /// The values that stand beside one another; deleted versions have none.
@@ -81,6 +83,7 @@ impl Entry {
             exists: versions.iter().any(|version| version.value.is_some()),
             version: own("starling-version"),
             expires: answer.header("starling-expires").and_then(parse_date),
+            revision: answer.header("starling-revision").and_then(|text| text.parse().ok()),
             seen: Seen { versions, etag: own("etag"), context: own("starling-context") },
         }
     }
@@ -126,6 +129,7 @@ pub(crate) struct Listed {
     etag: Option<String>,
     context: Option<String>,
     expires: Option<String>,
+    revision: Option<u64>,
     versions: Option<Vec<Version>>,
     version: Option<String>,
     content_type: Option<String>,
@@ -140,6 +144,11 @@ impl Listed {
         let text = || self.key.as_ref().map(Key::from);
         let key = self.key64.clone().map(Key::from).or_else(text);
         key.ok_or_else(|| Error::Invalid("the answer has a key without a name".into()))
+    }
+
+    /// The result of a PUT, with the value that the PUT has stored.
+    pub(crate) fn holding(self, value: Bytes, content_type: &str) -> Self {
+        Self { value: Some(value), content_type: Some(content_type.into()), ..self }
     }
 
     /// The entry of that key.
@@ -158,6 +167,7 @@ impl Listed {
             exists: versions.iter().any(|version| version.value.is_some()),
             version: self.version,
             expires: self.expires.as_deref().and_then(parse_date),
+            revision: self.revision,
             seen: Seen { versions, etag: self.etag, context: self.context },
         }
     }

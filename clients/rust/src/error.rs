@@ -69,8 +69,14 @@ impl Error {
 
     /// The addresses of the nodes that gave no answer when they were asked last, and why.
     pub fn silent(&self) -> impl Iterator<Item = (&str, &Silence)> {
-        let silent = self.failure().into_iter().flat_map(|failure| &failure.silent);
+        let silent = self.failure().into_iter().flat_map(|failure| failure.silent.iter());
         silent.map(|(node, silence)| (node.as_str(), silence))
+    }
+
+    /// After an atomic batch that failed with [`Error::Conflict`]: the keys whose conditions have failed.
+    #[must_use]
+    pub fn changed_keys(&self) -> &[Key] {
+        self.failure().map_or(&[], |failure| &failure.changed_keys)
     }
 
     fn failure(&self) -> Option<&Failure> {
@@ -92,7 +98,9 @@ pub struct Failure {
     pub(crate) request_id: Option<String>,
     pub(crate) maybe_applied: bool,
     pub(crate) answer: Option<Arc<Answer>>,
-    pub(crate) silent: BTreeMap<String, Silence>,
+    /// Behind a pointer, so that every `Result` stays small.
+    pub(crate) silent: Arc<BTreeMap<String, Silence>>,
+    pub(crate) changed_keys: Box<[Key]>,
 }
 
 impl fmt::Display for Failure {

@@ -37,6 +37,7 @@ mod values;
 
 pub use answer::Answer;
 pub use bucket::Bucket;
+pub use calls::atomic::Atomic;
 pub use calls::get::Get;
 pub use calls::list::{List, Page, PageOf};
 pub use calls::many::{GetMany, WriteMany};

@@ -1,15 +1,17 @@
 // The calls of a bucket.
+import { Atomic } from "./atomic.js";
 import { read } from "./entry.js";
-import { keyText, nameOf } from "./keys.js";
+import { nameOf } from "./keys.js";
 import { list, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, found, gets, puts } from "./operations.js";
 import { checkKind, } from "./options.js";
+import { configure } from "./properties.js";
 import { get } from "./reading.js";
 import { begin, encode } from "./scope.js";
 import { touch } from "./touch.js";
 import { update } from "./update.js";
-import { unchanged, write, written } from "./writing.js";
+import { conditionOf, write, written } from "./writing.js";
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
 export class Bucket {
     scope;
@@ -95,6 +97,14 @@ export class Bucket {
         const operations = deletes(this.scope, keys);
         check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
     }
+    /** Begins a batch whose operations all take effect, or none does. The bucket must be exact. */
+    atomic() {
+        return new Atomic(this.scope);
+    }
+    /** Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. */
+    configure(properties, options = {}) {
+        return configure(this.scope, properties, options);
+    }
     begin(call, key, options) {
         return begin(this.scope, call, `${call} ${nameOf(this.scope.kind.bucket, key)}`, options);
     }
@@ -103,18 +113,4 @@ export class Bucket {
         const answer = await write(this.scope, task, { ...what, method: "PUT", value });
         return written(what.key, what.value, answer);
     }
-}
-/** What `replaces` asks for. */
-function conditionOf(key, options) {
-    if (!("replaces" in options))
-        return undefined;
-    const { replaces } = options;
-    // A variable that was never set must not make a write that replaces everything.
-    if (replaces === undefined) {
-        throw new TypeError("replaces is undefined; leave it out to replace whatever is there");
-    }
-    if (replaces?.key !== keyText(key)) {
-        throw new TypeError(`replaces is an entry of the key ${keyText(key)}, not of ${replaces?.key}; without it a write replaces whatever is there`);
-    }
-    return unchanged(replaces);
 }

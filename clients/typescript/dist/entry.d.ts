@@ -12,6 +12,8 @@ export interface EntryDetails<T> {
     readonly expires: Date | undefined;
     /** Names all that was there: what `replaces` compares. */
     readonly etag: string | undefined;
+    /** In an exact bucket, the number of the write. A later write of the bucket has a greater one. */
+    readonly revision?: number | undefined;
 }
 /** A key that has a value. */
 export interface ExistingEntry<T> extends EntryDetails<T> {

@@ -27,6 +27,9 @@ export declare class StarlingError extends Error {
 /** The key has changed meanwhile, or `create` found a value. */
 export declare class Conflict extends StarlingError {
     name: string;
+    /** After an atomic batch: the keys whose conditions have failed. */
+    readonly keys: readonly string[];
+    constructor(message: string, failure?: Failure, keys?: readonly string[]);
 }
 /** The request can't be done, however often it is sent. */
 export declare class Refused extends StarlingError {

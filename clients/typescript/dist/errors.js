@@ -21,6 +21,12 @@ export class StarlingError extends Error {
 /** The key has changed meanwhile, or `create` found a value. */
 export class Conflict extends StarlingError {
     name = "Conflict";
+    /** After an atomic batch: the keys whose conditions have failed. */
+    keys;
+    constructor(message, failure = {}, keys = []) {
+        super(message, failure);
+        this.keys = keys;
+    }
 }
 /** The request can't be done, however often it is sent. */
 export class Refused extends StarlingError {

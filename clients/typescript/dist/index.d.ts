@@ -1,3 +1,4 @@
+export type { Atomic } from "./atomic.js";
 export type { Bucket } from "./bucket.js";
 export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
 export type { Log } from "./core/nodes.js";
@@ -6,7 +7,8 @@ export { Conflict, InvalidValue, MaybeWritten, Refused, Siblings, SomeFailed, St
 export type { Key } from "./keys.js";
 export type { Page } from "./lists.js";
 export type { Each } from "./operations.js";
-export type { CallOptions, DeleteOptions, Duration, Level, ListOptions, PageOptions, PutOptions, Ttl, WriteOptions, } from "./options.js";
+export type { CallOptions, DeleteOptions, Duration, Level, ListOptions, PageOptions, Patience, PutOptions, Ttl, WriteOptions, } from "./options.js";
+export type { Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";
 export type { Fetch } from "./world.js";

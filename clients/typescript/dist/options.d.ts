@@ -17,6 +17,8 @@ export interface CallOptions extends Defaults {
     /** Ends the call. */
     readonly signal?: AbortSignal | undefined;
 }
+/** What calls take that have no consistency level. */
+export type Patience = Pick<CallOptions, "timeout" | "signal">;
 /** What writes of a value take. */
 export interface WriteOptions extends CallOptions {
     /** How long the value lives. */
@@ -59,6 +61,8 @@ export declare const TAKEN: {
     readonly putMany: string[];
     readonly getMany: string[];
     readonly deleteMany: string[];
+    readonly commit: string[];
+    readonly configure: readonly ["timeout", "signal"];
     readonly request: readonly ["timeout", "signal", "json", "body", "headers"];
 };
 /** Throws a `TypeError` for options that a call does not have, or that are of a wrong kind. */

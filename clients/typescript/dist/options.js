@@ -15,6 +15,8 @@ export const TAKEN = {
     putMany: WRITE,
     getMany: CALL,
     deleteMany: CALL,
+    commit: CALL,
+    configure: ["timeout", "signal"],
     request: ["timeout", "signal", "json", "body", "headers"],
 };
 const isText = (value) => typeof value === "string";

@@ -6,6 +6,7 @@ export interface Seen {
     readonly etag: string | undefined;
     readonly version: string | undefined;
     readonly expires: string | undefined;
+    readonly revision?: number | undefined;
     /** The values that are not deleted, none if the key is missing. */
     readonly values: readonly Stored[];
     /** How many versions there are, with deleted ones. */
@@ -30,6 +31,7 @@ export interface Listed {
     readonly version?: string | null;
     readonly etag?: string;
     readonly expires?: string | null;
+    readonly revision?: number | null;
     readonly content_encoding?: string | null;
     readonly value?: string;
     readonly versions?: readonly Version[];

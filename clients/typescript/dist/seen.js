@@ -10,11 +10,13 @@ export function nothing(key) {
 /** What the answer to a GET of one key shows. */
 export function fromAnswer(key, answer) {
     const header = (name) => answer.headers.get(name) ?? undefined;
+    const revision = header("Starling-Revision");
     const seen = {
         key,
         etag: strong(header("ETag")),
         version: header("Starling-Version"),
         expires: header("Starling-Expires"),
+        revision: revision === undefined ? undefined : Number(revision),
     };
     if (isMissing(answer))
         return { ...seen, values: [], versions: 0 };
@@ -36,6 +38,7 @@ export function fromListed(listed) {
         etag: strong(listed.etag),
         version: listed.version ?? undefined,
         expires: listed.expires ?? undefined,
+        revision: listed.revision ?? undefined,
         values: live(versions),
         versions: versions.length,
     };

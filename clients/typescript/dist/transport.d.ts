@@ -16,6 +16,8 @@ export interface Request {
     readonly id?: string;
     /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
     readonly isOnce?: boolean;
+    /** The keys that a 412 names, if the request has several. */
+    readonly changedKeys?: (answer: Answer) => readonly string[];
 }
 /** The nodes of a client, and its connections to them. */
 export declare class Transport {

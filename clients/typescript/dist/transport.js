@@ -220,8 +220,10 @@ export class Transport {
                 task.isInDoubt = false;
             const isWrite = request.id !== undefined;
             const maybeApplied = (isWrite && failure.maybeApplied) || task.isInDoubt;
-            const Kind = verdict.kind === "conflict" ? Conflict : Refused;
-            throw new Kind(`${task.label}: ${text}`, { ...failure, maybeApplied });
+            const message = `${task.label}: ${text}`;
+            if (verdict.kind === "refused")
+                throw new Refused(message, { ...failure, maybeApplied });
+            throw new Conflict(message, { ...failure, maybeApplied }, request.changedKeys?.(answer));
         }
         task.isInDoubt ||= request.id !== undefined && verdict.isInDoubt;
         if (verdict.isBusy)

@@ -2,7 +2,7 @@ import { type Answer } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry } from "./entry.js";
 import { type Key } from "./keys.js";
-import type { WriteOptions } from "./options.js";
+import type { DeleteOptions, WriteOptions } from "./options.js";
 import type { Scope } from "./scope.js";
 import type { Encoded } from "./values/codec.js";
 /** What has to be there for a write to be done: nothing, or just what an entity tag names. */
@@ -25,3 +25,5 @@ export declare function write<T, V>(scope: Scope<T, V>, task: Task, what: Write)
 export declare function written<T>(key: Key, value: T, answer: Answer): ExistingEntry<T>;
 /** The condition that nothing has changed since an entry was read or written. */
 export declare function unchanged(entry: Entry<unknown>): Condition;
+/** What `replaces` asks for. */
+export declare function conditionOf(key: Key, options: DeleteOptions): Condition | undefined;

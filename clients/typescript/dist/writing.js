@@ -31,13 +31,14 @@ export async function write(scope, task, what) {
 }
 /** The entry of a value that was just written. */
 export function written(key, value, answer) {
-    const { version, expires, etag } = fromAnswer(keyText(key), answer);
+    const { version, expires, etag, revision } = fromAnswer(keyText(key), answer);
     const details = {
         key: keyText(key),
         siblings: [value],
         version,
         expires: expires === undefined ? undefined : new Date(expires),
         etag,
+        ...(revision === undefined ? {} : { revision }),
     };
     return existing(details, value);
 }
@@ -48,4 +49,18 @@ export function unchanged(entry) {
     if (entry.etag !== undefined)
         return { "If-Match": entry.etag };
     throw new Conflict(`${entry.key} has changed: another value stood beside the one that is to be replaced when that was written`);
+}
+/** What `replaces` asks for. */
+export function conditionOf(key, options) {
+    if (!("replaces" in options))
+        return undefined;
+    const { replaces } = options;
+    // A variable that was never set must not make a write that replaces everything.
+    if (replaces === undefined) {
+        throw new TypeError("replaces is undefined; leave it out to replace whatever is there");
+    }
+    if (replaces?.key !== keyText(key)) {
+        throw new TypeError(`replaces is an entry of the key ${keyText(key)}, not of ${replaces?.key}; without it a write replaces whatever is there`);
+    }
+    return unchanged(replaces);
 }

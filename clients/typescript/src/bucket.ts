@@ -1,8 +1,9 @@
 // The calls of a bucket.
 
+import { Atomic } from "./atomic.js";
 import type { Task } from "./core/task.js";
 import { type Entry, read } from "./entry.js";
-import { type Key, keyText, nameOf } from "./keys.js";
+import { type Key, nameOf } from "./keys.js";
 import { list, type Page, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, type Each, found, gets, puts } from "./operations.js";
@@ -13,14 +14,16 @@ import {
   type Duration,
   type ListOptions,
   type PageOptions,
+  type Patience,
   type PutOptions,
   type WriteOptions,
 } from "./options.js";
+import { configure, type Properties } from "./properties.js";
 import { get } from "./reading.js";
 import { begin, encode, type Scope } from "./scope.js";
 import { touch } from "./touch.js";
 import { type Draft, update } from "./update.js";
-import { type Condition, unchanged, type Write, write, written } from "./writing.js";
+import { conditionOf, type Write, write, written } from "./writing.js";
 
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
 export class Bucket<T extends V, V = T> {
@@ -121,6 +124,16 @@ export class Bucket<T extends V, V = T> {
     check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
   }
 
+  /** Begins a batch whose operations all take effect, or none does. The bucket must be exact. */
+  atomic(): Atomic<T, V> {
+    return new Atomic(this.scope);
+  }
+
+  /** Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. */
+  configure(properties: Properties, options: Patience = {}): Promise<Properties> {
+    return configure(this.scope, properties, options);
+  }
+
   private begin(
     call: "get" | "put" | "create" | "delete" | "touch" | "update",
     key: Key,
@@ -139,20 +152,4 @@ export class Bucket<T extends V, V = T> {
 /** A value to be stored. */
 interface Store<T> extends Omit<Write, "method" | "value"> {
   readonly value: T;
-}
-
-/** What `replaces` asks for. */
-function conditionOf(key: Key, options: DeleteOptions): Condition | undefined {
-  if (!("replaces" in options)) return undefined;
-  const { replaces } = options;
-  // A variable that was never set must not make a write that replaces everything.
-  if (replaces === undefined) {
-    throw new TypeError("replaces is undefined; leave it out to replace whatever is there");
-  }
-  if (replaces?.key !== keyText(key)) {
-    throw new TypeError(
-      `replaces is an entry of the key ${keyText(key)}, not of ${replaces?.key}; without it a write replaces whatever is there`,
-    );
-  }
-  return unchanged(replaces);
 }

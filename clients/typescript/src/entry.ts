@@ -17,6 +17,8 @@ export interface EntryDetails<T> {
   readonly expires: Date | undefined;
   /** Names all that was there: what `replaces` compares. */
   readonly etag: string | undefined;
+  /** In an exact bucket, the number of the write. A later write of the bucket has a greater one. */
+  readonly revision?: number | undefined;
 }
 
 /** A key that has a value. */
@@ -57,6 +59,7 @@ export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> 
     version: seen.version,
     expires: seen.expires === undefined ? undefined : new Date(seen.expires),
     etag: seen.etag,
+    ...(seen.revision === undefined ? {} : { revision: seen.revision }),
   };
   if (seen.values.length === 0) return { ...details, exists: false, value: kind.missing() };
   try {

@@ -39,6 +39,13 @@ export class StarlingError extends Error {
 /** The key has changed meanwhile, or `create` found a value. */
 export class Conflict extends StarlingError {
   override name = "Conflict";
+  /** After an atomic batch: the keys whose conditions have failed. */
+  readonly keys: readonly string[];
+
+  constructor(message: string, failure: Failure = {}, keys: readonly string[] = []) {
+    super(message, failure);
+    this.keys = keys;
+  }
 }
 
 /** The request can't be done, however often it is sent. */

@@ -1,5 +1,6 @@
 // What users import.
 
+export type { Atomic } from "./atomic.js";
 export type { Bucket } from "./bucket.js";
 export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
 export type { Log } from "./core/nodes.js";
@@ -24,10 +25,12 @@ export type {
   Level,
   ListOptions,
   PageOptions,
+  Patience,
   PutOptions,
   Ttl,
   WriteOptions,
 } from "./options.js";
+export type { Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";
 export type { Fetch } from "./world.js";

@@ -25,6 +25,9 @@ export interface CallOptions extends Defaults {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** What calls take that have no consistency level. */
+export type Patience = Pick<CallOptions, "timeout" | "signal">;
+
 /** What writes of a value take. */
 export interface WriteOptions extends CallOptions {
   /** How long the value lives. */
@@ -75,6 +78,8 @@ export const TAKEN = {
   putMany: WRITE,
   getMany: CALL,
   deleteMany: CALL,
+  commit: CALL,
+  configure: ["timeout", "signal"],
   request: ["timeout", "signal", "json", "body", "headers"],
 } as const;
 

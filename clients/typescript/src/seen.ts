@@ -12,6 +12,7 @@ export interface Seen {
   readonly etag: string | undefined;
   readonly version: string | undefined;
   readonly expires: string | undefined;
+  readonly revision?: number | undefined;
   /** The values that are not deleted, none if the key is missing. */
   readonly values: readonly Stored[];
   /** How many versions there are, with deleted ones. */
@@ -39,6 +40,7 @@ export interface Listed {
   readonly version?: string | null;
   readonly etag?: string;
   readonly expires?: string | null;
+  readonly revision?: number | null;
   readonly content_encoding?: string | null;
   readonly value?: string;
   readonly versions?: readonly Version[];
@@ -52,11 +54,13 @@ export function nothing(key: string): Seen {
 /** What the answer to a GET of one key shows. */
 export function fromAnswer(key: string, answer: Answer): Seen {
   const header = (name: string) => answer.headers.get(name) ?? undefined;
+  const revision = header("Starling-Revision");
   const seen = {
     key,
     etag: strong(header("ETag")),
     version: header("Starling-Version"),
     expires: header("Starling-Expires"),
+    revision: revision === undefined ? undefined : Number(revision),
   };
   if (isMissing(answer)) return { ...seen, values: [], versions: 0 };
   if (answer.status !== 300) return { ...seen, values: [{ bytes: answer.body }], versions: 1 };
@@ -77,6 +81,7 @@ export function fromListed(listed: Listed): Seen {
     etag: strong(listed.etag),
     version: listed.version ?? undefined,
     expires: listed.expires ?? undefined,
+    revision: listed.revision ?? undefined,
     values: live(versions),
     versions: versions.length,
   };

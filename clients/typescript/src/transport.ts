@@ -41,6 +41,8 @@ export interface Request {
   readonly id?: string;
   /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
   readonly isOnce?: boolean;
+  /** The keys that a 412 names, if the request has several. */
+  readonly changedKeys?: (answer: Answer) => readonly string[];
 }
 
 /** A request on its way. */
@@ -243,8 +245,9 @@ export class Transport {
       if (verdict.kind === "conflict") task.isInDoubt = false;
       const isWrite = request.id !== undefined;
       const maybeApplied = (isWrite && failure.maybeApplied) || task.isInDoubt;
-      const Kind = verdict.kind === "conflict" ? Conflict : Refused;
-      throw new Kind(`${task.label}: ${text}`, { ...failure, maybeApplied });
+      const message = `${task.label}: ${text}`;
+      if (verdict.kind === "refused") throw new Refused(message, { ...failure, maybeApplied });
+      throw new Conflict(message, { ...failure, maybeApplied }, request.changedKeys?.(answer));
     }
     task.isInDoubt ||= request.id !== undefined && verdict.isInDoubt;
     if (verdict.isBusy) node.refused(this.world.now(), verdict.retryAfterMs ?? BUSY_MS, text);

@@ -5,7 +5,7 @@ import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry, existing } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { type Key, keyPath, keyText } from "./keys.js";
-import type { WriteOptions } from "./options.js";
+import type { DeleteOptions, WriteOptions } from "./options.js";
 import type { Scope } from "./scope.js";
 import { fromAnswer } from "./seen.js";
 import type { Encoded } from "./values/codec.js";
@@ -52,13 +52,14 @@ export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): 
 
 /** The entry of a value that was just written. */
 export function written<T>(key: Key, value: T, answer: Answer): ExistingEntry<T> {
-  const { version, expires, etag } = fromAnswer(keyText(key), answer);
+  const { version, expires, etag, revision } = fromAnswer(keyText(key), answer);
   const details = {
     key: keyText(key),
     siblings: [value],
     version,
     expires: expires === undefined ? undefined : new Date(expires),
     etag,
+    ...(revision === undefined ? {} : { revision }),
   };
   return existing(details, value);
 }
@@ -70,4 +71,20 @@ export function unchanged(entry: Entry<unknown>): Condition {
   throw new Conflict(
     `${entry.key} has changed: another value stood beside the one that is to be replaced when that was written`,
   );
+}
+
+/** What `replaces` asks for. */
+export function conditionOf(key: Key, options: DeleteOptions): Condition | undefined {
+  if (!("replaces" in options)) return undefined;
+  const { replaces } = options;
+  // A variable that was never set must not make a write that replaces everything.
+  if (replaces === undefined) {
+    throw new TypeError("replaces is undefined; leave it out to replace whatever is there");
+  }
+  if (replaces?.key !== keyText(key)) {
+    throw new TypeError(
+      `replaces is an entry of the key ${keyText(key)}, not of ${replaces?.key}; without it a write replaces whatever is there`,
+    );
+  }
+  return unchanged(replaces);
 }

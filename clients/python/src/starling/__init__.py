@@ -5,6 +5,7 @@ it. `Bucket.update` is the way to change something.
 """
 
 from .async_client import AsyncBucket, AsyncClient
+from .atomic import AsyncAtomic, Atomic
 from .client import Bucket, Client
 from .entry import Draft, Entry, Missing, Page, Present
 from .errors import (
@@ -19,8 +20,10 @@ from .errors import (
 )
 
 __all__ = [
+    "AsyncAtomic",
     "AsyncBucket",
     "AsyncClient",
+    "Atomic",
     "Bucket",
     "Client",
     "Conflict",

@@ -10,6 +10,7 @@ import httpx
 from typing_extensions import TypeVar
 
 from .asynchronous import AsyncDriver
+from .atomic import AsyncAtomic
 from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
@@ -93,6 +94,14 @@ class AsyncBucket(Generic[T, D]):
     async def delete_many(self, keys: Iterable[Key], **options: Unpack[ReadOptions]) -> None:
         """Deletes many keys. Raises `SomeFailed`."""
         await self._run(self._calls.delete_many(keys, options))
+
+    def atomic(self) -> AsyncAtomic[T, D]:
+        """Begins a batch whose operations all take effect, or none does. The bucket must be exact."""
+        return AsyncAtomic(self._run, self._calls)
+
+    async def configure(self, **properties: Any) -> dict[str, Any]:
+        """Changes properties of the bucket in the cluster, such as `exact=True`. Returns all of them."""
+        return await self._run(self._calls.configure(properties))
 
     async def list(self, prefix: Key = "", **selection: Unpack[Selection]) -> AsyncIterator[Present[T]]:
         """Goes through all keys that begin with `prefix`. In a bucket with `group_by` they are sorted.

@@ -17,21 +17,26 @@ _MOST_BYTES = 16 << 20
 _HEAD, _TAIL = b'{"operations":[', b"]}"
 
 
+def operation_json(method: str, bucket: str, key: Key, members: bytes) -> bytes:
+    """An operation as a request has it. Each of the further `members` begins with a comma."""
+    raw = to_bytes(key)
+    try:
+        name = '"key":' + json.dumps(raw.decode(), ensure_ascii=False)
+    except UnicodeDecodeError:
+        name = f'"key64":"{to_base64url(raw)}"'
+    return f'{{"method":"{method}","bucket":"{bucket}",{name}'.encode() + members + b"}"
+
+
 class Operation:
     """What is to be done with one key, and what has come of it so far."""
 
     __slots__ = ("body", "error", "in_doubt", "key", "result")
 
     def __init__(self, method: str, bucket: str, key: Key, members: bytes = b"") -> None:
-        raw = to_bytes(key)
-        try:
-            name = '"key":' + json.dumps(raw.decode(), ensure_ascii=False)
-        except UnicodeDecodeError:
-            name = f'"key64":"{to_base64url(raw)}"'
         if method != "GET":
-            name += f',"idempotency_key":"{new_write_id()}"'
+            members = f',"idempotency_key":"{new_write_id()}"'.encode() + members
+        self.body = operation_json(method, bucket, key, members)
         self.key = to_text(key)
-        self.body = f'{{"method":"{method}","bucket":"{bucket}",{name}'.encode() + members + b"}"
         self.in_doubt = False
         self.result: dict[str, Any] = {}
         self.error: Error | None = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import secrets
 from collections.abc import Mapping
 from typing import Any, Callable, Generic, TypeVar
@@ -20,8 +21,11 @@ from .values import Body, Values, is_in
 
 T = TypeVar("T")
 
+# All nodes have to agree on a change of properties.
+_CONFIGURE_SECONDS = 30.0
+
 Condition = tuple[str, str]
-_IF_ABSENT: Condition = ("If-None-Match", "*")
+IF_ABSENT: Condition = ("If-None-Match", "*")
 
 
 def new_write_id() -> str:
@@ -32,13 +36,13 @@ def new_write_id() -> str:
 def unchanged(entry: Entry[Any]) -> Condition:
     """The condition that a key still holds what an entry has seen."""
     if not entry.exists:
-        return _IF_ABSENT
+        return IF_ABSENT
     if entry.seen.etag is None:
         raise Conflict(f"{entry.key!r} has changed: another value stood beside this one when it was written")
     return ("If-Match", entry.seen.etag)
 
 
-def _bound_to(replaces: Entry[Any], key: Key) -> Headers:
+def bound_to(replaces: Entry[Any], key: Key) -> Headers:
     """The condition of a write that may replace only what an entry has seen, if it is bound to one."""
     if replaces is WHATEVER:
         return []
@@ -63,6 +67,19 @@ class Calls(Generic[T]):
     def deadline(self, options: Options) -> Deadline:
         """The time of a call that begins now."""
         return Deadline(options.timeout, self.sender.now())
+
+    def configure(self, properties: Mapping[str, Any]) -> Steps[dict[str, Any]]:
+        request = Request(
+            "PATCH",
+            f"/v1/buckets/{self.bucket}",
+            headers=[("Content-Type", "application/json")],
+            body=json.dumps(properties).encode(),
+            write_id=new_write_id(),
+            takes_timeout=False,
+        )
+        deadline = Deadline(max(self.options.timeout, _CONFIGURE_SECONDS), self.sender.now())
+        answer = yield from self.sender.send(request, deadline)
+        return dict(answer.json())
 
     def get(self, key: Key, given: Mapping[str, Any]) -> Steps[Found[T, Any]]:
         options = self.options.having(given, "key", *OF_READS)
@@ -91,14 +108,14 @@ class Calls(Generic[T]):
         context: str | None = None,
     ) -> Steps[Present[T]]:
         options = self.options.having(given, "key", "value", "replaces", "context", *OF_WRITES)
-        headers = _bound_to(replaces, key)
+        headers = bound_to(replaces, key)
         if context is not None:
             headers.append(("Starling-Context", context))
         return (yield from self._put(key, value, options, headers))
 
     def create(self, key: Key, value: T, given: Mapping[str, Any]) -> Steps[Present[T]]:
         options = self.options.having(given, "key", "value", *OF_WRITES)
-        return (yield from self._put(key, value, options, [_IF_ABSENT]))
+        return (yield from self._put(key, value, options, [IF_ABSENT]))
 
     def _put(self, key: Key, value: T, options: Options, headers: Headers) -> Steps[Present[T]]:
         body = self.values.form.encode(value)
@@ -107,7 +124,7 @@ class Calls(Generic[T]):
 
     def delete(self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER) -> Steps[None]:
         options = self.options.having(given, "key", "replaces", *OF_READS)._replace(ttl=None)
-        headers = _bound_to(replaces, key)
+        headers = bound_to(replaces, key)
         yield from self._write("DELETE", key, b"", headers, options, self.deadline(options))
 
     def touch(
@@ -115,7 +132,7 @@ class Calls(Generic[T]):
     ) -> Steps[bool]:
         options = self.options.having(given, "key", "ttl", "replaces", *OF_READS)
         options = options._replace(ttl=check_ttl(ttl))
-        bound = _bound_to(replaces, key)
+        bound = bound_to(replaces, key)
         deadline = self.deadline(options)
         while True:
             try:

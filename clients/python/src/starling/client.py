@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generic
 import httpx
 from typing_extensions import TypeVar
 
+from .atomic import Atomic
 from .blocking import Driver
 from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
@@ -89,6 +90,14 @@ class Bucket(Generic[T, D]):
     def delete_many(self, keys: Iterable[Key], **options: Unpack[ReadOptions]) -> None:
         """Deletes many keys. Raises `SomeFailed`."""
         self._run(self._calls.delete_many(keys, options))
+
+    def atomic(self) -> Atomic[T, D]:
+        """Begins a batch whose operations all take effect, or none does. The bucket must be exact."""
+        return Atomic(self._run, self._calls)
+
+    def configure(self, **properties: Any) -> dict[str, Any]:
+        """Changes properties of the bucket in the cluster, such as `exact=True`. Returns all of them."""
+        return self._run(self._calls.configure(properties))
 
     def list(self, prefix: Key = "", **selection: Unpack[Selection]) -> Iterator[Present[T]]:
         """Goes through all keys that begin with `prefix`. In a bucket with `group_by` they are sorted.

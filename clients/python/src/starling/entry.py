@@ -34,6 +34,7 @@ class Seen(NamedTuple):
     etag: str | None = None
     context: str | None = None
     expires: str | None = None
+    revision: int | None = None
 
 
 class Entry(Generic[T_co]):
@@ -112,6 +113,11 @@ class Entry(Generic[T_co]):
     def version(self) -> str | None:
         """Names the version, where there is exactly one."""
         return self.seen.version
+
+    @property
+    def revision(self) -> int | None:
+        """In an exact bucket, the number of the write. A later write of the bucket has a greater one."""
+        return self.seen.revision
 
     @property
     def expires(self) -> datetime | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -45,6 +45,9 @@ def _restore(kind: type[Error], arguments: tuple[Any, ...], attributes: dict[str
 
 class Conflict(Error):
     """The key holds something else than the write asks for: another writer was faster."""
+
+    keys: Sequence[str] = ()
+    """After an atomic batch: the keys whose conditions have failed."""
 
 
 class Refused(Error):

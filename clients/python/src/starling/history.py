@@ -83,7 +83,9 @@ class History:
         code, request_id = answer.code, answer.request_id or self._request.write_id
         if answer.status == 412:
             # Nodes look for what an earlier try has written before they look at conditions.
-            return Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)
+            conflict = Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)
+            conflict.keys = self._request.changed_keys(answer)
+            return conflict
         maybe_applied = bool(self._request.write_id) and (self._request.in_doubt or answer.maybe_applied)
         return Refused(
             said, status=answer.status, code=code, request_id=request_id, maybe_applied=maybe_applied

@@ -27,29 +27,38 @@ def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
 
 def seen_in(answer: Answer, versions: int) -> Seen:
     """What the headers of an answer say of a key."""
+    revision = answer.header(b"starling-revision")
     return Seen(
         versions=versions,
         version=answer.header(b"starling-version"),
         etag=answer.header(b"etag"),
         context=answer.header(b"starling-context"),
         expires=answer.header(b"starling-expires"),
+        revision=int(revision) if revision and revision.isdecimal() else None,
     )
 
 
-def listed_entry(item: Mapping[str, Any], key: str | None, values: Values[T]) -> Present[T]:
-    """A key as lists and batches show it. Without a name of its own it has the one in there."""
-    if key is None:
-        key = to_text(from_base64url(item["key64"])) if item.get("key64") else item["key"]
-    versions = item.get("versions") or [item]
-    bodies = _live(versions)
-    seen = Seen(
-        versions=len(versions),
+def seen_in_item(item: Mapping[str, Any], versions: int) -> Seen:
+    """What a list or a batch says of a key."""
+    return Seen(
+        versions=versions,
         version=item.get("version"),
         etag=item.get("etag"),
         context=item.get("context"),
         expires=item.get("expires"),
+        revision=item.get("revision"),
     )
-    return Present(key, seen, bodies, values)
+
+
+def key_in(item: Mapping[str, Any]) -> str:
+    """The key that an item of a list names."""
+    return to_text(from_base64url(item["key64"]) if item.get("key64") else item["key"])
+
+
+def listed_entry(item: Mapping[str, Any], key: str | None, values: Values[T]) -> Present[T]:
+    """A key as lists and batches show it. Without a name of its own it has the one in there."""
+    versions = item.get("versions") or [item]
+    return Present(key or key_in(item), seen_in_item(item, len(versions)), _live(versions), values)
 
 
 def _live(versions: Iterable[Mapping[str, Any]]) -> list[Body]:

@@ -77,3 +77,7 @@ class Request:
     def settle(self, answer: Answer) -> Refusal | None:
         """Takes a success. Returns why the request needs another try all the same, if it does."""
         return None
+
+    def changed_keys(self, answer: Answer) -> list[str]:
+        """The keys that a 412 names, if the request has several."""
+        return []

@@ -93,6 +93,10 @@ class Player:
             return self._client.result(
                 self._client.client.request(step["method"], step["path"], **options)
             ).json()
+        if name == "configure":
+            return self._client.result(self._bucket.configure(**step["json"]))
+        if name == "atomic":
+            return self._client.result(self._atomic(step["operations"]).commit(**options))
         if "replaces" in step:
             options["replaces"] = self._seen[step["replaces"]]
         if name in ("list", "page"):
@@ -100,6 +104,16 @@ class Player:
         call = getattr(self._bucket, name)
         called = call(*_arguments(step), **options)
         return self._client.listed(called) if name == "list" else self._client.result(called)
+
+    def _atomic(self, operations: list[dict[str, Any]]) -> Any:
+        batch = self._bucket.atomic()
+        for operation in operations:
+            options = dict(operation.get("options", {}))
+            if "replaces" in operation:
+                options["replaces"] = self._seen[operation["replaces"]]
+            arguments = [self._seen[operation["entry"]]] if "entry" in operation else _arguments(operation)
+            getattr(batch, operation["call"])(*arguments, **options)
+        return batch
 
 
 def _arguments(step: dict[str, Any]) -> list[Any]:
@@ -133,9 +147,8 @@ def _view(result: Any) -> Any:
         return [_view(one) for one in result]
     if not isinstance(result, starling.Entry):
         return result
-    view = {
-        name: getattr(result, name) for name in ("key", "value", "exists", "siblings", "version", "expires")
-    }
+    names = ("key", "value", "exists", "siblings", "version", "expires", "revision")
+    view = {name: getattr(result, name) for name in names}
     view["key64"] = base64.b64encode(result.key.encode("utf-8", "surrogateescape")).decode()
     if isinstance(result.value, bytes):
         view["value64"] = base64.b64encode(result.value).decode()
@@ -147,7 +160,7 @@ def _view_error(error: Exception) -> dict[str, Any]:
         return {"error": "invalid"}
     view: dict[str, Any] = {"error": type(error).__name__, "code": error.code, "request_id": error.request_id}
     view["maybe_applied"] = error.maybe_applied
-    if isinstance(error, starling.SomeFailed):
+    if isinstance(error, (starling.SomeFailed, starling.Conflict)):
         view["keys"] = sorted(error.keys)
     if isinstance(error, starling.Siblings):
         view["siblings"] = error.entry.siblings

@@ -46,35 +46,9 @@ impl Operation {
         content: Option<&Content>,
         ttl: Option<Ttl>,
     ) -> Result<Self, Error> {
-        key.check()?;
-        let method = match action {
-            Action::Get => "GET",
-            Action::Put => "PUT",
-            Action::Delete => "DELETE",
-        };
-        let name = match key.as_str() {
-            Some(text) => format!("\"key\":{}", serde_json::Value::from(text)),
-            None => format!("\"key64\":\"{}\"", URL_SAFE_NO_PAD.encode(&key)),
-        };
-        let mut body = format!("{{\"method\":\"{method}\",\"bucket\":\"{bucket}\",{name}");
-        if action != Action::Get {
-            body += &format!(",\"idempotency_key\":\"{}\"", new_write_id());
-        }
-        if let Some(ttl) = ttl {
-            body += &format!(",\"ttl\":\"{ttl}\"");
-        }
-        let mut body = body.into_bytes();
-        if let Some(Content { data, content_type }) = content {
-            if *content_type == JSON {
-                body.extend_from_slice(b",\"json\":");
-                body.extend_from_slice(data);
-            } else {
-                let value = STANDARD.encode(data);
-                let value = format!(",\"value\":\"{value}\",\"content_type\":\"{content_type}\"");
-                body.extend_from_slice(value.as_bytes());
-            }
-        }
-        body.push(b'}');
+        let id = (action != Action::Get).then(|| ("idempotency_key", new_write_id()));
+        let fields = id.into_iter().chain(ttl.map(|ttl| ("ttl", ttl.to_string())));
+        let body = operation_json(action, bucket, &key, fields, content)?;
         Ok(Self { key, body, is_in_doubt: false, result: Listed::default(), error: None })
     }
 
@@ -112,12 +86,47 @@ impl Operation {
         Failure {
             message: result.detail.clone().unwrap_or(of_request.message),
             code: result.code.clone().or(of_request.code),
-            request_id: of_request.request_id,
             maybe_applied: self.is_in_doubt,
-            answer: of_request.answer,
-            silent: of_request.silent,
+            ..of_request
         }
     }
+}
+
+/// An operation as a request has it. `fields` are its further members with a text.
+pub(super) fn operation_json(
+    action: Action,
+    bucket: &str,
+    key: &Key,
+    fields: impl Iterator<Item = (&'static str, String)>,
+    content: Option<&Content>,
+) -> Result<Vec<u8>, Error> {
+    key.check()?;
+    let method = match action {
+        Action::Get => "GET",
+        Action::Put => "PUT",
+        Action::Delete => "DELETE",
+    };
+    let name = match key.as_str() {
+        Some(text) => format!("\"key\":{}", serde_json::Value::from(text)),
+        None => format!("\"key64\":\"{}\"", URL_SAFE_NO_PAD.encode(key)),
+    };
+    let mut body = format!("{{\"method\":\"{method}\",\"bucket\":\"{bucket}\",{name}");
+    for (name, text) in fields {
+        body += &format!(",\"{name}\":{}", serde_json::Value::from(text));
+    }
+    let mut body = body.into_bytes();
+    if let Some(Content { data, content_type }) = content {
+        if *content_type == JSON {
+            body.extend_from_slice(b",\"json\":");
+            body.extend_from_slice(data);
+        } else {
+            let value = STANDARD.encode(data);
+            let value = format!(",\"value\":\"{value}\",\"content_type\":\"{content_type}\"");
+            body.extend_from_slice(value.as_bytes());
+        }
+    }
+    body.push(b'}');
+    Ok(body)
 }
 
 /// The request of some operations.
@@ -140,6 +149,11 @@ struct Results {
     results: Vec<Listed>,
 }
 
+/// The results in a response. Empty if the response does not come from a node.
+pub(super) fn results_of(answer: &Answer) -> Vec<Listed> {
+    answer.json().map_or_else(|_| Vec::new(), |Results { results }| results)
+}
+
 /// Takes the results of operations, which an earlier try may have done if it is in doubt. If none is the last one, it says
 /// why the request settles nothing.
 pub(super) fn take_results(
@@ -147,7 +161,7 @@ pub(super) fn take_results(
     answer: &Answer,
     is_in_doubt: bool,
 ) -> Option<Refusal> {
-    let results = answer.json().map_or_else(|_| Vec::new(), |Results { results }| results);
+    let results = results_of(answer);
     if results.len() != operations.len() {
         let reason = format!("{} results for {} operations", results.len(), operations.len());
         return Some(Refusal { reason, maybe_applied: true, ..Refusal::default() });

@@ -1,5 +1,6 @@
 //! The calls of a client: each is set up with its options, and begins with `.await`.
 
+pub(crate) mod atomic;
 mod batch;
 pub(crate) mod get;
 pub(crate) mod list;

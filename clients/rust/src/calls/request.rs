@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::awaited;
 use super::scope::Scope;
+use crate::key::check_bucket;
 use crate::sending::Outgoing;
 use crate::values::JSON;
 use crate::{Answer, Error};
@@ -38,6 +39,12 @@ impl Request {
             Ok(request)
         });
         self
+    }
+
+    /// Fails unless the name of the bucket is valid: another name could change the path.
+    pub(crate) fn in_bucket(self) -> Self {
+        let checked = check_bucket(&self.scope.bucket);
+        self.with(|_| checked)
     }
 
     /// Sends JSON.

@@ -117,7 +117,7 @@ impl History {
             message,
             maybe_applied: request.is_in_doubt,
             answer: self.answered.clone().map(Arc::new),
-            silent: self.silent.clone(),
+            silent: Arc::new(self.silent.clone()),
             ..failure_of(request, self.last.clone())
         };
         if request.is_in_doubt {
@@ -168,15 +168,13 @@ fn failure_of(request: &Outgoing, answer: Option<Answer>) -> Failure {
     let own = |name| answer.as_ref()?.header(name).map(str::to_owned);
     let problem = answer.as_ref().and_then(Answer::problem).unwrap_or_default();
     Failure {
-        message: String::new(),
         code: own("starling-error").or(problem.code),
         request_id: problem
             .request_id
             .or_else(|| own("starling-request-id"))
             .or_else(|| request.write_id.clone()),
-        maybe_applied: false,
         answer: answer.map(Arc::new),
-        silent: BTreeMap::new(),
+        ..Failure::default()
     }
 }
 

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use starling_client::{Bucket, Client, Entry, Error, Key};
+use starling_client::{Atomic, Bucket, Client, Entry, Error, Key};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
@@ -198,8 +198,7 @@ impl<F: Held> Player<F> {
             Some(text) => Key::from(STANDARD.decode(text).expect("base64")),
             None => Key::from(step["key"].as_str().expect("a key")),
         };
-        let name = step["replaces"].as_str().unwrap_or_default();
-        let seen = self.seen.lock().unwrap().get(name).cloned();
+        let seen = self.named(&step["replaces"]);
         let bucket = &self.bucket;
         let entry = match step["call"].as_str().expect("a call") {
             "get" => with_options!(bucket.get(key()), step).await?,
@@ -276,6 +275,11 @@ impl<F: Held> Player<F> {
                 let entries: Vec<_> = entries.iter().map(|one| self.view_listed(one)).collect();
                 json!({"entries": entries, "next": page.next})
             }
+            "configure" => bucket.configure(&step["json"]).await?.json()?,
+            "atomic" => {
+                let entries = with_options!(self.atomic(&step["operations"])?, step).await?;
+                entries.iter().map(|entry| view_entry(bucket, entry)).collect()
+            }
             "request" => {
                 let method = step["method"].as_str().expect("a method");
                 let mut request = self.client.request(method, text(&step["path"]));
@@ -292,6 +296,30 @@ impl<F: Held> Player<F> {
             }
             other => panic!("there is no call {other}"),
         })
+    }
+
+    fn named(&self, name: &Value) -> Option<Seen<F::Value>> {
+        self.seen.lock().unwrap().get(name.as_str()?).cloned()
+    }
+
+    fn atomic(&self, operations: &Value) -> Result<Atomic<F>, Error> {
+        let mut batch = self.bucket.atomic();
+        for operation in operations.as_array().expect("a list") {
+            let (key, value) = (|| text(&operation["key"]), || given::<F>(&operation["value"]));
+            batch = match (text(&operation["call"]).as_str(), self.named(&operation["entry"])) {
+                ("put", _) => batch.put(key(), std::borrow::Borrow::borrow(&value()?)),
+                ("create", _) => batch.create(key(), std::borrow::Borrow::borrow(&value()?)),
+                ("delete", _) => batch.delete(key()),
+                ("get", _) => batch.get(key()),
+                ("check", Some(Seen::Read(entry))) => batch.check(&entry),
+                (other, _) => panic!("there is no operation {other}"),
+            };
+            batch = replacing!(batch, self.named(&operation["replaces"]));
+            if let Some(ttl) = ttl(&operation["options"]["ttl"]) {
+                batch = batch.ttl(ttl);
+            }
+        }
+        Ok(batch)
     }
 
     fn view_listed(&self, entry: &Entry<F::Value>) -> Value {

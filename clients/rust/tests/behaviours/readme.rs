@@ -31,6 +31,7 @@ pub async fn run(db: &Client) -> Result<(), Error> {
     jobs(db).await?;
     options(db).await?;
     many_keys(db).await?;
+    exact(db).await?;
     the_rest(db).await
 }
 
@@ -116,6 +117,22 @@ async fn many_keys(db: &Client) -> Result<(), Error> {
     }
     let more = orders.page("ada/").limit(3).reverse().cursor(page.next).await?; // `None` after the last page
     assert_eq!(more.entries[0].as_ref().map(|order| order.value.total).ok(), Some(2_496));
+    Ok(())
+}
+
+async fn exact(db: &Client) -> Result<(), Error> {
+    let market = db.json::<u32>("market");
+    market.configure(&serde_json::json!({"exact": true})).await?; // before the first write
+    let tea = market.put("stock/tea", &3).await?;
+
+    for order in ["orders/1", "orders/2"] {
+        match market.atomic().put("stock/tea", &2).replaces(&tea).create(order, &1).await {
+            Ok(entries) => println!("{order} leaves {:?}", entries[0].value),
+            Err(error @ Error::Conflict(_)) => println!("{} has changed", error.changed_keys()[0]),
+            Err(error) => return Err(error),
+        }
+    }
+    assert!(market.get("orders/1").await?.exists && !market.get("orders/2").await?.exists);
     Ok(())
 }
 

@@ -87,13 +87,16 @@ pub fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) 
         "exists": entry.exists,
         "siblings": siblings.iter().map(F::view).collect::<Vec<_>>(),
         "version": entry.version,
+        "revision": entry.revision,
         "expires": entry.expires.as_ref().map(|date| since(date).as_millis().to_string()),
     })
 }
 
 pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
     let (name, more) = match error {
-        Error::Conflict(_) => ("Conflict", json!(null)),
+        Error::Conflict(_) => {
+            ("Conflict", error.changed_keys().iter().map(ToString::to_string).collect())
+        }
         Error::Refused(_) => ("Refused", json!(null)),
         Error::Unavailable(_) => ("Unavailable", json!(null)),
         Error::MaybeWritten(_) => ("MaybeWritten", json!(null)),

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
-import type { Bucket, Client, Duration, Entry } from "starling-client";
-import { InvalidValue, Siblings, SomeFailed, StarlingError } from "starling-client";
+import type { Atomic, Bucket, Client, Duration, Entry } from "starling-client";
+import { Conflict, InvalidValue, Siblings, SomeFailed, StarlingError } from "starling-client";
 import { keyBytes } from "../../dist/keys.js";
 import { type Change, change, greatest } from "./functions.js";
 import { difference, type Names } from "./matching.js";
@@ -41,6 +41,8 @@ export interface Step {
   readonly headers?: Readonly<Record<string, string>>;
   readonly options?: Settings;
   readonly replaces?: string;
+  readonly entry?: string;
+  readonly operations?: readonly Step[];
   readonly as?: string;
   readonly repeat?: number;
   readonly exchanges?: readonly Exchange[];
@@ -180,6 +182,19 @@ export class Play {
     await this.stage.client.request("PUT", path, { json: value, headers });
   }
 
+  private atomic(operations: readonly Step[]): Atomic<unknown> {
+    const batch = this.stage.bucket.atomic();
+    for (const { call, key = "", value, entry = "", ...step } of operations) {
+      const replaces = step.replaces ? { replaces: this.entries.get(step.replaces) } : {};
+      const options = { ...optionsOf(step.options), ...replaces } as never;
+      if (call === "put" || call === "create") batch[call](key, value, options);
+      else if (call === "delete") batch.delete(key, options);
+      else if (call === "check") batch.check(this.entries.get(entry) as never);
+      else batch.get(key);
+    }
+    return batch;
+  }
+
   private async call(step: Step): Promise<unknown> {
     const { bucket, client } = this.stage;
     const key = step.key64 === undefined ? (step.key ?? "") : Buffer.from(step.key64, "base64");
@@ -201,6 +216,8 @@ export class Play {
       delete_many: () => bucket.deleteMany(step.keys ?? [], options),
       list: () => collect(bucket.list(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),
+      configure: () => bucket.configure(step.json as never),
+      atomic: () => this.atomic(step.operations ?? []).commit(options),
       request: async () => {
         const body = "json" in step ? { json: step.json } : {};
         const parts = { ...options, ...body, headers: step.headers };
@@ -250,7 +267,8 @@ function viewOfError(error: unknown): Record<string, unknown> {
     code: error.code,
     maybe_applied: error.maybeApplied,
     request_id: error.requestId,
-    keys: error instanceof SomeFailed ? error.keys.sort() : undefined,
+    keys:
+      error instanceof SomeFailed || error instanceof Conflict ? [...error.keys].sort() : undefined,
     siblings: error instanceof Siblings ? error.entry.siblings : undefined,
   };
 }

@@ -1,0 +1,145 @@
+"""Atomic batches: operations on keys of one exact bucket that all take effect, or none does."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Callable, Generic, NamedTuple, TypeVar
+
+from .answers import Answer
+from .batches import operation_json
+from .calls import IF_ABSENT, Calls, bound_to, new_write_id
+from .entry import WHATEVER, Entry, Found, Missing, Present
+from .errors import Refused
+from .keys import Key, to_text
+from .options import OF_READS, ReadOptions, Ttl, check_ttl
+from .readings import listed_entry, seen_in_item
+from .requests import Headers, Request
+from .steps import Steps
+from .values import Body
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+T = TypeVar("T")
+D = TypeVar("D")
+
+
+class _Planned(NamedTuple):
+    method: str
+    key: str
+    json: bytes
+    stored: bytes
+    """The value of a PUT."""
+
+
+class _AtomicRequest(Request):
+    def __init__(self, planned: list[_Planned], query: str) -> None:
+        headers = [("Content-Type", "application/json")]
+        write_id = new_write_id() if any(one.method != "GET" for one in planned) else None
+        if write_id:
+            headers.append(("Idempotency-Key", write_id))
+        body = b'{"atomic":true,"operations":[%b]}' % b",".join(one.json for one in planned)
+        super().__init__("POST", "/v1/batch", query, headers, body, write_id=write_id)
+        self.planned = planned
+
+    def changed_keys(self, answer: Answer) -> list[str]:
+        results = answer.problem.get("results", [])
+        return [one.key for one, result in zip(self.planned, results) if result["status"] == 412]
+
+    def results(self, answer: Answer) -> list[dict[str, Any]]:
+        try:
+            results: list[dict[str, Any]] = answer.json()["results"]
+        except (Refused, KeyError, TypeError):
+            results = []
+        if len(results) != len(self.planned):
+            raise Refused(
+                f"{len(results)} results for {len(self.planned)} operations: is there a proxy?",
+                status=answer.status,
+                request_id=self.write_id,
+                maybe_applied=self.write_id is not None,
+            )
+        return results
+
+
+class _Operations(Generic[T, D]):
+    """Collects the operations of an atomic batch. Nothing is sent before `commit`."""
+
+    def __init__(self, run: Callable[[Steps[Any]], Any], calls: Calls[T]) -> None:
+        self._run = run
+        self._calls = calls
+        self._planned: list[_Planned] = []
+
+    def put(self, key: Key, value: T, *, replaces: Entry[Any] = WHATEVER, ttl: Ttl | None = None) -> Self:
+        """Stores a value. With `replaces`, the batch fails if the key has changed since that entry."""
+        return self._put(key, value, bound_to(replaces, key), ttl)
+
+    def create(self, key: Key, value: T, *, ttl: Ttl | None = None) -> Self:
+        """Stores a value. The batch fails if the key has one."""
+        return self._put(key, value, [IF_ABSENT], ttl)
+
+    def delete(self, key: Key, *, replaces: Entry[Any] = WHATEVER) -> Self:
+        """Deletes a key. With `replaces`, the batch fails if the key has changed since that entry."""
+        return self._add("DELETE", key, bound_to(replaces, key))
+
+    def get(self, key: Key) -> Self:
+        """Reads a key. The read sees the operations before it."""
+        return self._add("GET", key, [])
+
+    def check(self, entry: Entry[Any]) -> Self:
+        """Reads the key of an entry. The batch fails if the key has changed since that entry."""
+        if not isinstance(entry, Entry):
+            raise TypeError(f"check takes an entry that was read or written, not {entry!r}")
+        return self._add("GET", entry.key, bound_to(entry, entry.key))
+
+    def _put(self, key: Key, value: T, conditions: Headers, ttl: Ttl | None) -> Self:
+        lifetime = self._calls.options.ttl if ttl is None else check_ttl(ttl)
+        fields = [*conditions, ("ttl", lifetime)] if lifetime else conditions
+        return self._add("PUT", key, fields, self._calls.values.form.encode(value))
+
+    def _add(self, method: str, key: Key, fields: Headers, stored: bytes = b"") -> Self:
+        named = (f',"{name.lower().replace("-", "_")}":{json.dumps(text)}' for name, text in fields)
+        members = "".join(named).encode()
+        if method == "PUT":
+            members += b"," + self._calls.values.form.in_batch(stored)
+        operation = operation_json(method, self._calls.bucket, key, members)
+        self._planned.append(_Planned(method, to_text(key), operation, stored))
+        return self
+
+    def _commit(self, given: Mapping[str, Any]) -> Steps[list[Found[T, D]]]:
+        options = self._calls.options.having(given, *OF_READS)
+        if not self._planned:
+            return []
+        request = _AtomicRequest(list(self._planned), options.for_writes)
+        answer = yield from self._calls.sender.send(request, self._calls.deadline(options))
+        return [self._entry(*done) for done in zip(request.planned, request.results(answer))]
+
+    def _entry(self, planned: _Planned, result: Mapping[str, Any]) -> Found[T, Any]:
+        values = self._calls.values
+        if planned.method == "PUT":
+            return Present(planned.key, seen_in_item(result, 1), [Body(planned.stored)], values)
+        if result["status"] == 200:
+            return listed_entry(result, planned.key, values)
+        return Missing(planned.key, seen_in_item(result, 0), [], values)
+
+
+class Atomic(_Operations[T, D]):
+    """An atomic batch. `Bucket.atomic` begins one."""
+
+    def commit(self, **options: Unpack[ReadOptions]) -> list[Found[T, D]]:
+        """Does all operations at one moment, and returns an entry for each.
+
+        If a condition fails, nothing is written, and `Conflict.keys` names the keys that have changed.
+        """
+        return self._run(self._commit(options))  # type: ignore[no-any-return]
+
+
+class AsyncAtomic(_Operations[T, D]):
+    """An atomic batch. `AsyncBucket.atomic` begins one."""
+
+    async def commit(self, **options: Unpack[ReadOptions]) -> list[Found[T, D]]:
+        """Does all operations at one moment, and returns an entry for each.
+
+        If a condition fails, nothing is written, and `Conflict.keys` names the keys that have changed.
+        """
+        return await self._run(self._commit(options))  # type: ignore[no-any-return]

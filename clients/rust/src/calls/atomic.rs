@@ -1,0 +1,186 @@
+//! Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
+
+use http::{Method, StatusCode};
+
+use super::awaited;
+use super::batch::{Action, operation_json, results_of};
+use super::scope::{Condition, Content, Scope};
+use crate::entry::Listed;
+use crate::key::check_bucket;
+use crate::options::call_options;
+use crate::sending::Outgoing;
+use crate::values::{JSON, Values};
+use crate::{Entry, Error, Failure, Format, Key, Ttl};
+
+/// The operations of an atomic batch; see [`Bucket::atomic`](crate::Bucket::atomic).
+///
+/// `.await` does all of them at one moment, and returns an entry for each. If a condition fails, nothing is written, and
+/// [`Error::changed_keys`] names the keys that have changed.
+#[must_use = "it begins with `.await`"]
+pub struct Atomic<F: Format> {
+    scope: Scope,
+    values: Values<F>,
+    planned: Result<Vec<Planned>, Error>,
+}
+
+struct Planned {
+    action: Action,
+    key: Key,
+    content: Option<Content>,
+    ttl: Option<Ttl>,
+    condition: Option<Condition>,
+}
+
+impl<F: Format> Atomic<F> {
+    pub(crate) fn new(scope: Scope, values: Values<F>) -> Self {
+        Self { scope, values, planned: Ok(Vec::new()) }
+    }
+
+    call_options!();
+
+    /// Stores a value.
+    pub fn put(self, key: impl Into<Key>, value: &F::Given) -> Self {
+        let ttl = self.scope.options.ttl;
+        self.add(Action::Put, key.into()).amend(|put| {
+            let data = F::encode(value)?.into();
+            (put.content, put.ttl) = (Some(Content { data, content_type: F::CONTENT_TYPE }), ttl);
+            Ok(())
+        })
+    }
+
+    /// Stores a value. The batch fails if the key has one.
+    pub fn create(self, key: impl Into<Key>, value: &F::Given) -> Self {
+        self.put(key, value).amend(|put| put.require(Condition::IfAbsent))
+    }
+
+    /// Deletes a key.
+    pub fn delete(self, key: impl Into<Key>) -> Self {
+        self.add(Action::Delete, key.into())
+    }
+
+    /// Reads a key. The read sees the operations before it.
+    pub fn get(self, key: impl Into<Key>) -> Self {
+        self.add(Action::Get, key.into())
+    }
+
+    /// Reads the key of an entry. The batch fails if the key has changed since that entry.
+    pub fn check<V>(self, entry: &Entry<V>) -> Self {
+        self.get(entry.key.clone()).replaces(entry)
+    }
+
+    /// A condition of the last operation: the batch fails if its key has changed since this entry.
+    pub fn replaces<V>(self, entry: &Entry<V>) -> Self {
+        self.amend(|last| match last.key == entry.key {
+            true => last.require(Condition::unchanged(entry)?),
+            false => Err(Error::Invalid(format!(
+                "replaces has the entry of {:?}, but follows an operation on {:?}",
+                entry.key, last.key
+            ))),
+        })
+    }
+
+    /// How long the value of the last operation lives.
+    pub fn ttl(self, ttl: impl Into<Ttl>) -> Self {
+        self.amend(|last| {
+            last.ttl = Some(ttl.into());
+            match last.action {
+                Action::Put => Ok(()),
+                _ => Err(Error::Invalid("ttl has to follow a put or a create".into())),
+            }
+        })
+    }
+
+    fn add(mut self, action: Action, key: Key) -> Self {
+        if let Ok(planned) = &mut self.planned {
+            planned.push(Planned { action, key, content: None, ttl: None, condition: None });
+        }
+        self
+    }
+
+    fn amend(mut self, change: impl FnOnce(&mut Planned) -> Result<(), Error>) -> Self {
+        self.planned = self.planned.and_then(|mut planned| {
+            let misplaced =
+                || Error::Invalid("replaces and ttl have to follow an operation".into());
+            change(planned.last_mut().ok_or_else(misplaced)?)?;
+            Ok(planned)
+        });
+        self
+    }
+
+    async fn run(self) -> Result<Vec<Entry<Option<F::Value>>>, Error> {
+        let (planned, deadline) = (self.planned?, self.scope.options.deadline()?);
+        if planned.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut request = request_of(&self.scope, &planned)?;
+        let sent = self.scope.sender.send(&mut request, deadline).await;
+        let results = results_of(&sent.map_err(|error| with_changed_keys(error, &planned))?);
+        let (maybe_applied, request_id) = (request.write_id.is_some(), request.write_id);
+        let unreadable = |message| {
+            let request_id = request_id.clone();
+            Error::Refused(Failure { message, maybe_applied, request_id, ..Failure::default() })
+        };
+        if results.len() != planned.len() {
+            let (got, sent) = (results.len(), planned.len());
+            return Err(unreadable(format!(
+                "{got} results for {sent} operations: is there a proxy?"
+            )));
+        }
+        let read = |(one, result): (Planned, Listed)| {
+            let entry = self.values.read(one.into_entry(result));
+            entry.map_err(|error| unreadable(format!("the batch was done, but {error}")))
+        };
+        planned.into_iter().zip(results).map(read).collect()
+    }
+}
+
+awaited!([F: Format] Atomic<F> => 'static Vec<Entry<Option<F::Value>>>);
+
+impl Planned {
+    fn require(&mut self, condition: Condition) -> Result<(), Error> {
+        match self.condition.replace(condition) {
+            None => Ok(()),
+            Some(_) => Err(Error::Invalid(format!("{:?} has two conditions", self.key))),
+        }
+    }
+
+    fn to_json(&self, bucket: &str) -> Result<Vec<u8>, Error> {
+        let condition = self.condition.clone().map(|condition| match condition {
+            Condition::IfAbsent => ("if_none_match", "*".to_owned()),
+            Condition::IfMatch(etag) => ("if_match", etag),
+        });
+        let fields = condition.into_iter().chain(self.ttl.map(|ttl| ("ttl", ttl.to_string())));
+        operation_json(self.action, bucket, &self.key, fields, self.content.as_ref())
+    }
+
+    fn into_entry(self, result: Listed) -> Entry {
+        match self.content {
+            Some(Content { data, content_type }) => result.holding(data, content_type),
+            None => result,
+        }
+        .into_entry(self.key)
+    }
+}
+
+fn request_of(scope: &Scope, planned: &[Planned]) -> Result<Outgoing, Error> {
+    check_bucket(&scope.bucket)?;
+    let mut request = Outgoing::new(Method::POST, "/v1/batch".into(), scope.options.for_writes());
+    if planned.iter().any(|one| one.action != Action::Get) {
+        request = request.writing();
+        request.set("idempotency-key", &request.write_id.clone().unwrap_or_default())?;
+    }
+    let operations = planned.iter().map(|one| one.to_json(&scope.bucket));
+    let operations = operations.collect::<Result<Vec<_>, _>>()?.join(&b',');
+    request.body = [&b"{\"atomic\":true,\"operations\":["[..], &operations, b"]}"].concat().into();
+    request.set("content-type", JSON)?;
+    Ok(request)
+}
+
+fn with_changed_keys(error: Error, planned: &[Planned]) -> Error {
+    let Error::Conflict(failure) = error else { return error };
+    let results = failure.answer.as_deref().map(results_of).unwrap_or_default();
+    let failed = planned.iter().zip(results);
+    let failed = failed.filter(|(_, result)| result.status == StatusCode::PRECONDITION_FAILED);
+    let changed_keys = failed.map(|(one, _)| one.key.clone()).collect();
+    Error::Conflict(Failure { changed_keys, ..failure })
+}

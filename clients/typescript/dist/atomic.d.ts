@@ -1,0 +1,25 @@
+import { type Entry } from "./entry.js";
+import type { Key } from "./keys.js";
+import { type CallOptions, type DeleteOptions, type PutOptions } from "./options.js";
+/** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
+export declare class Atomic<T extends V, V = T> {
+    private readonly scope;
+    private readonly planned;
+    /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
+    put(key: Key, value: T, options?: Pick<PutOptions, "replaces" | "ttl">): this;
+    /** Stores a value. The batch fails if the key has one. */
+    create(key: Key, value: T, options?: Pick<PutOptions, "ttl">): this;
+    /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
+    delete(key: Key, options?: Pick<DeleteOptions, "replaces">): this;
+    /** Reads a key. The read sees the operations before it. */
+    get(key: Key): this;
+    /** Reads the key of an entry. The batch fails if the key has changed since that entry. */
+    check(entry: Entry<unknown>): this;
+    /**
+     * Does all operations at one moment, and returns an entry for each. If a condition fails, nothing is written, and the
+     * `keys` of the `Conflict` name the keys that have changed.
+     */
+    commit(options?: CallOptions): Promise<Entry<V, T>[]>;
+    private store;
+    private add;
+}

@@ -1,0 +1,105 @@
+// Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
+import { operation } from "./batches.js";
+import { read } from "./entry.js";
+import { Refused } from "./errors.js";
+import { checkOptions, } from "./options.js";
+import { begin, encode } from "./scope.js";
+import { fromListed, parseJson } from "./seen.js";
+import { bytesOf } from "./values/codec.js";
+import { conditionOf, unchanged } from "./writing.js";
+/** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
+export class Atomic {
+    scope;
+    planned = [];
+    /** @internal */
+    constructor(scope) {
+        this.scope = scope;
+    }
+    /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
+    put(key, value, options = {}) {
+        checkOptions("put in an atomic batch", options, ["replaces", "ttl"]);
+        return this.store(key, value, { condition: conditionOf(key, options), ttl: options.ttl });
+    }
+    /** Stores a value. The batch fails if the key has one. */
+    create(key, value, options = {}) {
+        checkOptions("create in an atomic batch", options, ["ttl"]);
+        return this.store(key, value, { condition: { "If-None-Match": "*" }, ttl: options.ttl });
+    }
+    /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
+    delete(key, options = {}) {
+        checkOptions("delete in an atomic batch", options, ["replaces"]);
+        return this.add("DELETE", key, { condition: conditionOf(key, options) });
+    }
+    /** Reads a key. The read sees the operations before it. */
+    get(key) {
+        return this.add("GET", key, {});
+    }
+    /** Reads the key of an entry. The batch fails if the key has changed since that entry. */
+    check(entry) {
+        if (typeof entry?.key !== "string") {
+            throw new TypeError(`check takes an entry that was read or written, not ${entry}`);
+        }
+        return this.add("GET", entry.key, { condition: unchanged(entry) });
+    }
+    /**
+     * Does all operations at one moment, and returns an entry for each. If a condition fails, nothing is written, and the
+     * `keys` of the `Conflict` name the keys that have changed.
+     */
+    async commit(options = {}) {
+        const { kind, defaults, transport } = this.scope;
+        const task = begin(this.scope, "commit", `atomic batch in ${kind.bucket}`, options);
+        const planned = [...this.planned];
+        if (planned.length === 0)
+            return [];
+        const id = planned.some(({ isWrite }) => isWrite) ? transport.world.id() : undefined;
+        const request = {
+            method: "POST",
+            path: "/v1/batch",
+            parameters: {
+                consistency: options.consistency ?? defaults.consistency,
+                timeout: true,
+            },
+            headers: { "Content-Type": "application/json", ...(id ? { "Idempotency-Key": id } : {}) },
+            body: `{"atomic":true,"operations":[${planned.map(({ json }) => json).join(",")}]}`,
+            changedKeys: (answer) => {
+                const results = resultsOf(answer);
+                return planned.filter((_, at) => results[at]?.status === 412).map(({ key }) => key);
+            },
+            ...(id ? { id } : {}),
+        };
+        const results = resultsOf(await transport.send(request, task));
+        if (results.length !== planned.length) {
+            const message = `${task.label}: ${results.length} results for ${planned.length} operations; is there a proxy?`;
+            throw new Refused(message, { requestId: id, maybeApplied: id !== undefined });
+        }
+        return planned.map(({ key, stored }, at) => {
+            const seen = fromListed({ ...results[at], key });
+            return read(kind, stored === undefined ? seen : { ...seen, values: [{ bytes: bytesOf(stored) }] });
+        });
+    }
+    store(key, value, { condition, ttl }) {
+        const stored = encode(this.scope.kind, key, value);
+        return this.add("PUT", key, { condition, stored, ttl: ttl ?? this.scope.defaults.ttl });
+    }
+    add(method, key, { condition, stored, ttl }) {
+        const { bucket, codec } = this.scope.kind;
+        const fields = Object.entries({ ...condition, ...(ttl ? { ttl } : {}) }).map(([name, text]) => `"${name.toLowerCase().replaceAll("-", "_")}":${JSON.stringify(text)}`);
+        if (stored !== undefined)
+            fields.push(codec.field(stored));
+        this.planned.push({
+            ...operation(method, bucket, key, fields),
+            isWrite: method !== "GET",
+            stored,
+        });
+        return this;
+    }
+}
+/** Empty for a response that does not come from a node. */
+function resultsOf(answer) {
+    try {
+        return parseJson(answer).results ?? [];
+    }
+    catch {
+        return [];
+    }
+}

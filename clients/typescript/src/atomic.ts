@@ -1,0 +1,137 @@
+// Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
+
+import { type Operation, operation, type Result } from "./batches.js";
+import type { Answer } from "./core/answer.js";
+import { type Entry, read } from "./entry.js";
+import { Refused } from "./errors.js";
+import type { Key } from "./keys.js";
+import {
+  type CallOptions,
+  checkOptions,
+  type DeleteOptions,
+  type PutOptions,
+  type Ttl,
+} from "./options.js";
+import { begin, encode, type Scope } from "./scope.js";
+import { fromListed, type Listed, parseJson } from "./seen.js";
+import { bytesOf, type Encoded } from "./values/codec.js";
+import { type Condition, conditionOf, unchanged } from "./writing.js";
+
+interface Planned extends Operation {
+  readonly isWrite: boolean;
+  /** The value of a PUT. */
+  readonly stored: Encoded | undefined;
+}
+
+/** What an operation has beside its key. */
+interface Terms {
+  readonly condition?: Condition | undefined;
+  readonly stored?: Encoded;
+  readonly ttl?: Ttl | undefined;
+}
+
+/** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
+export class Atomic<T extends V, V = T> {
+  private readonly planned: Planned[] = [];
+
+  /** @internal */
+  constructor(private readonly scope: Scope<T, V>) {}
+
+  /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
+  put(key: Key, value: T, options: Pick<PutOptions, "replaces" | "ttl"> = {}): this {
+    checkOptions("put in an atomic batch", options, ["replaces", "ttl"]);
+    return this.store(key, value, { condition: conditionOf(key, options), ttl: options.ttl });
+  }
+
+  /** Stores a value. The batch fails if the key has one. */
+  create(key: Key, value: T, options: Pick<PutOptions, "ttl"> = {}): this {
+    checkOptions("create in an atomic batch", options, ["ttl"]);
+    return this.store(key, value, { condition: { "If-None-Match": "*" }, ttl: options.ttl });
+  }
+
+  /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
+  delete(key: Key, options: Pick<DeleteOptions, "replaces"> = {}): this {
+    checkOptions("delete in an atomic batch", options, ["replaces"]);
+    return this.add("DELETE", key, { condition: conditionOf(key, options) });
+  }
+
+  /** Reads a key. The read sees the operations before it. */
+  get(key: Key): this {
+    return this.add("GET", key, {});
+  }
+
+  /** Reads the key of an entry. The batch fails if the key has changed since that entry. */
+  check(entry: Entry<unknown>): this {
+    if (typeof entry?.key !== "string") {
+      throw new TypeError(`check takes an entry that was read or written, not ${entry}`);
+    }
+    return this.add("GET", entry.key, { condition: unchanged(entry) });
+  }
+
+  /**
+   * Does all operations at one moment, and returns an entry for each. If a condition fails, nothing is written, and the
+   * `keys` of the `Conflict` name the keys that have changed.
+   */
+  async commit(options: CallOptions = {}): Promise<Entry<V, T>[]> {
+    const { kind, defaults, transport } = this.scope;
+    const task = begin(this.scope, "commit", `atomic batch in ${kind.bucket}`, options);
+    const planned = [...this.planned];
+    if (planned.length === 0) return [];
+    const id = planned.some(({ isWrite }) => isWrite) ? transport.world.id() : undefined;
+    const request = {
+      method: "POST",
+      path: "/v1/batch",
+      parameters: {
+        consistency: options.consistency ?? defaults.consistency,
+        timeout: true,
+      } as const,
+      headers: { "Content-Type": "application/json", ...(id ? { "Idempotency-Key": id } : {}) },
+      body: `{"atomic":true,"operations":[${planned.map(({ json }) => json).join(",")}]}`,
+      changedKeys: (answer: Answer) => {
+        const results = resultsOf(answer);
+        return planned.filter((_, at) => results[at]?.status === 412).map(({ key }) => key);
+      },
+      ...(id ? { id } : {}),
+    };
+    const results = resultsOf(await transport.send(request, task));
+    if (results.length !== planned.length) {
+      const message = `${task.label}: ${results.length} results for ${planned.length} operations; is there a proxy?`;
+      throw new Refused(message, { requestId: id, maybeApplied: id !== undefined });
+    }
+    return planned.map(({ key, stored }, at) => {
+      const seen = fromListed({ ...results[at], key });
+      return read(
+        kind,
+        stored === undefined ? seen : { ...seen, values: [{ bytes: bytesOf(stored) }] },
+      );
+    });
+  }
+
+  private store(key: Key, value: T, { condition, ttl }: Terms): this {
+    const stored = encode(this.scope.kind, key, value);
+    return this.add("PUT", key, { condition, stored, ttl: ttl ?? this.scope.defaults.ttl });
+  }
+
+  private add(method: "GET" | "PUT" | "DELETE", key: Key, { condition, stored, ttl }: Terms): this {
+    const { bucket, codec } = this.scope.kind;
+    const fields = Object.entries({ ...condition, ...(ttl ? { ttl } : {}) }).map(
+      ([name, text]) => `"${name.toLowerCase().replaceAll("-", "_")}":${JSON.stringify(text)}`,
+    );
+    if (stored !== undefined) fields.push(codec.field(stored));
+    this.planned.push({
+      ...operation(method, bucket, key, fields),
+      isWrite: method !== "GET",
+      stored,
+    });
+    return this;
+  }
+}
+
+/** Empty for a response that does not come from a node. */
+function resultsOf(answer: Answer): readonly (Result & Listed)[] {
+  try {
+    return parseJson<{ results?: readonly (Result & Listed)[] }>(answer).results ?? [];
+  } catch {
+    return [];
+  }
+}
