@@ -169,6 +169,15 @@ class Check:
         self.find("notes/none")
         browser.wait_for("#summary", "has no value")
 
+    def exact_key(self) -> None:
+        """A key of an exact bucket is shown with its leader and its revision."""
+        self.cluster.ask("PUT", "/v1/buckets/stock", '{"exact": true}', Content_Type="application/json")
+        self.cluster.ask("PUT", "/v1/kv/stock/tea", "3")
+        self.find("stock/tea")
+        self.browser.wait_for("#summary", "stock/tea has one value")
+        shown = self.browser.text("#found")
+        assert "Its bucket is exact" in shown and "leader" in shown and "revision " in shown, shown
+
     def fetches(self) -> int:
         """How often the page has asked for a value since it was opened."""
         script = (
@@ -286,6 +295,7 @@ class Check:
         self.keep_one()
         self.keys_of_any_bytes()
         assert change.wait() == 0, "node-6 was not taken in"
+        self.exact_key()
         # The browser itself notes each refusal.
         complaints = [text for text in self.browser.complaints() if " 503 " not in text]
         assert not complaints, complaints

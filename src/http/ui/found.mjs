@@ -41,8 +41,14 @@ export function summaryOf(path, place, found) {
 export function foundKey(path, place, found, fromAny) {
   const isOpen = found.status > 300 && found.status !== 404;
   return [
-    make("p", {}, "It falls into partition ", make("b", {}, place.partition), ", which is kept on"),
-    make("ul", { class: "replicas" }, place.replicas.map(replicaCard)),
+    place.bucket.exact
+      ? make("p", {}, "Its bucket is ", make("b", {}, "exact"), ". All keys of the bucket are kept on")
+      : make("p", {}, "It falls into partition ", make("b", {}, place.partition), ", which is kept on"),
+    make(
+      "ul",
+      { class: "replicas" },
+      place.replicas.map((replica) => replicaCard(replica, place.bucket.group)),
+    ),
     fromAny && make("p", {}, "This is what one copy has. Others may have newer values."),
     isOpen && !fromAny && make("button", { type: "button", "data-act": "any" }, "Read what is left"),
     make(
@@ -53,8 +59,11 @@ export function foundKey(path, place, found, fromAny) {
   ];
 }
 
-/** @param {Replica} replica */
-function replicaCard({ node, reachable, incomplete, versions, hints }) {
+/**
+ * @param {Replica} replica
+ * @param {import("./lookup.mjs").Group} [group] of an exact bucket
+ */
+function replicaCard({ node, reachable, incomplete, versions, hints }, group) {
   const held = versions ?? [];
   const hasValue = held.some((version) => !version.deleted);
   const holds = held.length === 0 ? "holds nothing" : hasValue ? count(held.length, "version") : "deleted";
@@ -66,6 +75,7 @@ function replicaCard({ node, reachable, incomplete, versions, hints }) {
     " ",
     make("b", {}, node),
     make("small", {}, !reachable ? "no answer" : incomplete ? "being filled" : holds),
+    group?.leader === node && make("small", {}, "leader"),
     hints > 0 && make("small", {}, `${count(hints, "write")} to be brought`),
   );
 }
@@ -81,6 +91,7 @@ function versionCard(path, version, { versions }, fromAny) {
   const name = text.slice(0, 60);
   const about = [
     `written ${clock(version.modified)}`,
+    version.revision && `revision ${version.revision}`,
     version.expires && `expires ${clock(version.expires)}`,
     !version.deleted && size(version.bytes),
     !version.isWhole && "only its beginning is shown",

@@ -6,7 +6,9 @@ import { fromBase64, toBase64Url } from "./bytes.mjs";
 /** @typedef {import("./bytes.mjs").Path} Path */
 /** @typedef {{version: string, deleted: boolean, bytes: number, modified: string}} HeldVersion */
 /** @typedef {{node: string, reachable: boolean, incomplete: boolean, versions: HeldVersion[] | null, hints: number}} Replica */
-/** @typedef {{partition: number, n: number, replicas: Replica[]}} Place */
+/** @typedef {{leader: string | null, members: {node: string, role: string}[]}} Group */
+/** @typedef {{exact?: boolean, group?: Group}} Properties */
+/** @typedef {{partition: number, n: number, replicas: Replica[], bucket: Properties}} Place */
 /**
  * One version of a key, with what belongs to it, and the beginning of its value.
  * @typedef {object} Version
@@ -17,6 +19,7 @@ import { fromBase64, toBase64Url } from "./bytes.mjs";
  * @property {Record<string, string>} meta
  * @property {string} modified
  * @property {string | null} expires
+ * @property {string | null} [revision] in an exact bucket
  * @property {number} bytes
  * @property {Uint8Array} start
  * @property {boolean} isWhole whether that is all of the value
@@ -39,8 +42,13 @@ const MOST_VERSIONS = 20;
  * @param {AbortSignal} signal
  * @returns {Promise<Place>}
  */
-export function explain({ bucket, key }, signal) {
-  return ask(`v1/explain64/${bucket}/${toBase64Url(key)}`, { signal });
+export async function explain({ bucket, key }, signal) {
+  const [place, properties] = await Promise.all([
+    ask(`v1/explain64/${bucket}/${toBase64Url(key)}`, { signal }),
+    // The key can be shown without them.
+    ask(`v1/buckets/${bucket}`, { signal }).catch(() => ({})),
+  ]);
+  return { ...place, bucket: properties };
 }
 
 /**
@@ -123,6 +131,7 @@ function fromHeaders({ headers, start, isWhole }) {
     meta: Object.fromEntries(meta.map(([name, value]) => [name.slice(META.length), value])),
     modified: headers.get("Last-Modified") ?? "",
     expires: headers.get("Starling-Expires"),
+    revision: headers.get("Starling-Revision"),
     bytes: Number(headers.get("Content-Length") ?? start.length),
     start,
     isWhole,
