@@ -42,6 +42,7 @@ mod parameters;
 mod proxies;
 mod releases;
 mod routes;
+mod sales;
 mod secured;
 mod settings;
 mod siblings;
