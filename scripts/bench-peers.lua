@@ -1,4 +1,5 @@
--- The load of bench-peers.md, for wrk. Environment: STORE, MIX, PORTS and PEERS; for Garage also its key and node ids.
+-- The load of bench-peers.md, for wrk. Environment: STORE, MIX, PORTS and PEERS; for Starling also BUCKET (bench), for
+-- Garage its key and node ids.
 local ffi, bit, env = require("ffi"), require("bit"), os.getenv
 local store, mix, keys, threads = env("STORE"), env("MIX"), 10000, 0
 local ports, gets, puts, ids, pool = {}, {}, {}, {}, ""
@@ -54,7 +55,7 @@ function init()
     if store == "etcd" then pool = base64(pool) end
     for key = 1, keys do
         local name = ("k%05d"):format(key)
-        gets[key] = store == "etcd" and base64(name) or store == "starling" and "/v1/kv/bench/" .. name
+        gets[key] = store == "etcd" and base64(name) or store == "starling" and "/v1/kv/" .. (env("BUCKET") or "bench") .. "/" .. name
         puts[key] = gets[key] or sign("PUT", "/bench/" .. name)
         gets[key] = gets[key] or sign("GET", "/bench/" .. name)
     end
