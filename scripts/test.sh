@@ -260,6 +260,8 @@ live_checks() {
         --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$BINARY")"
     step "tour's commands" python3 scripts/check-readme.py docs/tour.md \
         --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$BINARY")"
+    step "exact buckets' commands" python3 scripts/check-readme.py docs/exact-buckets.md \
+        --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$BINARY")"
     step "openapi.json" openapi
     step "pages on the API and limits" python3 scripts/check-reference.py "$NODE"
     step "metrics" metrics

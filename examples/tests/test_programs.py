@@ -41,7 +41,7 @@ def test_programs_run_on_the_oldest_python_that_the_client_takes() -> None:
 
 
 def test_all_patterns_are_shown() -> None:
-    assert {*SHOWN} == {"cache", "cart", "consumer", "outbox", "saga"}
+    assert {*SHOWN} == {"cache", "cart", "consumer", "lock", "names", "outbox", "saga", "stock", "transfer"}
 
 
 @pytest.mark.parametrize("name", SHOWN)
