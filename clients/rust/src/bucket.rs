@@ -11,8 +11,8 @@ use crate::calls::scope::Scope;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{
-    Atomic, Delete, Entry, Error, Format, Get, GetMany, Key, List, PageOf, Put, Request, Touch,
-    Ttl, Update, WriteMany,
+    Atomic, Changes, Delete, Entry, Error, Format, Get, GetMany, Key, List, PageOf, Put, Request,
+    Touch, Ttl, Update, Wait, WriteMany,
 };
 
 /// All nodes have to agree on a change of properties, so it has at least this much time.
@@ -115,6 +115,16 @@ impl<F: Format> Bucket<F> {
         keys: impl IntoIterator<Item = K, IntoIter: Send + 'a>,
     ) -> WriteMany<'a> {
         WriteMany::deletes(self.scope.clone(), keys)
+    }
+
+    /// Follows the keys that begin with `prefix`, by [`Changes::next`]. The bucket needs the property `changes`.
+    pub fn changes(&self, prefix: impl Into<Key>) -> Changes<F> {
+        Changes::new(self.scope.clone(), self.values.clone(), prefix.into())
+    }
+
+    /// Returns the new entry as soon as the key differs from `entry`, or `None` after this time.
+    pub fn wait<V>(&self, entry: &Entry<V>, time: Duration) -> Wait<F> {
+        Wait::new(self.scope.clone(), self.values.clone(), entry, time)
     }
 
     /// Begins a batch whose operations all take effect, or none does. The bucket must be exact.

@@ -38,6 +38,7 @@ mod values;
 pub use answer::Answer;
 pub use bucket::Bucket;
 pub use calls::atomic::Atomic;
+pub use calls::changes::{ChangePage, Changes, Wait};
 pub use calls::get::Get;
 pub use calls::list::{List, Page, PageOf};
 pub use calls::many::{GetMany, WriteMany};

@@ -1,9 +1,10 @@
 import { Atomic } from "./atomic.js";
+import { type ChangePage } from "./changes.js";
 import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type Page } from "./lists.js";
 import { type Each } from "./operations.js";
-import { type CallOptions, type DeleteOptions, type Duration, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
+import { type CallOptions, type ChangesOptions, type DeleteOptions, type Duration, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
@@ -43,6 +44,13 @@ export declare class Bucket<T extends V, V = T> {
     getMany(keys: Each<Key>, options?: CallOptions): Promise<Entry<V, T>[]>;
     /** Deletes many keys. Throws `SomeFailed` if some could not be deleted. */
     deleteMany(keys: Each<Key>, options?: CallOptions): Promise<void>;
+    /**
+     * Follows the keys that begin so, page after page, until the caller stops. Pages may be empty. If nodes fail, it tries
+     * others without end. The bucket needs the property `changes`.
+     */
+    changes(prefix?: Key, options?: ChangesOptions): AsyncGenerator<ChangePage<V, T>, void, undefined>;
+    /** Waits until a key differs from an entry, and returns its new entry. After `time`, returns `entry` itself. */
+    wait(entry: Entry<V, T>, time: Duration, options?: CallOptions): Promise<Entry<V, T>>;
     /** Begins a batch whose operations all take effect, or none does. The bucket must be exact. */
     atomic(): Atomic<T, V>;
     /** Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. */

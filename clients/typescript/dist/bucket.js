@@ -1,5 +1,6 @@
 // The calls of a bucket.
 import { Atomic } from "./atomic.js";
+import { changes, wait } from "./changes.js";
 import { read } from "./entry.js";
 import { nameOf } from "./keys.js";
 import { list, page } from "./lists.js";
@@ -96,6 +97,17 @@ export class Bucket {
         const { bucket } = this.scope.kind;
         const operations = deletes(this.scope, keys);
         check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
+    }
+    /**
+     * Follows the keys that begin so, page after page, until the caller stops. Pages may be empty. If nodes fail, it tries
+     * others without end. The bucket needs the property `changes`.
+     */
+    changes(prefix = "", options = {}) {
+        return changes(this.scope, prefix, options);
+    }
+    /** Waits until a key differs from an entry, and returns its new entry. After `time`, returns `entry` itself. */
+    wait(entry, time, options = {}) {
+        return wait(this.scope, entry, time, options);
     }
     /** Begins a batch whose operations all take effect, or none does. The bucket must be exact. */
     atomic() {

@@ -1,5 +1,6 @@
 export type { Atomic } from "./atomic.js";
 export type { Bucket } from "./bucket.js";
+export type { ChangePage } from "./changes.js";
 export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
 export type { Log } from "./core/nodes.js";
 export type { Entry, ExistingEntry, MissingEntry } from "./entry.js";
@@ -7,7 +8,7 @@ export { Conflict, InvalidValue, MaybeWritten, Refused, Siblings, SomeFailed, St
 export type { Key } from "./keys.js";
 export type { Page } from "./lists.js";
 export type { Each } from "./operations.js";
-export type { CallOptions, DeleteOptions, Duration, Level, ListOptions, PageOptions, Patience, PutOptions, Ttl, WriteOptions, } from "./options.js";
+export type { CallOptions, ChangesOptions, DeleteOptions, Duration, Level, ListOptions, PageOptions, Patience, PutOptions, Ttl, WriteOptions, } from "./options.js";
 export type { Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";

@@ -48,6 +48,11 @@ export interface PageOptions extends ListOptions {
     /** `next` of the page before. */
     readonly cursor?: string | null | undefined;
 }
+/** What `changes` takes. */
+export interface ChangesOptions extends Patience {
+    /** Where to begin: `"now"` (the default), `"beginning"`, or the `next` of a page. */
+    readonly since?: string | null | undefined;
+}
 /** The options of each call: a misspelt one would be left out in silence. */
 export declare const TAKEN: {
     readonly get: string[];
@@ -61,6 +66,8 @@ export declare const TAKEN: {
     readonly putMany: string[];
     readonly getMany: string[];
     readonly deleteMany: string[];
+    readonly changes: readonly ["timeout", "signal", "since"];
+    readonly wait: string[];
     readonly commit: string[];
     readonly configure: readonly ["timeout", "signal"];
     readonly request: readonly ["timeout", "signal", "json", "body", "headers"];

@@ -15,6 +15,8 @@ export const TAKEN = {
     putMany: WRITE,
     getMany: CALL,
     deleteMany: CALL,
+    changes: ["timeout", "signal", "since"],
+    wait: CALL,
     commit: CALL,
     configure: ["timeout", "signal"],
     request: ["timeout", "signal", "json", "body", "headers"],
@@ -25,6 +27,7 @@ const KINDS = {
     ttl: [isText, 'a time such as "30m", or "none"'],
     consistency: [isText, 'a level such as "quorum"'],
     cursor: [isText, "the `next` of a page"],
+    since: [isText, '"now", "beginning" or the `next` of a page'],
     signal: [
         (value) => typeof value.addEventListener === "function",
         "the `signal` of an AbortController",

@@ -4,6 +4,8 @@ import { type Scope } from "./scope.js";
 export interface Properties {
     /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
     readonly exact?: boolean;
+    /** The changes of the bucket can be followed. */
+    readonly changes?: boolean;
     readonly [other: string]: unknown;
 }
 /** Changes the given properties, and keeps the others. */

@@ -16,6 +16,8 @@ export interface Request {
     readonly id?: string;
     /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
     readonly isOnce?: boolean;
+    /** Until when a node may wait for a change before it responds. The task's time has to include that. */
+    readonly waitsUntil?: number;
     /** The keys that a 412 names, if the request has several. */
     readonly changedKeys?: (answer: Answer) => readonly string[];
 }
@@ -23,7 +25,7 @@ export interface Request {
 export declare class Transport {
     /** Those of every request. */
     private readonly headers;
-    private readonly log;
+    readonly log: Log;
     readonly world: World;
     private readonly nodes;
     private readonly connections;

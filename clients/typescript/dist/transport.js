@@ -184,10 +184,11 @@ export class Transport {
             },
             ...(request.body === undefined ? {} : { body: request.body }),
         };
-        const url = node.url + targetOf(request, ms);
+        const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
+        const url = node.url + targetOf(request, ms, waitMs);
         let outcome;
         try {
-            outcome = await exchange(this.world, url, init, { ms, signal: task.signal });
+            outcome = await exchange(this.world, url, init, { ms: waitMs + ms, signal: task.signal });
         }
         catch (error) {
             task.isInDoubt ||= request.id !== undefined;
@@ -272,8 +273,8 @@ export class Transport {
 function idHeader(id) {
     return id === undefined ? {} : { "Starling-Request-Id": id };
 }
-/** Path and query, for a try that takes so long. */
-function targetOf({ path, parameters }, tryMs) {
+/** Path and query, for a try that waits for a change and then takes so long. */
+function targetOf({ path, parameters }, tryMs, waitMs) {
     const toldMs = Math.max(1, Math.floor(Math.min(tryMs * TOLD_SHARE, MOST_TOLD_MS)));
     const pairs = Object.entries(parameters).flatMap(([name, value]) => {
         if (value === undefined)
@@ -282,6 +283,8 @@ function targetOf({ path, parameters }, tryMs) {
             return `${name}=${toldMs}ms`;
         return `${name}=${typeof value === "string" ? encodeURIComponent(value) : percentEncode(value)}`;
     });
+    if (waitMs > 0)
+        pairs.push(`wait=${waitMs}ms`);
     if (pairs.length === 0)
         return path;
     return `${path}${path.includes("?") ? "&" : "?"}${pairs.join("&")}`;

@@ -1,6 +1,7 @@
 // The calls of a bucket.
 
 import { Atomic } from "./atomic.js";
+import { type ChangePage, changes, wait } from "./changes.js";
 import type { Task } from "./core/task.js";
 import { type Entry, read } from "./entry.js";
 import { type Key, nameOf } from "./keys.js";
@@ -9,6 +10,7 @@ import { check, run } from "./many.js";
 import { deletes, type Each, found, gets, puts } from "./operations.js";
 import {
   type CallOptions,
+  type ChangesOptions,
   checkKind,
   type DeleteOptions,
   type Duration,
@@ -122,6 +124,22 @@ export class Bucket<T extends V, V = T> {
     const { bucket } = this.scope.kind;
     const operations = deletes(this.scope, keys);
     check(await run(this.scope, { call: "deleteMany", bucket, operations, options }));
+  }
+
+  /**
+   * Follows the keys that begin so, page after page, until the caller stops. Pages may be empty. If nodes fail, it tries
+   * others without end. The bucket needs the property `changes`.
+   */
+  changes(
+    prefix: Key = "",
+    options: ChangesOptions = {},
+  ): AsyncGenerator<ChangePage<V, T>, void, undefined> {
+    return changes(this.scope, prefix, options);
+  }
+
+  /** Waits until a key differs from an entry, and returns its new entry. After `time`, returns `entry` itself. */
+  wait(entry: Entry<V, T>, time: Duration, options: CallOptions = {}): Promise<Entry<V, T>> {
+    return wait(this.scope, entry, time, options);
   }
 
   /** Begins a batch whose operations all take effect, or none does. The bucket must be exact. */

@@ -2,6 +2,7 @@
 
 export type { Atomic } from "./atomic.js";
 export type { Bucket } from "./bucket.js";
+export type { ChangePage } from "./changes.js";
 export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
 export type { Log } from "./core/nodes.js";
 export type { Entry, ExistingEntry, MissingEntry } from "./entry.js";
@@ -20,6 +21,7 @@ export type { Page } from "./lists.js";
 export type { Each } from "./operations.js";
 export type {
   CallOptions,
+  ChangesOptions,
   DeleteOptions,
   Duration,
   Level,

@@ -61,6 +61,12 @@ export interface PageOptions extends ListOptions {
   readonly cursor?: string | null | undefined;
 }
 
+/** What `changes` takes. */
+export interface ChangesOptions extends Patience {
+  /** Where to begin: `"now"` (the default), `"beginning"`, or the `next` of a page. */
+  readonly since?: string | null | undefined;
+}
+
 const CALL = ["timeout", "consistency", "signal"];
 const WRITE = [...CALL, "ttl"];
 const LIST = [...CALL, "start", "end", "reverse"];
@@ -78,6 +84,8 @@ export const TAKEN = {
   putMany: WRITE,
   getMany: CALL,
   deleteMany: CALL,
+  changes: ["timeout", "signal", "since"],
+  wait: CALL,
   commit: CALL,
   configure: ["timeout", "signal"],
   request: ["timeout", "signal", "json", "body", "headers"],
@@ -92,6 +100,7 @@ const KINDS: Readonly<Record<string, Kind>> = {
   ttl: [isText, 'a time such as "30m", or "none"'],
   consistency: [isText, 'a level such as "quorum"'],
   cursor: [isText, "the `next` of a page"],
+  since: [isText, '"now", "beginning" or the `next` of a page'],
   signal: [
     (value) => typeof (value as AbortSignal).addEventListener === "function",
     "the `signal` of an AbortController",

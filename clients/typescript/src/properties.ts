@@ -11,6 +11,8 @@ const LEAST_TIMEOUT = "30s";
 export interface Properties {
   /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
   readonly exact?: boolean;
+  /** The changes of the bucket can be followed. */
+  readonly changes?: boolean;
   readonly [other: string]: unknown;
 }
 

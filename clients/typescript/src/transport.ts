@@ -41,6 +41,8 @@ export interface Request {
   readonly id?: string;
   /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
   readonly isOnce?: boolean;
+  /** Until when a node may wait for a change before it responds. The task's time has to include that. */
+  readonly waitsUntil?: number;
   /** The keys that a 412 names, if the request has several. */
   readonly changedKeys?: (answer: Answer) => readonly string[];
 }
@@ -63,7 +65,7 @@ export class Transport {
     urls: readonly string[],
     /** Those of every request. */
     private readonly headers: Readonly<Record<string, string>>,
-    private readonly log: Log,
+    readonly log: Log,
     readonly world: World,
   ) {
     const nodes = urls.map((url) => new Node(url, log));
@@ -208,10 +210,11 @@ export class Transport {
       },
       ...(request.body === undefined ? {} : { body: request.body }),
     };
-    const url = node.url + targetOf(request, ms);
+    const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
+    const url = node.url + targetOf(request, ms, waitMs);
     let outcome: Outcome;
     try {
-      outcome = await exchange(this.world, url, init, { ms, signal: task.signal });
+      outcome = await exchange(this.world, url, init, { ms: waitMs + ms, signal: task.signal });
     } catch (error) {
       task.isInDoubt ||= request.id !== undefined;
       throw error;
@@ -296,14 +299,15 @@ function idHeader(id: string | undefined): Record<string, string> {
   return id === undefined ? {} : { "Starling-Request-Id": id };
 }
 
-/** Path and query, for a try that takes so long. */
-function targetOf({ path, parameters }: Request, tryMs: number): string {
+/** Path and query, for a try that waits for a change and then takes so long. */
+function targetOf({ path, parameters }: Request, tryMs: number, waitMs: number): string {
   const toldMs = Math.max(1, Math.floor(Math.min(tryMs * TOLD_SHARE, MOST_TOLD_MS)));
   const pairs = Object.entries(parameters).flatMap(([name, value]) => {
     if (value === undefined) return [];
     if (value === true) return `${name}=${toldMs}ms`;
     return `${name}=${typeof value === "string" ? encodeURIComponent(value) : percentEncode(value)}`;
   });
+  if (waitMs > 0) pairs.push(`wait=${waitMs}ms`);
   if (pairs.length === 0) return path;
   return `${path}${path.includes("?") ? "&" : "?"}${pairs.join("&")}`;
 }

@@ -6,6 +6,7 @@ it. `Bucket.update` is the way to change something.
 
 from .async_client import AsyncBucket, AsyncClient
 from .atomic import AsyncAtomic, Atomic
+from .changes import ChangePage
 from .client import Bucket, Client
 from .entry import Draft, Entry, Missing, Page, Present
 from .errors import (
@@ -25,6 +26,7 @@ __all__ = [
     "AsyncClient",
     "Atomic",
     "Bucket",
+    "ChangePage",
     "Client",
     "Conflict",
     "Draft",

@@ -11,6 +11,7 @@ from typing_extensions import TypeVar
 
 from .atomic import Atomic
 from .blocking import Driver
+from .changes import ChangePage, Follower, wait_for_change
 from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
@@ -90,6 +91,22 @@ class Bucket(Generic[T, D]):
     def delete_many(self, keys: Iterable[Key], **options: Unpack[ReadOptions]) -> None:
         """Deletes many keys. Raises `SomeFailed`."""
         self._run(self._calls.delete_many(keys, options))
+
+    def changes(
+        self, prefix: Key = "", *, since: str | None = None, timeout: float | None = None
+    ) -> Iterator[ChangePage[T, D]]:
+        """Follows the keys that begin with `prefix`, page after page, until the caller stops.
+
+        `since` is `"now"` (the default), `"beginning"`, or the `next` of a page. Pages may be empty. If nodes
+        fail, it tries others without end. The bucket needs the property `changes`.
+        """
+        follower = Follower(self._calls, prefix, since, {"timeout": timeout})
+        while True:
+            yield self._run(follower.next_page())
+
+    def wait(self, entry: Found[T, D], seconds: float, **options: Unpack[ReadOptions]) -> Found[T, D]:
+        """Returns the new entry as soon as the key differs from `entry`, or `entry` after `seconds`."""
+        return self._run(wait_for_change(self._calls, entry, seconds, options))
 
     def atomic(self) -> Atomic[T, D]:
         """Begins a batch whose operations all take effect, or none does. The bucket must be exact."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from .answers import Answer, Refusal
 
 # A try gets this part of the deadline, so that there is time for others.
@@ -66,12 +68,15 @@ class Request:
         self.is_repeatable = is_repeatable
         """Whether it has no second effect when it is sent again."""
         self.in_doubt = False
+        self.waits_until = -math.inf
+        """Until when a node may wait for a change before it responds."""
 
-    def target(self, seconds: float) -> str:
-        """Path and query, for a try of so many seconds."""
+    def target(self, seconds: float, wait_seconds: float = 0.0) -> str:
+        """Path and query, for a try that waits for a change and then has so many seconds."""
         if self.takes_timeout:
             node_ms = min(max(round(seconds * 1000 * _NODES_PART), 1), _MOST_NODE_MS)
-            return f"{self.path}?timeout={node_ms}ms{self.query}"
+            wait = f"&wait={math.ceil(wait_seconds * 1000)}ms" if wait_seconds > 0 else ""
+            return f"{self.path}?timeout={node_ms}ms{wait}{self.query}"
         return f"{self.path}?{self.query[1:]}" if self.query else self.path
 
     def settle(self, answer: Answer) -> Refusal | None:

@@ -68,12 +68,12 @@ class Sender:
             began = self.now()
             if deadline.has_passed(began):
                 return None
-            until = min(deadline.of_try(began), began + longest)
+            waited = max(began, request.waits_until)
+            until = min(deadline.of_try(waited), began + longest)
             general = [header for header in self._headers if header[0].lower() not in request.named]
             headers = general + request.headers
-            return Outgoing(
-                node.address, request.method, request.target(until - began), headers, request.body, until
-            )
+            target = request.target(until - waited, waited - began)
+            return Outgoing(node.address, request.method, target, headers, request.body, until)
 
         outcome: Outcome = yield Try(prepare, deadline.end)
         if isinstance(outcome, Lost):

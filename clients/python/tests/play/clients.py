@@ -23,6 +23,9 @@ class Blocking:
     def listed(self, entries: Any) -> list[Any]:
         return list(entries)
 
+    def first(self, pages: Any, count: int) -> list[Any]:
+        return [next(pages) for _ in range(count)]
+
     def close(self) -> None:
         self.client.close()
 
@@ -45,6 +48,16 @@ class Asynchronous:
 
         found: list[Any] = self.result(collect())
         return found
+
+    def first(self, pages: Any, count: int) -> list[Any]:
+        async def take() -> list[Any]:
+            try:
+                return [await pages.__anext__() for _ in range(count)]
+            finally:
+                await pages.aclose()
+
+        taken: list[Any] = self.result(take())
+        return taken
 
     def close(self) -> None:
         self.result(self.client.close())

@@ -39,6 +39,7 @@ class Player:
         self._names = names
         self._special = special
         self._seen: dict[str, Any] = {}
+        self._position: str | None = None
 
     def play(self, steps: Iterable[dict[str, Any]]) -> None:
         for step in steps:
@@ -95,6 +96,15 @@ class Player:
             ).json()
         if name == "configure":
             return self._client.result(self._bucket.configure(**step["json"]))
+        if name == "wait":
+            waiting = self._bucket.wait(self._seen[step["entry"]], step["seconds"], **options)
+            return self._client.result(waiting)
+        if name == "changes":
+            since = self._position if step.get("since") == "last" else step.get("since")
+            pages = self._bucket.changes(*_arguments(step), since=since, **options)
+            taken = self._client.first(pages, step["pages"])
+            self._position = taken[-1].next
+            return taken
         if name == "atomic":
             return self._client.result(self._atomic(step["operations"]).commit(**options))
         if "replaces" in step:
@@ -143,6 +153,9 @@ def _view(result: Any) -> Any:
     """What a call gave, as the files write it."""
     if isinstance(result, starling.Page):
         return {"entries": _view(result.entries), "next": result.next}
+    if isinstance(result, starling.ChangePage):
+        marks = {"next": result.next, "reset": result.reset, "caught_up": result.caught_up}
+        return {"entries": _view(result.entries), **marks}
     if isinstance(result, list):
         return [_view(one) for one in result]
     if not isinstance(result, starling.Entry):

@@ -2,6 +2,7 @@
 
 pub(crate) mod atomic;
 mod batch;
+pub(crate) mod changes;
 pub(crate) mod get;
 pub(crate) mod list;
 pub(crate) mod many;

@@ -7,6 +7,7 @@ use http::header::{CONTENT_LENGTH, HOST};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use http_body_util::Full;
+use tokio::time::Instant;
 
 use crate::Error;
 use crate::network::address::Address;
@@ -35,6 +36,8 @@ pub(crate) struct Outgoing {
     /// Whether it is given up once all nodes were asked.
     pub(crate) goes_once: bool,
     pub(crate) is_in_doubt: bool,
+    /// Until when a node may wait for a change before it responds.
+    pub(crate) waits_until: Option<Instant>,
 }
 
 impl Outgoing {
@@ -50,6 +53,7 @@ impl Outgoing {
             is_repeatable: true,
             goes_once: false,
             is_in_doubt: false,
+            waits_until: None,
         }
     }
 
@@ -74,16 +78,20 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The request for one node, for a try of so long.
+    /// The request for one node, for a try that waits for a change and then has so much time.
     pub(crate) fn to_http(
         &self,
         to: &Address,
         general: &HeaderMap,
+        wait: Duration,
         time: Duration,
     ) -> Result<http::Request<Full<Bytes>>, Error> {
         let query = if self.takes_timeout {
             let node_millis = (time.as_millis() * NODES_PART / 100).clamp(1, MOST_NODE_MILLIS);
-            format!("?timeout={node_millis}ms{}", self.query)
+            match wait.as_micros().div_ceil(1_000) {
+                0 => format!("?timeout={node_millis}ms{}", self.query),
+                wait => format!("?timeout={node_millis}ms&wait={wait}ms{}", self.query),
+            }
         } else {
             self.query.replacen('&', "?", 1)
         };

@@ -138,9 +138,10 @@ impl Sender {
         if deadline.has_passed(began) {
             return Ok(Outcome::NoConnection);
         }
-        let time = deadline.of_try(began).saturating_duration_since(began).min(longest);
-        let message = request.to_http(&node.address, &self.headers, time)?;
-        let sent = self.pool.exchange(slot, &node.address, message, began + time).await;
+        let waited = request.waits_until.map_or(began, |until| until.max(began));
+        let time = deadline.of_try(waited).saturating_duration_since(waited).min(longest);
+        let message = request.to_http(&node.address, &self.headers, waited - began, time)?;
+        let sent = self.pool.exchange(slot, &node.address, message, waited + time).await;
         let now = Instant::now();
         Ok(match sent {
             Ok(answer) => {

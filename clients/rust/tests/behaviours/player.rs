@@ -84,6 +84,8 @@ pub struct Player<F: Held> {
     pub script: Arc<Script>,
     pub cluster: Option<Arc<Cluster>>,
     seen: Mutex<HashMap<String, Seen<F::Value>>>,
+    /// Where the last call of `changes` has stopped.
+    position: Mutex<String>,
 }
 
 type Played<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + 'a>>;
@@ -95,8 +97,8 @@ impl<F: Held> Player<F> {
         script: Arc<Script>,
         cluster: Option<Arc<Cluster>>,
     ) -> Self {
-        let seen = Mutex::default();
-        Self { client, bucket, bucket_name: name.into(), script, cluster, seen }
+        let (seen, position) = (Mutex::default(), Mutex::default());
+        Self { client, bucket, bucket_name: name.into(), script, cluster, seen, position }
     }
 
     pub fn play<'a>(&'a self, steps: &'a Value, is_within: bool) -> Played<'a> {
@@ -227,6 +229,14 @@ impl<F: Held> Player<F> {
                 replacing!(with_options!(bucket.delete(key()), step), seen).await?;
                 return Ok(Given::Other(Value::Null));
             }
+            "wait" => {
+                let Some(Seen::Read(known)) = self.named(&step["entry"]) else {
+                    panic!("no entry")
+                };
+                let time = duration(&step["seconds"]).expect("seconds");
+                with_options!(bucket.wait(&known, time), step).await?.unwrap_or(known)
+            }
+            "changes" => return self.changes(step).await.map(Given::Other),
             "update" => {
                 let change = |value: &mut Option<F::Value>| F::change(value, &step["change"]);
                 with_options!(bucket.update(key(), change), step).await?
@@ -296,6 +306,26 @@ impl<F: Held> Player<F> {
             }
             other => panic!("there is no call {other}"),
         })
+    }
+
+    async fn changes(&self, step: &Value) -> Result<Value, Error> {
+        let mut changes = self.bucket.changes(step["prefix"].as_str().unwrap_or_default());
+        match step["since"].as_str() {
+            Some("last") => changes = changes.since(self.position.lock().unwrap().clone()),
+            Some(since) => changes = changes.since(since),
+            None => {}
+        }
+        let mut pages = Vec::new();
+        for _ in 0..step["pages"].as_u64().expect("a number") {
+            let page = changes.next().await?;
+            self.position.lock().unwrap().clone_from(&page.next);
+            let entries = page.entries.into_iter().map(|it| Ok(view_entry(&self.bucket, &it?)));
+            let entries = entries.collect::<Result<Vec<_>, Error>>()?;
+            pages.push(json!({
+                "entries": entries, "next": page.next, "reset": page.reset, "caught_up": page.caught_up,
+            }));
+        }
+        Ok(pages.into())
     }
 
     fn named(&self, name: &Value) -> Option<Seen<F::Value>> {

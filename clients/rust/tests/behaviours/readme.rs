@@ -32,6 +32,7 @@ pub async fn run(db: &Client) -> Result<(), Error> {
     options(db).await?;
     many_keys(db).await?;
     exact(db).await?;
+    changes(db).await?;
     the_rest(db).await
 }
 
@@ -133,6 +134,28 @@ async fn exact(db: &Client) -> Result<(), Error> {
         }
     }
     assert!(market.get("orders/1").await?.exists && !market.get("orders/2").await?.exists);
+    Ok(())
+}
+
+async fn changes(db: &Client) -> Result<(), Error> {
+    let news = db.text("news");
+    news.configure(&serde_json::json!({"changes": true})).await?;
+    let today = news.put("today", "rain").await?;
+
+    let mut changes = news.changes("").since("beginning"); // without `since`: from now on
+    loop {
+        let page = changes.next().await?;
+        for entry in page.entries {
+            println!("{:?}", entry?.value);
+        }
+        if page.caught_up {
+            break;
+        }
+    }
+
+    news.put("today", "sun").await?;
+    let changed = news.wait(&today, Duration::from_secs(30)).await?;
+    assert_eq!(changed.and_then(|entry| entry.value).as_deref(), Some("sun"));
     Ok(())
 }
 

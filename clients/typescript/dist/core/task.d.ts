@@ -16,7 +16,7 @@ export declare class Task {
     remainingMs(now: number): number;
     /** Whether there is time for a try after so long. */
     hasTimeAfter(ms: number, now: number): boolean;
-    /** The time of the next try. */
+    /** The time of the next try, without the time for which it waits for a change. */
     shareMs(now: number): number;
     /** Whether a node could be expected to answer in this time: the end of the call cuts the last try short. */
     isFairShare(shareMs: number): boolean;

@@ -30,7 +30,7 @@ export class Task {
     hasTimeAfter(ms, now) {
         return this.remainingMs(now) - ms >= this.totalMs * LEAST_SHARE;
     }
-    /** The time of the next try. */
+    /** The time of the next try, without the time for which it waits for a change. */
     shareMs(now) {
         return Math.min(this.totalMs / TRIES, this.remainingMs(now));
     }

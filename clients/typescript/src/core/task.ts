@@ -36,7 +36,7 @@ export class Task {
     return this.remainingMs(now) - ms >= this.totalMs * LEAST_SHARE;
   }
 
-  /** The time of the next try. */
+  /** The time of the next try, without the time for which it waits for a change. */
   shareMs(now: number): number {
     return Math.min(this.totalMs / TRIES, this.remainingMs(now));
   }

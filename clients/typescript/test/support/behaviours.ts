@@ -43,6 +43,9 @@ export interface Step {
   readonly replaces?: string;
   readonly entry?: string;
   readonly operations?: readonly Step[];
+  readonly seconds?: number;
+  readonly since?: string;
+  readonly pages?: number;
   readonly as?: string;
   readonly repeat?: number;
   readonly exchanges?: readonly Exchange[];
@@ -110,6 +113,7 @@ export function open(client: Client, { bucket }: Behaviour, name: string): Bucke
 export class Play {
   private readonly entries = new Map<string, Entry<unknown>>();
   private readonly names: Names = new Map();
+  private position: string | undefined;
 
   constructor(
     private readonly stage: Stage,
@@ -182,6 +186,16 @@ export class Play {
     await this.stage.client.request("PUT", path, { json: value, headers });
   }
 
+  private async changes({ prefix, since, pages, options }: Step): Promise<unknown[]> {
+    const taken = [];
+    const from = { ...optionsOf(options), since: since === "last" ? this.position : since };
+    for await (const page of this.stage.bucket.changes(prefix, from)) {
+      this.position = page.next;
+      if (taken.push({ ...page, caught_up: page.caughtUp }) === pages) break;
+    }
+    return taken;
+  }
+
   private atomic(operations: readonly Step[]): Atomic<unknown> {
     const batch = this.stage.bucket.atomic();
     for (const { call, key = "", value, entry = "", ...step } of operations) {
@@ -216,6 +230,9 @@ export class Play {
       delete_many: () => bucket.deleteMany(step.keys ?? [], options),
       list: () => collect(bucket.list(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),
+      wait: () =>
+        bucket.wait(this.entries.get(step.entry ?? "") as never, `${step.seconds ?? 0}s`, options),
+      changes: () => this.changes(step),
       configure: () => bucket.configure(step.json as never),
       atomic: () => this.atomic(step.operations ?? []).commit(options),
       request: async () => {

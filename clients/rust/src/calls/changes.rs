@@ -1,0 +1,191 @@
+//! `changes` and `wait`.
+
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use percent_encoding::percent_encode;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use super::awaited;
+use super::scope::Scope;
+use crate::entry::Listed;
+use crate::key::{ENCODED, check_bucket};
+use crate::options::call_options;
+use crate::sending::Outgoing;
+use crate::values::Values;
+use crate::{Answer, Entry, Error, Format, Key};
+
+/// How long one request waits. A node that hangs is noticed only after this time.
+const POLL: Duration = Duration::from_secs(15);
+/// Nodes count in milliseconds.
+const LEAST: Duration = Duration::from_millis(2);
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Keys that have changed, each in its latest state.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct ChangePage<E> {
+    /// The changed keys. There may be none.
+    #[serde(rename = "changes")]
+    pub entries: Vec<E>,
+    /// The position after this page. Store it once the page is handled, and pass it to [`Changes::since`].
+    pub next: String,
+    /// A copy of all keys begins. Once `caught_up` is true, keys that have not come since are gone.
+    pub reset: bool,
+    /// No further change is waiting.
+    pub caught_up: bool,
+}
+
+/// The entry of a changed key, or the reason why its value can't be read.
+type Changed<F> = Result<Entry<Option<<F as Format>::Value>>, Error>;
+
+/// The changes of a bucket, page after page; see [`Bucket::changes`](crate::Bucket::changes).
+#[must_use = "it begins with `next`"]
+pub struct Changes<F: Format> {
+    scope: Scope,
+    values: Values<F>,
+    prefix: Key,
+    since: String,
+    /// Zero for the first request. If its node died while it waits, the changes since "now" would be missed.
+    wait: Duration,
+}
+
+impl<F: Format> Changes<F> {
+    pub(crate) fn new(scope: Scope, values: Values<F>, prefix: Key) -> Self {
+        Self { scope, values, prefix, since: "now".into(), wait: Duration::ZERO }
+    }
+
+    /// Where to begin: `"now"` (the default), `"beginning"`, or the `next` of a page.
+    pub fn since(mut self, position: impl Into<String>) -> Self {
+        self.since = position.into();
+        self
+    }
+
+    /// The time for each request, beside the time for which it waits for a change.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.scope.options.timeout = timeout;
+        self
+    }
+
+    /// The next page. If nodes fail, it tries others without end. Dropping the future loses no change.
+    ///
+    /// A deleted key does not exist in its entry. An error stands for an entry whose value can't be read.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the bucket lacks the property `changes`, the position is invalid, or a right is missing.
+    pub async fn next(&mut self) -> Result<ChangePage<Changed<F>>, Error> {
+        let ChangePage { entries, next, reset, caught_up } = self.next_as::<Listed>(true).await?;
+        let read = |listed: Listed| {
+            let key = listed.key()?;
+            self.values.read(listed.into_entry(key))
+        };
+        Ok(ChangePage { entries: entries.into_iter().map(read).collect(), next, reset, caught_up })
+    }
+
+    /// For tools: the next page with each change as the HTTP API has it, with or without its value.
+    ///
+    /// # Errors
+    /// Those of [`Self::next`].
+    pub async fn next_as<E: DeserializeOwned>(
+        &mut self,
+        with_values: bool,
+    ) -> Result<ChangePage<E>, Error> {
+        check_bucket(&self.scope.bucket)?;
+        let path = format!("/v1/changes/{}", self.scope.bucket);
+        let since = percent_encode(self.since.as_bytes(), ENCODED);
+        let mut query = format!("&values={with_values}&since={since}");
+        if !self.prefix.as_bytes().is_empty() {
+            query += &format!("&prefix={}", percent_encode(self.prefix.as_bytes(), ENCODED));
+        }
+        let answer = loop {
+            let request = Outgoing::new(Method::GET, path.clone(), query.clone());
+            match poll(&self.scope, request, self.wait).await {
+                Err(Error::Unavailable(why)) => {
+                    tracing::warn!(
+                        "the changes of {} are asked for again: {why}",
+                        self.scope.bucket
+                    );
+                    sleep(PAUSE).await;
+                }
+                settled => break settled?,
+            }
+        };
+        let page: ChangePage<E> = answer.json()?;
+        // Too few replicas are up.
+        if page.entries.is_empty() && !page.caught_up && page.next == self.since {
+            sleep(PAUSE).await;
+        }
+        self.since.clone_from(&page.next);
+        self.wait = if page.caught_up { POLL } else { Duration::ZERO };
+        Ok(page)
+    }
+}
+
+impl<F: Format> std::fmt::Debug for Changes<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Changes").field(&self.scope.bucket).finish()
+    }
+}
+
+/// A wait for the change of one key; see [`Bucket::wait`](crate::Bucket::wait).
+#[must_use = "it begins with `.await`"]
+pub struct Wait<F: Format> {
+    scope: Scope,
+    values: Values<F>,
+    key: Key,
+    exists: bool,
+    etag: Option<String>,
+    time: Duration,
+}
+
+impl<F: Format> Wait<F> {
+    pub(crate) fn new<V>(
+        scope: Scope,
+        values: Values<F>,
+        entry: &Entry<V>,
+        time: Duration,
+    ) -> Self {
+        let etag = entry.seen.etag.clone().filter(|_| entry.exists);
+        Self { scope, values, key: entry.key.clone(), exists: entry.exists, etag, time }
+    }
+
+    call_options!();
+
+    async fn run(self) -> Result<Option<Entry<Option<F::Value>>>, Error> {
+        let Self { scope, values, key, exists, etag, time } = self;
+        let mut request =
+            Outgoing::new(Method::GET, key.path("kv", &scope.bucket)?, scope.options.for_reads());
+        if let Some(etag) = &etag {
+            request.set("if-none-match", etag)?;
+        }
+        // Without an ETag, another value stood beside the one that was written: the key differs already.
+        let time = if exists && etag.is_none() { Duration::ZERO } else { time };
+        let begun = Instant::now();
+        loop {
+            let (asked, wait) = (Instant::now(), time.saturating_sub(begun.elapsed()).min(POLL));
+            let answer = poll(&scope, request.clone(), wait).await?;
+            if answer.status != StatusCode::NOT_MODIFIED && (exists || !answer.is_missing()) {
+                return values.read(Entry::found(key, &answer)?).map(Some);
+            }
+            if time.saturating_sub(begun.elapsed()) < LEAST {
+                return Ok(None);
+            }
+            // The node is stopping, and responds without waiting.
+            if asked.elapsed() + PAUSE < wait {
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+awaited!([F: Format] Wait<F> => 'static Option<Entry<Option<F::Value>>>);
+
+/// Sends a request that a node may hold for this long. The call's timeout comes on top.
+async fn poll(scope: &Scope, mut request: Outgoing, wait: Duration) -> Result<Answer, Error> {
+    let mut deadline = scope.options.deadline()?;
+    deadline.extend(wait);
+    request.waits_until = Some(Instant::now() + wait);
+    scope.sender.send(&mut request, deadline).await
+}
