@@ -146,6 +146,14 @@ impl Client {
         self.nodes.request(method, path).once().timeout(time)
     }
 
+    /// The library's view of a bucket, whose calls try all nodes until their time is up.
+    pub(super) fn bucket(
+        &self,
+        bucket: &Bucket,
+    ) -> starling_client::Bucket<starling_client::Bytes> {
+        self.nodes.bytes(bucket.as_str())
+    }
+
     /// How long a node may be silent before what it said last counts as old. Of several, the next one has to get its turn.
     pub(super) fn silence(&self) -> Duration {
         if self.are_several { SHORT } else { Duration::from_secs(10) }

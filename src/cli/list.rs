@@ -137,7 +137,7 @@ pub(super) fn name_of(key: &KeyView) -> anyhow::Result<Vec<u8>> {
 }
 
 /// A key without anything that would disturb a terminal.
-fn shown(name: &[u8]) -> String {
+pub(super) fn shown(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
         _ => name.escape_ascii().to_string(),

@@ -36,6 +36,7 @@ mod table;
 mod token;
 mod top;
 mod touch;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -69,6 +70,8 @@ enum Command {
     Delete(delete::DeleteArgs),
     /// List the keys of a bucket
     List(list::ListArgs),
+    /// Print the keys of a bucket as they change
+    Watch(watch::FollowArgs),
     /// Write the keys of a bucket to a file, with their values
     Export(export::ExportArgs),
     /// Write the keys of an export, a table (CSV, Excel) or JSON objects into a bucket
@@ -127,6 +130,7 @@ pub async fn run(cli: Cli) -> ExitCode {
         Command::Touch(args) => touch::run(args).await,
         Command::Delete(args) => delete::run(args).await,
         Command::List(args) => list::run(args).await,
+        Command::Watch(args) => watch::run(args).await,
         Command::Export(args) => export::run(args).await,
         Command::Import(args) => import::run(args).await,
         Command::Backup(command) => backup::run(command).await,

@@ -52,4 +52,5 @@ mod tokens;
 mod top;
 mod touch;
 mod tracing;
+mod watch_command;
 mod whole_cluster;
