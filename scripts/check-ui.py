@@ -169,6 +169,22 @@ class Check:
         self.find("notes/none")
         browser.wait_for("#summary", "has no value")
 
+    def changing_key(self) -> None:
+        """The key that is shown follows its writes, its deletion and its expiry."""
+        browser, cluster = self.browser, self.cluster
+        self.find("notes/live")
+        browser.wait_for("#summary", "notes/live has no value")
+        for text in ("first", "second"):
+            cluster.ask("PUT", "/v1/kv/notes/live", text)
+            browser.wait_for("#found pre", text)
+        cluster.ask("DELETE", "/v1/kv/notes/live")
+        browser.wait_for("#summary", "has no value")
+        cluster.ask("PUT", "/v1/kv/notes/live", "third")
+        browser.wait_for("#found pre", "third")
+        cluster.ask("PUT", "/v1/kv/notes/live?ttl=1s", "brief")
+        browser.wait_for("#summary", "has no value")
+        self.say("The page follows a key.")
+
     def exact_key(self) -> None:
         """A key of an exact bucket is shown with its leader and its revision."""
         self.cluster.ask("PUT", "/v1/buckets/stock", '{"exact": true}', Content_Type="application/json")
@@ -180,10 +196,8 @@ class Check:
 
     def fetches(self) -> int:
         """How often the page has asked for a value since it was opened."""
-        script = (
-            "return performance.getEntriesByType('resource').filter(e => e.name.includes('/v1/kv64/')).length"
-        )
-        return int(self.browser.run(script))
+        urls = self.browser.run("return performance.getEntriesByType('resource').map(entry => entry.name)")
+        return sum("/v1/kv64/" in url and "?wait=" not in url for url in urls)
 
     def large_value(self) -> None:
         """Of a large value the beginning is shown, and it is not fetched again when a node goes or comes."""
@@ -295,9 +309,11 @@ class Check:
         self.keep_one()
         self.keys_of_any_bytes()
         assert change.wait() == 0, "node-6 was not taken in"
+        self.changing_key()
         self.exact_key()
-        # The browser itself notes each refusal.
-        complaints = [text for text in self.browser.complaints() if " 503 " not in text]
+        # The browser itself notes each refusal, and each 404 of a key that the page waits for.
+        noted = self.browser.complaints()
+        complaints = [text for text in noted if " 503 " not in text and "?wait=" not in text]
         assert not complaints, complaints
         self.dead_node()
         self.say("all is well")

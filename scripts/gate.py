@@ -5,9 +5,11 @@ With it the page is tried on a cluster whose nodes ask for nothing, and under a 
 
 import json
 import re
+import sys
 import threading
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
 
 # Where the node is for those who come through the gate.
 PREFIX = "/starling"
@@ -33,7 +35,7 @@ class Passage(BaseHTTPRequestHandler):
         if status == 401:
             self.send_header("WWW-Authenticate", "Bearer")
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(b"" if self.command == "HEAD" else body)
 
     def do_GET(self) -> None:
         """Judges a request by its token, and passes it on."""
@@ -54,11 +56,11 @@ class Passage(BaseHTTPRequestHandler):
             self.pass_on(body)
         return None
 
-    do_POST = do_GET
+    do_HEAD = do_POST = do_GET
 
     def pass_on(self, body: bytes) -> None:
         """Lets the node answer."""
-        node = HTTPConnection("127.0.0.1", self.server.node_port, timeout=20)
+        node = HTTPConnection("127.0.0.1", self.server.node_port, timeout=60)
         try:
             node.request(self.command, self.path, body or None, dict(self.headers.items()))
             answer = node.getresponse()
@@ -89,6 +91,11 @@ class Gate(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", port), Passage)
         self.node_port = node_port
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """The page cancels its wait for a key when it shows another one. That is no error."""
+        if not isinstance(sys.exc_info()[1], ConnectionError):
+            super().handle_error(request, client_address)
 
     def close(self) -> None:
         """Takes no more requests."""

@@ -86,11 +86,12 @@ const PATIENCE_MS = 8000;
  * It throws a `Refusal` where the node refuses, and another error where it does not answer.
  * @template T
  * @param {string} path
- * @param {{body?: object, signal?: AbortSignal}} how a body makes it a POST; the signal cancels the request
+ * @param {{body?: object, signal?: AbortSignal, waiting?: {ms: number, etag: string | null}}} how a body makes it a
+ *   POST; the signal cancels the request; `waiting` makes it a HEAD that the node may hold for so long
  * @param {(answer: Response) => Promise<T>} read
  * @returns {Promise<T>}
  */
-async function send(path, { body, signal }, read) {
+async function send(path, { body, signal, waiting }, read) {
   signal?.throwIfAborted();
   const patience = new AbortController();
   const cancel = () => patience.abort();
@@ -98,16 +99,17 @@ async function send(path, { body, signal }, read) {
   let timer = 0;
   const wait = () => {
     clearTimeout(timer);
-    timer = setTimeout(cancel, PATIENCE_MS);
+    timer = setTimeout(cancel, PATIENCE_MS + (waiting?.ms ?? 0));
   };
   wait();
   try {
     const answer = await fetch(path, {
-      method: body ? "POST" : "GET",
+      method: body ? "POST" : waiting ? "HEAD" : "GET",
       headers: {
         Accept: "application/json, */*;q=0.5",
         ...credentials(),
         ...(body && { "Content-Type": "application/json" }),
+        ...(waiting?.etag && { "If-None-Match": waiting.etag }),
       },
       body: body && JSON.stringify(body),
       cache: "no-store",
@@ -115,6 +117,7 @@ async function send(path, { body, signal }, read) {
     });
     const date = Date.parse(answer.headers.get("Date") ?? "");
     if (date) ahead = Date.now() - date;
+    if (waiting) return await read(answer);
     if (answer.status >= 400) throw new Refusal({ ...(await answer.json()), status: answer.status });
     // A large value may take long, as long as it keeps coming.
     const coming = new TransformStream({
@@ -182,4 +185,17 @@ export function fetchSiblings(path, signal) {
  */
 export function fetchValue(path) {
   return send(path, {}, (answer) => answer.blob());
+}
+
+/** How long one request waits for a change. Proxies often end a request after 30 s. */
+const WAIT_MS = 20_000;
+
+/**
+ * Waits for a while until a key has changed, and returns the status of the response.
+ * @param {string} path
+ * @param {string | null} etag that of the known value; `null` waits for any value
+ * @param {AbortSignal} signal
+ */
+export function waitAt(path, etag, signal) {
+  return send(`${path}?wait=${WAIT_MS}ms`, { signal, waiting: { ms: WAIT_MS, etag } }, async ({ status }) => status);
 }

@@ -4,7 +4,7 @@ import { Refusal } from "./api.mjs";
 import { linkTo, readPath, writePath } from "./bytes.mjs";
 import { at, fill, notice } from "./dom.mjs";
 import { foundKey, foundKeys, preview, summaryOf } from "./found.mjs";
-import { explain, keep, list, read, save, versionsIn } from "./lookup.mjs";
+import { explain, hasChanged, keep, list, read, save, versionsIn } from "./lookup.mjs";
 import { choosePartition } from "./ring.mjs";
 import { hasToken } from "./token.mjs";
 import { count } from "./words.mjs";
@@ -13,8 +13,9 @@ import { count } from "./words.mjs";
 /** @typedef {import("./lookup.mjs").Found} Found */
 
 /**
- * The key that was last looked for: `fromAny` says whether one copy is enough, `held` which versions the replicas had.
- * @type {{path: Path, fromAny: boolean, held: string, found: Found | null} | null}
+ * The key that was last looked for: `fromAny` says whether one copy is enough, `held` which versions the replicas had
+ * (`null`: not known).
+ * @type {{path: Path, fromAny: boolean, held: string | null, found: Found | null} | null}
  */
 let shown = null;
 /** @type {{keys: Path[], next: string | null}} */
@@ -50,8 +51,20 @@ export function findOnInput() {
 
 /** Looks again after nodes went or came. */
 export function findAgain() {
-  const isAsking = /** @type {HTMLDialogElement} */ (at("sure")).open;
-  if (shown && !isAsking) look(shown.path, shown.fromAny, shown);
+  if (shown && !isAsking()) look(shown.path, shown.fromAny, shown);
+}
+
+const isAsking = () => /** @type {HTMLDialogElement} */ (at("sure")).open;
+
+/**
+ * Shows a key again once it has changed. A hidden page does not wait: browsers share six connections among all tabs.
+ * @param {Path} path
+ * @param {Found} found
+ * @param {AbortSignal} signal
+ */
+async function lookAfterChange(path, found, signal) {
+  const isWanted = () => !document.hidden && !isAsking();
+  if (await hasChanged(path, found, isWanted, signal)) look(path, false, { path, fromAny: false, held: null, found });
 }
 
 /**
@@ -86,7 +99,7 @@ function complain(error) {
  */
 async function look(path, fromAny = false, before = null) {
   const signal = beginSearch();
-  shown = { path, fromAny, held: before?.held ?? "", found: before?.found ?? null };
+  shown = { path, fromAny, held: before?.held ?? null, found: before?.found ?? null };
   try {
     const place = await explain(path, signal);
     const held = versionsIn(place)
@@ -105,6 +118,7 @@ async function look(path, fromAny = false, before = null) {
     // What is shown already stays until the node answers again.
     if (!signal.aborted && !before?.found) complain(error);
   }
+  if (!signal.aborted && !fromAny && shown?.found) lookAfterChange(path, shown.found, signal);
 }
 
 /**

@@ -1,6 +1,6 @@
 // What the page asks about one key, and how it writes it.
 
-import { Refusal, ask, fetchSiblings, fetchStart, fetchValue, nodeTime } from "./api.mjs";
+import { Refusal, ask, fetchSiblings, fetchStart, fetchValue, nodeTime, waitAt } from "./api.mjs";
 import { fromBase64, toBase64Url } from "./bytes.mjs";
 
 /** @typedef {import("./bytes.mjs").Path} Path */
@@ -26,7 +26,7 @@ import { fromBase64, toBase64Url } from "./bytes.mjs";
  */
 /**
  * What a read has found, with the status of its answer.
- * @typedef {{status: number, versions: Version[], detail: string}} Found
+ * @typedef {{status: number, versions: Version[], detail: string, etag?: string | null}} Found
  */
 
 /** How much of a value is fetched to show it: a multiple of 3, as in base64. */
@@ -85,12 +85,40 @@ export async function read(path, place, fromAny, signal) {
   if (isKnown && held.every((version) => version.deleted)) return nothing;
   try {
     const answer = await fetchStart(valueAt(path, { fromAny }), START_BYTES, signal);
-    if (answer.status === 200) return { status: 200, versions: [fromHeaders(answer)], detail: "" };
+    const etag = answer.headers.get("ETag");
+    if (answer.status === 200) return { status: 200, versions: [fromHeaders(answer)], detail: "", etag };
     const versions = await readSiblings(path, held, fromAny, signal);
-    return { status: versions.length > 1 ? 300 : 200, versions, detail: "" };
+    return { status: versions.length > 1 ? 300 : 200, versions, detail: "", etag };
   } catch (error) {
     if (!(error instanceof Refusal) || error.status === 401) throw error;
     return error.status === 404 ? nothing : { status: error.status, versions: [], detail: error.message };
+  }
+}
+
+/** A busy key is shown again at most this often. */
+const LEAST_PAUSE_MS = 300;
+const PAUSE_AFTER_ERROR_MS = 3000;
+
+/**
+ * Waits until a key no longer holds what was found.
+ * @param {Path} path
+ * @param {Found} found
+ * @param {() => boolean} isWanted while this is false, no request is sent
+ * @param {AbortSignal} signal
+ * @returns {Promise<boolean>} false if the signal has ended the wait, or if changes of the key can't be seen
+ */
+export async function hasChanged(path, { status, etag = null }, isWanted, signal) {
+  if (status !== 404 && etag === null) return false;
+  for (let pauseMs = LEAST_PAUSE_MS; ; ) {
+    await new Promise((resolve) => setTimeout(resolve, pauseMs));
+    if (signal.aborted) return false;
+    if (!isWanted()) continue;
+    const now = await waitAt(valueAt(path), etag, signal).catch(() => 503);
+    // The token lacks the right, or the node's release can't wait.
+    if ([400, 401, 403].includes(now)) return false;
+    const isDifferent = now <= 300 || (now === 404 && status !== 404);
+    if (isDifferent && isWanted()) return !signal.aborted;
+    pauseMs = now > 404 ? PAUSE_AFTER_ERROR_MS : LEAST_PAUSE_MS;
   }
 }
 
