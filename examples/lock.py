@@ -13,7 +13,6 @@ import contextlib
 import secrets
 import sys
 import threading
-import time
 
 import starling
 
@@ -48,7 +47,8 @@ class Locks:
             try:
                 return Held(self.bucket, self.bucket.create(name, holder, ttl=seconds))
             except starling.Conflict:
-                time.sleep(0.05)
+                if other := self.bucket.get(name):
+                    self.bucket.wait(other, 60)  # Returns when the lock is released, or has expired.
 
 
 class Printer:

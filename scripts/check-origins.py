@@ -1,8 +1,8 @@
 """Opens the cart of the TypeScript client's README in a real browser, from another origin than the nodes.
 
 With cors.origins it works; without, it changes nothing. Several tabs write to a slow server at the same
-time. The cluster is one of its own, and is gone afterwards. Needs Debian's packages chromium and
-chromium-driver, and selenium.
+time, and examples/live.html follows a bucket. The cluster is one of its own, and is gone afterwards. Needs
+Debian's packages chromium and chromium-driver, and selenium.
 """
 
 import argparse
@@ -13,6 +13,8 @@ import tempfile
 import threading
 import time
 import urllib.request
+from collections.abc import Callable
+from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -22,6 +24,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "clients/typescript"
 NODES = 3
 PACKAGE = "/node_modules/starling/"
+LIVE_PAGE = "/examples/live.html"
 
 # Sends what no browser asks about before, as a page that means harm would.
 FORGE = """
@@ -84,7 +87,10 @@ class Site(SimpleHTTPRequestHandler):
         self.end_headers()
 
     def translate_path(self, path: str) -> str:
-        """The package is where npm would have put it."""
+        """The package is where npm would have put it, and the live page where the clone has it."""
+        self.directory = str(ROOT)
+        if path.startswith((LIVE_PAGE, "/clients/typescript/dist/")):
+            return super().translate_path(path)
         return str(CLIENT / path.removeprefix(PACKAGE)) if path.startswith(PACKAGE) else os.devnull
 
     def log_message(self, format: str, *args: object) -> None:
@@ -142,6 +148,27 @@ def check_tabs(browser: Browser, site_port: int) -> None:
     print("tabs share the connections to a slow server")
 
 
+def check_live_page(browser: Browser, site_port: int, nodes: list[str], kill: Callable[[], object]) -> None:
+    """The live page shows what its reader and others write, also after a node has died."""
+
+    def send(method: str, path: str, body: bytes = b"") -> None:
+        headers = {"Content-Type": "application/json"}
+        request = urllib.request.Request(nodes[-1] + path, body, headers, method=method)
+        urllib.request.urlopen(request, timeout=60).close()
+
+    send("PATCH", "/v1/buckets/shopping", b'{"changes": true}')
+    send("PUT", "/v1/kv/shopping/bread")
+    browser.driver.get(f"http://localhost:{site_port}{LIVE_PAGE}?nodes={','.join(nodes)}")
+    browser.wait_for("ul", "bread")
+    browser.driver.find_element("tag name", "input").send_keys("milk\n")
+    browser.wait_for("ul", "milk")
+    kill()
+    send("PUT", "/v1/kv/shopping/tea")
+    send("DELETE", "/v1/kv/shopping/bread")
+    browser.wait("the new list", lambda: browser.text("ul").split() == ["milk", "Bought", "tea", "Bought"])
+    print("the live page follows its bucket while a node dies")
+
+
 def refused(node: str) -> int:
     """How many changes by foreign pages the node has refused."""
     with urllib.request.urlopen(f"{node}/metrics", timeout=20) as answer:
@@ -171,6 +198,9 @@ def main() -> None:
             subprocess.run([*cluster, "up", str(NODES)], env=environment, check=True)
             check(browser, site_port, f"http://localhost:{base_port}")
             check_tabs(browser, site_port)
+            nodes = [f"http://localhost:{base_port + 10 * node}" for node in range(NODES)]
+            kill = partial(subprocess.run, [*cluster, "kill", "1"], env=environment, check=True)
+            check_live_page(browser, site_port, nodes, kill)
         finally:
             browser.close()
             subprocess.run([*cluster, "down"], env=environment, check=True)

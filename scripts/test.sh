@@ -262,6 +262,8 @@ live_checks() {
         --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$BINARY")"
     step "exact buckets' commands" python3 scripts/check-readme.py docs/exact-buckets.md \
         --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$BINARY")"
+    step "commands for changes" python3 scripts/check-readme.py docs/changes.md \
+        --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$BINARY")"
     step "openapi.json" openapi
     step "pages on the API and limits" python3 scripts/check-reference.py "$NODE"
     step "metrics" metrics

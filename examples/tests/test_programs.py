@@ -1,4 +1,4 @@
-"""Each program prints what docs/patterns.md shows."""
+"""Each program prints what docs/patterns.md or docs/changes.md shows."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from cluster import Cluster
 from conftest import TIMEOUT_SECONDS
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "patterns.md"
+PAGES = [ROOT / "docs" / "patterns.md", ROOT / "docs" / "changes.md"]
 SHOWN = dict(
     re.findall(
         r"^```bash\n\./scripts/example\.sh (\w+)\n```\n```text\n(.*?)^```$",
-        PAGE.read_text(encoding="utf-8"),
+        "".join(page.read_text(encoding="utf-8") for page in PAGES),
         re.MULTILINE | re.DOTALL,
     )
 )
@@ -41,7 +41,19 @@ def test_programs_run_on_the_oldest_python_that_the_client_takes() -> None:
 
 
 def test_all_patterns_are_shown() -> None:
-    assert {*SHOWN} == {"cache", "cart", "consumer", "lock", "names", "outbox", "saga", "stock", "transfer"}
+    assert {*SHOWN} == {
+        "cache",
+        "cart",
+        "consumer",
+        "lock",
+        "names",
+        "outbox",
+        "relay",
+        "saga",
+        "search",
+        "stock",
+        "transfer",
+    }
 
 
 @pytest.mark.parametrize("name", SHOWN)
