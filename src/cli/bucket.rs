@@ -9,7 +9,7 @@ use starling_client::Request;
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::table::{Align, Table};
-use super::{bucket_contents, level, output};
+use super::{bucket_contents, exact_groups, level, output};
 use crate::api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use crate::cli::output::tell;
 use crate::types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
@@ -83,6 +83,9 @@ struct ChangeArgs {
     /// Whether clients can follow its changes
     #[arg(long)]
     changes: Option<bool>,
+    /// Whether all keys share one history, with true compare-and-set and atomic batches. The bucket must be empty
+    #[arg(long)]
+    exact: Option<bool>,
     /// Store keys with the same prefix up to this separator (such as `/`) together and in order; an empty text turns it off.
     /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
@@ -139,7 +142,7 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
 }
 
 async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
-    let ChangeArgs { n, r, w, resolve, sloppy, changes, ttl, group_by } = change;
+    let ChangeArgs { n, r, w, resolve, sloppy, changes, exact, ttl, group_by } = change;
     let patch = BucketPatch {
         n: n.map(Some),
         r: r.map(Some),
@@ -149,7 +152,7 @@ async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
         changes: changes.map(Some),
         ttl,
         group_by,
-        exact: None,
+        exact: exact.map(Some),
     };
     of.change(of.node.client()?.request("PATCH", &of.path()).json(&patch)).await
 }
@@ -160,7 +163,13 @@ impl BucketArgs {
     }
 
     fn show(&self, answer: &Value) -> anyhow::Result<()> {
-        output::show(answer, self.json, |view: &BucketView<String>| render([(&self.bucket, view)]))
+        output::show(answer, self.json, |view: &BucketView<String>| {
+            let group = view
+                .group
+                .as_ref()
+                .map(|group| exact_groups::render([(self.bucket.as_str(), Some(group))]));
+            render([(&self.bucket, view)]) + &group.unwrap_or_default()
+        })
     }
 
     /// Sends a change, and shows what the bucket has then.
@@ -174,7 +183,7 @@ impl BucketArgs {
     }
 }
 
-/// A line for each bucket. Only where some bucket has `changes` on, or a default `ttl`, is there a column for it.
+/// A line for each bucket. `exact`, `changes` and `ttl` have a column only if some bucket uses them.
 fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<String>)>) -> String {
     let buckets: Vec<_> = buckets.into_iter().collect();
     let has_ttls = buckets.iter().any(|(_, view)| view.ttl.is_some());
@@ -186,12 +195,16 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
         ("RESOLVE", Align::Left),
         ("SLOPPY", Align::Left),
     ];
+    let has_exact = buckets.iter().any(|(_, view)| view.exact);
+    columns.extend(has_exact.then_some(("EXACT", Align::Left)));
     let has_changes = buckets.iter().any(|(_, view)| view.changes);
     columns.extend(has_changes.then_some(("CHANGES", Align::Left)));
     columns.extend(has_ttls.then_some(("TTL", Align::Left)));
     columns.push(("GROUP BY", Align::Left));
     let mut table = Table::new(columns);
-    for (bucket, BucketView { n, r, w, resolve, sloppy, changes, ttl, group_by, .. }) in buckets {
+    for (bucket, BucketView { n, r, w, resolve, sloppy, exact, changes, ttl, group_by, .. }) in
+        buckets
+    {
         let mut row = vec![
             bucket.as_str().into(),
             n.to_string().into(),
@@ -200,6 +213,7 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
             resolve.as_str().into(),
             sloppy.to_string().into(),
         ];
+        row.extend(has_exact.then(|| exact.to_string().into()));
         row.extend(has_changes.then(|| changes.to_string().into()));
         let ttl = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
         row.extend(has_ttls.then(|| ttl.into()));

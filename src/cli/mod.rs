@@ -17,6 +17,7 @@ mod cluster;
 mod delete;
 mod dev;
 mod dump;
+mod exact_groups;
 mod exit;
 mod export;
 mod get;

@@ -26,6 +26,7 @@ mod directories;
 mod disk_faults;
 mod disk_space;
 mod exact;
+mod exact_commands;
 mod examples;
 mod failures;
 mod garbage;

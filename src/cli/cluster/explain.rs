@@ -7,10 +7,11 @@ use clap::Args;
 use crate::api::explain::{ExplainReplica, ExplainVersion, ExplainView};
 use crate::cli::client::{KeyName, NodeArgs};
 use crate::cli::exit::Outcome;
-use crate::cli::output;
 use crate::cli::table::{Align, Cell, Table};
+use crate::cli::{exact_groups, output};
 
-/// Shows where a key lies on the ring and what each of its replicas holds. Repairs nothing.
+/// Shows where a key lies on the ring and what each of its replicas holds, and the leader if its bucket is exact. Repairs
+/// nothing.
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ExplainArgs {
     /// The bucket
@@ -26,8 +27,11 @@ pub(in crate::cli) struct ExplainArgs {
 
 pub(in crate::cli) async fn run(args: ExplainArgs) -> anyhow::Result<Outcome> {
     let name = KeyName::parse(&args.bucket, &args.key)?;
-    let answer = args.node.client()?.get_json(&name.path("explain")).await?;
-    output::show(&answer, args.json, render)?;
+    let client = args.node.client()?;
+    output::show(&client.get_json(&name.path("explain")).await?, args.json, render)?;
+    if !args.json {
+        output::write(exact_groups::describe_one(&client, &args.bucket).await.as_bytes())?;
+    }
     Ok(Outcome::Done)
 }
 

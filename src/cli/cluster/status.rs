@@ -9,8 +9,8 @@ use crate::api::status::CopiesView;
 use crate::api::verdict::Severity;
 use crate::cli::client::{Client, NodeArgs, read};
 use crate::cli::exit::Outcome;
-use crate::cli::output;
 use crate::cli::table::{Align, Cell, Table};
+use crate::cli::{exact_groups, output};
 use crate::types::NodeId;
 
 /// Shows the cluster as one of its nodes sees it.
@@ -101,6 +101,7 @@ impl Page {
         text += &render(&cluster, ring.as_ref(), colours);
         text += &cluster.upgrade.as_ref().map_or_else(String::new, upgrade::describe);
         waiting::advice(&cluster).iter().for_each(|line| text += &format!("{line}\n"));
+        text += &exact_groups::describe_all(client).await;
         let summed = || summary(&cluster, ring.as_ref()).trim_end().to_owned();
         let sentence = said.map_or_else(summed, |said| said.sentence.clone());
         Ok(Self { sentence, text, answer })
