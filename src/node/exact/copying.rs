@@ -110,9 +110,19 @@ impl Exact {
                 let seconds = begun.elapsed().as_secs_f64();
                 tracing::info!(bucket = %member.bucket, keys, bytes, seconds, "copied an exact bucket");
             }
-            None => sleep(RETRY_AFTER).await,
+            None => {
+                self.discard(copy.keys);
+                sleep(RETRY_AFTER).await;
+            }
         }
         copied
+    }
+
+    /// Deletes a spare copy. If that fails, the next start of the member does it.
+    pub(super) fn discard(&self, keys: CopyKeys) {
+        let mut batch = Batch::new();
+        keys.delete(&mut batch);
+        drop(self.disk.queue(batch, Syncing::Later));
     }
 
     async fn copy_rows(

@@ -143,6 +143,7 @@ impl RunningMember {
             writing: None,
             applying: None,
             copying: None,
+            copied_from: None,
             copied: None,
             sending: FuturesUnordered::new(),
             proposers: Proposers::new(),
@@ -213,6 +214,7 @@ struct MemberDriver {
     /// Returns the new head, and the proposers of the entries that it has left for the next round.
     applying: Option<DiskWork<Option<(StateHead, Proposers)>>>,
     copying: Option<DiskWork<Option<StateHead>>>,
+    copied_from: Option<MemberId>,
     /// The head of a complete copy that waits for the end of a round of applying.
     copied: Option<StateHead>,
     sending: FuturesUnordered<BoxFuture<'static, ()>>,
@@ -455,27 +457,29 @@ impl MemberDriver {
                     let _ = reader.send(Ok(index));
                 }
             }
-            MemberEffect::Copy(from)
-                if self.copying.is_none()
-                    && self.copied.is_none()
-                    && !self.member.is_installing() =>
-            {
-                let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
-                let into = self.seat.copy + 1;
-                self.copying = begin(async move { exact.copy_state(&running, from, into).await });
-            }
+            MemberEffect::Copy(from) => self.begin_copy(from),
             MemberEffect::Forgotten => self.end = Some(MemberEnd::Forgotten),
-            MemberEffect::Confirmed { .. } | MemberEffect::Copy(_) => {}
+            MemberEffect::Confirmed { .. } => {}
         }
+    }
+
+    /// A copy from an earlier leader is given up: that one may be dead, and no longer keeps its log for this member.
+    fn begin_copy(&mut self, from: MemberId) {
+        let is_under_way = self.copying.is_some() && self.copied_from == Some(from);
+        if is_under_way || self.copied.is_some() || self.member.is_installing() {
+            return;
+        }
+        let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
+        let into = self.seat.copy + 1;
+        self.copied_from = Some(from);
+        self.copying = begin(async move { exact.copy_state(&running, from, into).await });
     }
 
     fn install(&mut self, copied: StateHead) {
         if self.member.install(copied) {
             self.running.tidy_at_ms.store(0, Ordering::Relaxed);
         } else {
-            let mut batch = Batch::new();
-            CopyKeys { copy: self.seat.copy + 1, ..self.keys() }.delete(&mut batch);
-            drop(self.exact.disk.queue(batch, Syncing::Later));
+            self.exact.discard(CopyKeys { copy: self.seat.copy + 1, ..self.keys() });
         }
     }
 

@@ -205,6 +205,10 @@ impl Exact {
             self.disk.commit(batch, Syncing::Always).await?;
             *seat = founder;
         }
+        let spare = self.state_copy(group.id, seat.copy + 1);
+        if spare.has_rows().await != Ok(false) {
+            self.discard(spare.keys);
+        }
         self.state_copy(group.id, seat.copy).log().await
     }
 

@@ -33,6 +33,9 @@ const LONGEST_ELECTION_TICKS: usize = 100;
 /// A group sleeps after this many ticks without work.
 const SLEEP_TICKS: usize = 15;
 
+/// A member has caught up if it is behind by this many ticks, or by up to twice as many.
+const CAUGHT_UP_TICKS: usize = 50;
+
 /// A leader takes no more commands while entries of this many bytes are not applied. A follower takes twice as many.
 const BACKLOG_BYTES: u64 = 32 << 20;
 
@@ -84,8 +87,9 @@ pub struct GroupMember {
     quiet_ticks: usize,
     /// How many ticks ago a leader was known.
     leaderless_ticks: usize,
-    /// What was committed at the last step of steering.
-    steered_at: u64,
+    /// What was committed at the last two marks, the earlier one first. A member that has that much has caught up.
+    marks: [u64; 2],
+    ticks: usize,
 }
 
 impl GroupMember {
@@ -121,7 +125,8 @@ impl GroupMember {
             is_asleep: false,
             quiet_ticks: 0,
             leaderless_ticks: 0,
-            steered_at: applied,
+            marks: [applied; 2],
+            ticks: 0,
         };
         member.pump(None);
         member
@@ -152,6 +157,11 @@ impl GroupMember {
         self.raw.raft.prs().get(id.0).map_or(0, |progress| progress.matched)
     }
 
+    /// Whether a leader has heard from a member lately.
+    fn is_active(&self, id: MemberId) -> bool {
+        id == self.id || self.raw.raft.prs().get(id.0).is_some_and(|it| it.recent_active)
+    }
+
     /// What there is to do since the last call.
     pub fn take_effects(&mut self) -> Vec<MemberEffect> {
         std::mem::take(&mut self.effects)
@@ -164,6 +174,10 @@ impl GroupMember {
         }
         self.raw.tick();
         self.quiet_ticks += 1;
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(CAUGHT_UP_TICKS) {
+            self.marks = [self.marks[1], self.raw.raft.raft_log.committed];
+        }
         self.leaderless_ticks = if self.leader().is_some() { 0 } else { self.leaderless_ticks + 1 };
         // Between two heartbeats, when the responses to the last one are there.
         let is_between = self.raw.raft.heartbeat_elapsed() == HEARTBEAT_TICKS / 2;
@@ -324,9 +338,8 @@ impl GroupMember {
     pub fn hand_over(&mut self) {
         let last = self.log().last().index;
         let others = self.log().state().members.voters.iter().filter(|id| **id != self.id);
-        let is_active = |id: u64| self.raw.raft.prs().get(id).is_some_and(|it| it.recent_active);
         let ready = others.filter(|id| self.matched(**id) == last);
-        let successor = ready.max_by_key(|id| is_active(id.0)).copied();
+        let successor = ready.max_by_key(|id| self.is_active(**id)).copied();
         if let Some(successor) = successor.filter(|_| self.leads().is_some()) {
             self.wake();
             self.raw.transfer_leader(successor.0);
@@ -342,8 +355,8 @@ impl GroupMember {
         if self.leads().is_none() || !is_free || !raft.commit_to_current_term() {
             return;
         }
-        let mark = std::mem::replace(&mut self.steered_at, raft.raft_log.committed);
-        let has_caught_up = |id: MemberId| self.matched(id) >= mark.max(1);
+        let has_caught_up =
+            |id: MemberId| self.is_active(id) && self.matched(id) >= self.marks[0].max(1);
         let members = &self.log().state().members;
         match wanted.next_step(members, self.id, applicants, has_caught_up) {
             None => {}

@@ -89,8 +89,10 @@ impl Episodes<'_> {
         let world = &self.stage.world;
         world.common.network.heal_all();
         world.common.network.set_climate(Weather::FAIR.link());
-        for machine in world.in_service() {
+        for machine in &world.machines {
             machine.set_disk_faults(|faults| *faults = DiskFaults::default());
+        }
+        for machine in world.in_service() {
             match machine.running() {
                 Some(running) => running.process.resume(),
                 None => self.stage.power_on(machine.number),
@@ -139,6 +141,8 @@ impl Episodes<'_> {
         sleep(ms(self.random.random_range(1..1_500))).await;
         self.calm();
         reading.await.expect("a client does not panic");
+        // A write that hangs does so to its end.
+        sleep(ms(if how == 3 { 3_000 } else { 0 })).await;
         Ok(())
     }
 

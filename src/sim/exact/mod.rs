@@ -112,6 +112,8 @@ async fn play(
         Episodes { stage, clients, random, next_spare: stage.world.scenario.nodes, generation: 0 };
     for number in 1..=EPISODES {
         sleep(Duration::from_millis(episodes.random.random_range(200..1_000))).await;
+        // A node that has just come back may have found only now that it needs a copy.
+        stage.settle(episodes.generation).await?;
         episodes.play(number == EPISODES).await?;
         stage.settle(episodes.generation).await?;
     }
