@@ -16,7 +16,7 @@ use crate::process::eventually;
 const KEYS: usize = 1_500;
 
 /// Some KiB that no compression makes smaller.
-fn value(key: usize, round: u64) -> Vec<u8> {
+pub fn value(key: usize, round: u64) -> Vec<u8> {
     let mut state = (round << 32 | key as u64) + 1;
     let mut next = || {
         // xorshift64 (Marsaglia, *Xorshift RNGs*, 2003).
@@ -88,7 +88,7 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
 }
 
 /// A data file with entries of this space.
-fn data_file_of(dir: &Path, space: Space) -> PathBuf {
+pub fn data_file_of(dir: &Path, space: Space) -> PathBuf {
     let options = rocksdb::Options::default();
     let families = rocksdb::DB::list_cf(&options, dir).expect("a store");
     let store = rocksdb::DB::open_cf_for_read_only(&options, dir, families, false);
@@ -117,7 +117,7 @@ async fn a_node_starts_although_an_index_is_damaged() {
 }
 
 /// Compiles the library that makes fsyncs wait.
-fn hanging_disk(folder: &Path) -> PathBuf {
+pub fn hanging_disk(folder: &Path) -> PathBuf {
     let library = folder.join("hanging_disk.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/hanging_disk.c");
     let compiled = Command::new("cc")

@@ -1,12 +1,15 @@
 //! Exact buckets on real processes and real disks. The simulator checks their history under faults.
 
+use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use starling::storage::Space;
 
 use crate::cluster::Cluster;
 use crate::copies::{put_back, save, start_all};
-use crate::http::{Answer, Request};
+use crate::disk_faults::{data_file_of, hanging_disk, value};
+use crate::http::{Answer, Request, ask};
 use crate::process::eventually;
 
 const BUCKET: &str = "/v1/buckets/stock";
@@ -35,10 +38,13 @@ fn statuses(answer: &Answer) -> Vec<u64> {
 }
 
 async fn with_stock(nodes: usize) -> Cluster {
-    let cluster = Cluster::start(nodes).await;
+    make_exact(Cluster::start(nodes).await).await
+}
+
+async fn make_exact(cluster: Cluster) -> Cluster {
     let made = cluster.ask(0, json_request("PUT", BUCKET, &json!({"exact": true}))).await;
     assert_eq!(made.expect(200).json()["exact"], true);
-    for i in 0..nodes {
+    for i in 0..cluster.nodes.len() {
         assert_eq!(cluster.ask(i, Request::get(BUCKET)).await.json()["exact"], true);
     }
     cluster
@@ -223,4 +229,99 @@ async fn the_bucket_survives_kills_an_older_folder_and_a_new_cluster() {
     start_all(&mut cluster, &["--new-cluster", "copy"]).await;
     wait_for_voters(&cluster, 1, &all).await;
     wait_for_value(&cluster, 1, "a", "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_hangs_holds_up_no_write() {
+    let mut cluster = Cluster::planned(3, "");
+    let library = hanging_disk(cluster.folder());
+    let hangs = [0, 1, 2].map(|i| cluster.folder().join(format!("hangs-{i}")));
+    (0..3).for_each(|i| {
+        cluster.launch_under(i, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs[i])])
+    });
+    cluster.wait_ready().await;
+    let cluster = make_exact(cluster).await;
+    wait_for_voters(&cluster, 0, &["node-1", "node-2", "node-3"]).await;
+    // Each node leads at some time, or hangs while another one does.
+    for (i, hangs) in hangs.iter().enumerate() {
+        fs::write(hangs, "").expect("written");
+        cluster
+            .ask((i + 1) % 3, Request::put(key("a?timeout=20s"), i.to_string()))
+            .await
+            .expect(204);
+        assert_eq!(cluster.ask((i + 2) % 3, Request::get(key("a"))).await.text(), i.to_string());
+        fs::remove_file(hangs).expect("there");
+    }
+}
+
+/// Writes values, stops the last node, damages a block in the middle of its copy, and starts it again.
+async fn damage_the_last_node(cluster: &mut Cluster, keys: usize) {
+    let last = cluster.nodes.len() - 1;
+    for name in 0..keys {
+        cluster.ask(0, Request::put(key(&name.to_string()), value(name, 0))).await.expect(204);
+    }
+    let written = key(&format!("{}?r=1", keys - 1));
+    eventually("it has all", WITHIN, || async {
+        cluster.ask(last, Request::get(&written)).await.status == 200
+    })
+    .await;
+    assert!(cluster.sigterm(last).await.success());
+    let file = data_file_of(&cluster.nodes[last].data_dir(), Space::Exact);
+    let mut bytes = fs::read(&file).expect("it is there");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&file, bytes).expect("written");
+    cluster.launch(last);
+    cluster.wait_ready().await;
+    eventually("the damage is noticed", WITHIN, || async {
+        drop(ask(cluster.http(last), &Request::get("/v1/keys/stock?r=1&limit=1000")).await);
+        cluster.nodes[last].log().contains("is_damaged=true")
+    })
+    .await;
+    cluster.wait_ready().await;
+}
+
+async fn count_values(cluster: &Cluster, through: usize, level: &str) -> Option<usize> {
+    let list = Request::get(format!("/v1/keys/stock?consistency={level}&limit=1000&timeout=500ms"));
+    let page = ask(cluster.http(through), &list).await.ok()?;
+    Some(page.json()["keys"].as_array()?.len())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_member_copies_the_bucket_again() {
+    let mut cluster = with_stock(3).await;
+    damage_the_last_node(&mut cluster, 60).await;
+    eventually("it is a voter again", WITHIN, || async {
+        let group = ask(cluster.http(0), &Request::get(BUCKET)).await.expect("it runs").json();
+        let members = group["group"]["members"].as_array().cloned().unwrap_or_default();
+        members.len() == 3
+            && members.iter().all(|member| member["up"] == true && member["role"] == "voter")
+    })
+    .await;
+    cluster.kill9(0);
+    cluster.kill9(1);
+    eventually("it has all values", WITHIN, || async {
+        count_values(&cluster, 2, "one").await == Some(60)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_copy_serves_after_damage_once_an_operator_accepts_the_loss() {
+    let mut cluster = with_stock(1).await;
+    damage_the_last_node(&mut cluster, 60).await;
+    eventually("the status says what to do", WITHIN, || async {
+        let status = ask(cluster.http(0), &Request::get("/v1/cluster")).await;
+        status.is_ok_and(|status| status.json()["verdict"]["code"] == "exact-bucket-lost")
+    })
+    .await;
+    assert_eq!(count_values(&cluster, 0, "quorum").await, None);
+    cluster
+        .ask(0, json_request("POST", "/v1/repair?accept_loss=true", &json!({})))
+        .await
+        .expect(202);
+    eventually("the rest is there", WITHIN, || async {
+        count_values(&cluster, 0, "quorum").await.is_some_and(|count| (40..60).contains(&count))
+    })
+    .await;
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::world::{World, address, id, path};
 use crate::node::cluster::upgrades::Obstacle;
-use crate::node::operation::{ChangeRequest, JoinRequest, TopologyError};
+use crate::node::operation::{BucketPatch, ChangeRequest, JoinRequest, Service, TopologyError};
 use crate::types::{FeatureLevel, Level, Release};
 
 const HOLD: Duration = Duration::from_secs(600);
@@ -35,6 +35,14 @@ async fn a_new_cluster_has_the_level_of_its_release_from_the_start() {
     for i in 1..=3 {
         assert_eq!(level(&world, i), Release::THIS.level);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_bucket_becomes_exact_while_a_node_can_go_back() {
+    let world = old(3).await;
+    let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
+    let refused = world.member(1).node.patch_bucket(path("b", "k").bucket, patch).await;
+    assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
 }
 
 #[tokio::test(start_paused = true)]
