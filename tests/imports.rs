@@ -51,7 +51,17 @@ const PARTS: [(&str, &[&str]); 14] = [
     ),
     (
         "changes",
-        &["below", "runtime", "layout", "replica", "peers", "reach", "coordinator", "operation"],
+        &[
+            "below",
+            "runtime",
+            "layout",
+            "replica",
+            "peers",
+            "reach",
+            "coordinator",
+            "exact",
+            "operation",
+        ],
     ),
     ("exact", &["below", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"]),
     ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),

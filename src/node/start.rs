@@ -179,7 +179,7 @@ impl Node {
         let cluster = Cluster::new(&below, &transfer, &exact);
         let coordinator = Arc::new(Coordinator::new(&below));
         let node = Arc::new(Self {
-            changes: Arc::new(Changes::new(&below, &coordinator)),
+            changes: Arc::new(Changes::new(&below, &coordinator, &exact)),
             coordinator,
             handoff: Arc::new(Handoff::new(&below)),
             overview: Overview::new(&below, &repair, &transfer, &cluster.topology, &exact),

@@ -30,6 +30,21 @@ pub async fn switch(cluster: &Cluster, bucket: &str, is_on: bool) {
     }
 }
 
+/// Three nodes on which bucket `b` is exact.
+async fn with_exact_bucket() -> Cluster {
+    let cluster = Cluster::start(3).await;
+    let put = Request::put("/v1/buckets/b", r#"{"exact": true}"#);
+    cluster.ask(0, put.header("Content-Type", "application/json")).await.expect(200);
+    for i in 0..3 {
+        let has_group = || async {
+            cluster.ask(i, Request::get("/v1/buckets/b")).await.json()["group"]["leader"]
+                .is_string()
+        };
+        eventually("the group has a leader", WITHIN, has_group).await;
+    }
+    cluster
+}
+
 async fn put(cluster: &Cluster, key: &str, value: &str) {
     cluster.ask(0, Request::put(format!("/v1/kv/b/{key}"), value)).await.expect(204);
 }
@@ -135,7 +150,15 @@ impl Events {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_gets_writes_deletions_and_expiries_through_any_node() {
-    let cluster = Cluster::start(3).await;
+    follow_all_kinds_of_changes(Cluster::start(3).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_of_an_exact_bucket_gets_the_same() {
+    follow_all_kinds_of_changes(with_exact_bucket().await).await;
+}
+
+async fn follow_all_kinds_of_changes(cluster: Cluster) {
     put(&cluster, "old", "1").await;
     cluster.ask(0, Request::put("/v1/kv/b/brief?ttl=3s", "1")).await.expect(204);
     switch(&cluster, "b", true).await;
@@ -226,7 +249,47 @@ async fn a_stream_outlasts_silence_ends_with_its_node_and_goes_on_elsewhere() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_waits_for_a_value_for_another_one_and_for_its_end() {
-    let cluster = Cluster::start(3).await;
+    wait_for_all_kinds_of_changes(Cluster::start(3).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_waits_in_an_exact_bucket_too() {
+    wait_for_all_kinds_of_changes(with_exact_bucket().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_of_an_exact_bucket_has_the_order_of_the_log_and_outlasts_the_leader() {
+    let mut cluster = with_exact_bucket().await;
+    switch(&cluster, "b", true).await;
+    put(&cluster, "before", "1").await;
+    let group = cluster.ask(0, Request::get("/v1/buckets/b")).await.json()["group"].take();
+    let number = text(&group["leader"]).trim_start_matches("node-").parse::<usize>();
+    let leader = number.expect("a node's number") - 1;
+    let other = (leader + 1) % 3;
+    let mut events = Events::open(cluster.http(other), Request::get("/v1/changes/b?limit=2")).await;
+    assert_eq!(events.page().await["changes"], json!([]));
+    cluster.kill9(leader);
+    let keys = ["e", "b", "d", "a", "c"];
+    let operations =
+        keys.map(|key| json!({"method": "PUT", "bucket": "b", "key": key, "text": "1"}));
+    let batch = json!({"atomic": true, "operations": operations}).to_string();
+    eventually("the batch is done", WITHIN, || async {
+        let post = Request::new("POST", "/v1/batch").header("Content-Type", "application/json");
+        let post = post.header("Idempotency-Key", "five").body(batch.clone());
+        cluster.ask(other, post).await.status == 200
+    })
+    .await;
+    let mut told = Vec::new();
+    while told.len() < keys.len() {
+        let page = events.page().await;
+        let changes = page["changes"].as_array().expect("changes");
+        assert!(changes.len() <= 2 && page["reset"] == false, "{page}");
+        told.extend(changes.iter().map(|change| text(&change["key"]).to_owned()));
+    }
+    assert_eq!(told, keys);
+}
+
+async fn wait_for_all_kinds_of_changes(cluster: Cluster) {
     let waiting = |wait: &str, known: Option<&Answer>| {
         let request = Request::get(format!("/v1/kv/b/k?wait={wait}"));
         let etag = known.and_then(|known| known.header("ETag"));

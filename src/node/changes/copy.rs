@@ -3,21 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::lists::Asking;
-use crate::node::operation::{
-    Follow, FollowError, KeyChange, List, ListError, ListedKey, Selection, Terms,
-};
+use crate::node::operation::{Follow, FollowError, KeyChange, List, ListError, ListedKey};
 use crate::node::runtime::instruments::PlantedBug;
 use crate::peer::messages::ChangesAsk;
 use crate::protocol::causality::{Shown, Version};
 use crate::protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
-use crate::types::{Level, Order};
 
 impl Asking<'_> {
     /// The stamps after which a new reader gets changes.
     pub async fn present_stamps(&self) -> Result<Stamps, FollowError> {
+        if self.is_exact() {
+            return Ok(Stamps::at_revision(self.revision().await?));
+        }
         let lists = self.lists(|_| ChangesAsk::Begin(self.bucket.clone())).await;
         if !(Coverage { partitions: &self.partitions, lists: &lists }).has_majority(|_| true) {
             return Err(FollowError::NoMajority);
@@ -31,31 +29,25 @@ impl Asking<'_> {
         follow: &Follow,
         position: &mut FeedPosition,
     ) -> Result<Option<Vec<Arc<KeyChange>>>, FollowError> {
-        let Follow { bucket, prefix, limit, with_values, request_id, .. } = follow.clone();
-        let selection =
-            Selection { bucket, prefix, start: Bytes::new(), end: None, order: Order::Ascending };
+        let Follow { prefix, limit, with_values, request_id, .. } = follow.clone();
         let cursor = match &position.phase {
             FeedPhase::Copying(cursor) => Some(cursor.clone()),
             FeedPhase::CaughtUp | FeedPhase::Behind => None,
         };
-        let terms = Terms {
-            level: Some(Level::Quorum),
-            sloppy: Some(false),
-            deadline: self.terms.deadline,
-            request_id,
+        let list = List { cursor, ..self.list_of(prefix, limit, with_values, Some(request_id)) };
+        let listed = match self.is_exact() {
+            true => self.changes.exact.list(list).await,
+            false => self.changes.coordinator.list(list).await,
         };
-        let page = match self
-            .changes
-            .coordinator
-            .list(List { selection, limit, with_values, cursor, terms })
-            .await
-        {
+        let page = match listed {
             Ok(page) => page,
             Err(ListError::Operation(error)) => return Err(error.into()),
             Err(ListError::OldNodes) => return Err(FollowError::LevelTooLow),
             Err(ListError::Cursor(_) | ListError::Unsorted) => return Ok(None),
         };
-        self.go_back_before_marks(&page.keys, &mut position.stamps).await?;
+        if !self.is_exact() {
+            self.go_back_before_marks(&page.keys, &mut position.stamps).await?;
+        }
         if self.has(PlantedBug::StampsTakenAfterCopy) {
             position.stamps = self.present_stamps().await?;
         }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::lists::{Asking, holders_of};
+use super::log::LogRound;
 use super::round::{FinishedRound, RoundPlan};
 use super::{Changes, origin_of};
 use crate::node::layout::{Layout, Peer};
@@ -58,10 +59,18 @@ pub(super) struct RoundAsk {
     pub stamps: Stamps,
     pub prefix: Bytes,
     pub most_keys: usize,
+    pub with_values: bool,
     pub deadline: Instant,
 }
 
-type RoundOutcome = Result<Arc<FinishedRound>, FollowError>;
+/// What the readers of a round get.
+#[derive(Clone)]
+pub(super) enum SharedRound {
+    Lists(Arc<FinishedRound>),
+    Log(Arc<LogRound>),
+}
+
+type RoundOutcome = Result<SharedRound, FollowError>;
 
 type Waiting = (RoundAsk, oneshot::Sender<RoundOutcome>);
 
@@ -167,7 +176,8 @@ impl Hub {
         });
         let layout = changes.layout.get().expect("only a serving node has readers");
         let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
-        let disks: Vec<DiskId> = up.map(|peer| peer.incarnation.into()).collect();
+        let disks: Vec<DiskId> =
+            up.map(|peer| peer.incarnation.into()).chain([DiskId::LOG]).collect();
         let mut groups: Vec<Vec<Waiting>> = Vec::new();
         for reader in all {
             let is_near = |group: &&mut Vec<Waiting>| {
@@ -188,14 +198,19 @@ impl Hub {
         let (first, _) = &group[0];
         let most_keys = if group.len() == 1 { first.most_keys } else { MOST_KEYS };
         let prefixes = group.iter().map(|(ask, _)| ask.prefix.clone()).collect();
-        let mut plan = RoundPlan { after: first.stamps.clone(), prefixes, most_keys };
+        let with_values = group.iter().any(|(ask, _)| ask.with_values);
+        let mut plan = RoundPlan { after: first.stamps.clone(), prefixes, most_keys, with_values };
         group.iter().for_each(|(ask, _)| plan.after.lower_to(&ask.stamps));
         let deadline = group.iter().map(|(ask, _)| ask.deadline).max().unwrap_or(first.deadline);
         let round = async {
             let news = *self.news.borrow();
             let layout = changes.layout.serving()?;
+            let asking = self.asking(changes, &layout, deadline);
+            if asking.is_exact() {
+                return Ok(SharedRound::Log(Arc::new(asking.log_round(&plan, news).await?)));
+            }
             let origin = origin_of(&layout, &self.bucket)?;
-            Ok(Arc::new(self.asking(changes, &layout, deadline).round(&plan, origin, news).await))
+            Ok(SharedRound::Lists(Arc::new(asking.round(&plan, origin, news).await)))
         };
         let mut outcome: RoundOutcome = round.await;
         if changes.runtime.instruments.has(PlantedBug::EarlierReadReused) {
@@ -220,16 +235,36 @@ impl Hub {
     async fn listen(&self, changes: &Changes) {
         loop {
             let layout = changes.layout.get().expect("only a serving node has readers");
-            let calls =
-                join_all(layout.peers.iter().map(|peer| self.listen_to(changes, &layout, peer)));
+            let calls = async {
+                if layout.state.features.exact(&self.bucket).is_some() {
+                    return self.listen_to_group(changes, &layout).await;
+                }
+                join_all(layout.peers.iter().map(|peer| self.listen_to(changes, &layout, peer)))
+                    .await;
+            };
             tokio::select! {
                 biased;
                 () = changes.layout.present.wait_for(|present| *present != Some(layout.stamp)) => {}
-                _ = calls => {}
+                () = calls => {}
             }
             self.announce();
             // The layout is set a moment before its stamp.
             sleep(SETTLE).await;
+        }
+    }
+
+    async fn listen_to_group(&self, changes: &Changes, layout: &Layout) {
+        let mut heard = None;
+        loop {
+            let deadline = Instant::now() + LONGEST_CALL;
+            let reached = self.asking(changes, layout, deadline).revision().await.ok();
+            if std::mem::replace(&mut heard, reached) != reached {
+                self.announce();
+            }
+            sleep(if reached.is_some() { APART } else { CALL_AGAIN }).await;
+            if let Some(revision) = reached {
+                changes.exact.wait_for_change(&self.bucket, revision, deadline).await;
+            }
         }
     }
 

@@ -1,18 +1,24 @@
 //! Waits for one key, with a call open at each of its live replicas.
 //!
 //! A call names the versions that its replica had, so a change between the read and the call is not missed.
+//! In an exact bucket, the wait follows the bucket's changes instead, and so shares the rounds of its readers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use super::Changes;
+use super::hub::MOST_KEYS;
+use super::reader::FeedReader;
 use crate::node::layout::{Layout, ReplicaSet};
-use crate::node::operation::{BoxFuture, EtagSet, KeyWatch, Patience};
+use crate::node::operation::{
+    BoxFuture, EtagSet, Follow, FollowError, Follower, KeyWatch, Patience, Since,
+};
 use crate::node::peers::calls::CallTerms;
 use crate::node::replica::feed::ANSWER_MARGIN;
 use crate::node::runtime::instruments::PlantedBug;
@@ -27,6 +33,9 @@ const CALL_AGAIN: Duration = Duration::from_millis(500);
 /// How long the read may take that includes a certain replica.
 const READ_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// How long a round in an exact bucket may take. The key is read again after one that has failed.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// See the module's head.
 pub(super) struct KeyWait {
     changes: Arc<Changes>,
@@ -35,12 +44,22 @@ pub(super) struct KeyWait {
     reported: BTreeMap<DiskId, u128>,
     /// The replica whose report has caused the last read.
     reporter: Option<DiskId>,
+    /// In an exact bucket: it has begun before the last read.
+    reader: Option<FeedReader>,
 }
 
 impl KeyWatch for KeyWait {
     fn changed<'a>(&'a mut self, shown: EtagSet, patience: &'a Patience) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Ok(layout) = self.changes.layout.serving() else { return };
+            if layout.state.features.exact(&self.path.bucket).is_some() {
+                tokio::select! {
+                    biased;
+                    () = patience.end() => {}
+                    () = self.follow_log(patience) => {}
+                }
+                return;
+            }
             let set = layout.replica_set(&self.path);
             if let Some(disk) = self.reporter.take().filter(|disk| self.reported[disk] != shown.0) {
                 return self.read_with(&layout, &set, disk).await;
@@ -68,7 +87,48 @@ impl KeyWatch for KeyWait {
 
 impl KeyWait {
     pub fn new(changes: &Arc<Changes>, path: KeyPath) -> Self {
-        Self { changes: Arc::clone(changes), path, reported: BTreeMap::new(), reporter: None }
+        Self {
+            changes: Arc::clone(changes),
+            path,
+            reported: BTreeMap::new(),
+            reporter: None,
+            reader: None,
+        }
+    }
+
+    /// Resolves when the key has changed, or when a new reader has begun: the key may have changed before that.
+    async fn follow_log(&mut self, patience: &Patience) {
+        let Some(mut reader) = self.reader.take() else {
+            self.reader = self.new_reader(patience).await.ok();
+            if self.reader.is_none() {
+                sleep(CALL_AGAIN).await;
+            }
+            return;
+        };
+        while let Ok(page) = reader.next(patience).await
+            && !page.reset
+            && !patience.is_over()
+        {
+            if page.changes.iter().any(|change| *change.key() == self.path.key) {
+                self.reader = Some(reader);
+                return;
+            }
+        }
+    }
+
+    async fn new_reader(&self, patience: &Patience) -> Result<FeedReader, FollowError> {
+        let follow = Follow {
+            bucket: self.path.bucket.clone(),
+            prefix: Bytes::copy_from_slice(self.path.key.as_bytes()),
+            since: Since::Now,
+            limit: MOST_KEYS,
+            with_values: false,
+            timeout: ROUND_TIMEOUT,
+            request_id: self.changes.new_request_id(),
+        };
+        let mut reader = FeedReader::new(&self.changes, follow)?.for_key();
+        reader.next(&Patience { until: Instant::now(), ..patience.clone() }).await?;
+        Ok(reader)
     }
 
     /// Resolves when a replica has other versions than it had.

@@ -9,11 +9,13 @@
 //! ```
 //!
 //! The lists themselves belong to the replica (`replica/feed/`), and the decisions are in `protocol/changes/`.
+//! The rounds of an exact bucket ask its group instead (`log`).
 
 mod copy;
 mod hub;
 mod key;
 mod lists;
+mod log;
 mod planted;
 mod reader;
 mod round;
@@ -26,12 +28,13 @@ use self::key::KeyWait;
 use self::reader::FeedReader;
 use crate::node::below::Below;
 use crate::node::coordinator::Coordinator;
+use crate::node::exact::Exact;
 use crate::node::layout::{CurrentLayout, Layout};
 use crate::node::operation::{Follow, FollowError, Follower, KeyWatch};
 use crate::node::peers::Peers;
 use crate::node::runtime::Runtime;
 use crate::protocol::changes::FeedOrigin;
-use crate::types::{Bucket, CHANGES_SINCE, KeyPath};
+use crate::types::{Bucket, CHANGES_SINCE, KeyPath, RequestId};
 
 /// See the module's head.
 pub struct Changes {
@@ -39,17 +42,19 @@ pub struct Changes {
     layout: Arc<CurrentLayout>,
     peers: Arc<Peers>,
     coordinator: Arc<Coordinator>,
+    exact: Arc<Exact>,
     hubs: Mutex<BTreeMap<Bucket, Arc<Hub>>>,
 }
 
 impl Changes {
-    pub fn new(below: &Below, coordinator: &Arc<Coordinator>) -> Self {
+    pub fn new(below: &Below, coordinator: &Arc<Coordinator>, exact: &Arc<Exact>) -> Self {
         let Below { runtime, layout, peers, .. } = below.clone();
         Self {
             runtime,
             layout,
             peers,
             coordinator: Arc::clone(coordinator),
+            exact: Arc::clone(exact),
             hubs: Mutex::default(),
         }
     }
@@ -72,6 +77,10 @@ impl Changes {
         Arc::clone(hubs.entry(bucket.clone()).or_insert_with(|| Hub::start(self, bucket.clone())))
     }
 
+    fn new_request_id(&self) -> RequestId {
+        RequestId::from_random(self.runtime.random.u128())
+    }
+
     fn hubs(&self) -> MutexGuard<'_, BTreeMap<Bucket, Arc<Hub>>> {
         self.hubs.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,5 +92,6 @@ fn refuse_low_level(layout: &Layout) -> Result<(), FollowError> {
 
 fn origin_of(layout: &Layout, bucket: &Bucket) -> Result<FeedOrigin, FollowError> {
     refuse_low_level(layout)?;
-    FeedOrigin::of(&layout.state, bucket).ok_or_else(|| FollowError::Off(bucket.clone()))
+    layout.state.features.feed(bucket).ok_or_else(|| FollowError::Off(bucket.clone()))?;
+    Ok(FeedOrigin::of(&layout.state, bucket))
 }

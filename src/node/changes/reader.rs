@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::hub::{Hub, MOST_KEYS, RoundAsk};
-use super::round::FinishedRound;
+use super::hub::{Hub, MOST_KEYS, RoundAsk, SharedRound};
+use super::log::{LogPage, LogRound};
 use super::{Changes, origin_of};
 use crate::node::layout::Layout;
 use crate::node::operation::{
     BoxFuture, ChangesPage, Follow, FollowError, Follower, KeyChange, Patience, Since,
 };
-use crate::protocol::changes::{DiskId, FeedPhase, FeedPosition};
+use crate::protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps};
 
 /// How soon a round is made again that could not read all lists.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
@@ -56,9 +56,11 @@ pub(super) struct FeedReader {
     standpoint: Standpoint,
     resume: Resume,
     /// A round that has more for this reader than the last page took.
-    rest: Option<Arc<FinishedRound>>,
+    rest: Option<SharedRound>,
     /// Whether the request has had a page. A stream takes larger rounds from then on.
     is_stream: bool,
+    /// It serves a wait for a key in an exact bucket, which needs no `changes`.
+    is_for_key: bool,
 }
 
 impl Follower for FeedReader {
@@ -104,7 +106,12 @@ impl FeedReader {
             resume: Resume::AtOnce,
             rest: None,
             is_stream: false,
+            is_for_key: false,
         })
+    }
+
+    pub fn for_key(self) -> Self {
+        Self { is_for_key: true, ..self }
     }
 
     fn page(
@@ -152,8 +159,11 @@ impl FeedReader {
         layout: &Layout,
         deadline: Instant,
     ) -> Result<Option<Stride>, FollowError> {
-        let origin = origin_of(layout, &self.follow.bucket)?;
         let asking = self.hub.asking(&self.changes, layout, deadline);
+        let origin = match self.is_for_key && asking.is_exact() {
+            true => FeedOrigin::of(&layout.state, &self.follow.bucket),
+            false => origin_of(layout, &self.follow.bucket)?,
+        };
         let (mut position, reset) = match &self.standpoint {
             Standpoint::At(position) if position.origin == origin => (position.clone(), false),
             other => {
@@ -193,19 +203,24 @@ impl FeedReader {
         deadline: Instant,
     ) -> Result<Option<Stride>, FollowError> {
         let Follow { prefix, limit, .. } = &self.follow;
-        let finished = match self.rest.take() {
-            Some(finished) => finished,
+        let shared = match self.rest.take() {
+            Some(shared) => shared,
             None => {
                 let most_keys = if self.is_stream { MOST_KEYS } else { *limit };
                 let ask = RoundAsk {
                     stamps: position.stamps.clone(),
                     prefix: prefix.clone(),
                     most_keys,
+                    with_values: self.follow.with_values,
                     deadline,
                 };
                 let round = timeout_at(deadline + REPORT_MARGIN, self.hub.round(ask)).await;
                 round.ok().flatten().ok_or(FollowError::NoMajority)??
             }
+        };
+        let finished = match shared {
+            SharedRound::Lists(finished) => finished,
+            SharedRound::Log(round) => return Ok(self.stride_in_log(round, &position)),
         };
         let page = finished.round.page(&position.stamps, prefix, *limit);
         let Some(mut page) = page.filter(|_| finished.origin == position.origin) else {
@@ -230,9 +245,25 @@ impl FeedReader {
             () => Resume::OnNews(finished.news),
         };
         let is_due = phase != position.phase && !page.has_more;
-        self.rest = page.is_full.then_some(finished);
+        self.rest = page.is_full.then_some(SharedRound::Lists(finished));
         let position = FeedPosition { origin: position.origin, stamps: page.stamps, phase };
         Ok(Some(Stride { position, changes, reset: false, is_due, resume }))
+    }
+
+    /// `None` if the position is lost.
+    fn stride_in_log(&mut self, round: Arc<LogRound>, from: &FeedPosition) -> Option<Stride> {
+        let page = round.page(from.stamps.revision(), &self.follow.prefix, self.follow.limit);
+        let LogPage { changes, read_to, has_more, is_full } =
+            page.filter(|_| round.origin == from.origin)?;
+        let (phase, resume) = match has_more {
+            true => (FeedPhase::Behind, Resume::AtOnce),
+            false => (FeedPhase::CaughtUp, Resume::OnNews(round.news)),
+        };
+        self.rest = is_full.then_some(SharedRound::Log(round));
+        let is_due = phase != from.phase && !has_more;
+        let position =
+            FeedPosition { origin: from.origin, stamps: Stamps::at_revision(read_to), phase };
+        Some(Stride { position, changes, reset: false, is_due, resume })
     }
 }
 

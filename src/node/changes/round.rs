@@ -35,11 +35,13 @@ pub(super) struct RoundPlan {
     pub prefixes: BTreeSet<Bytes>,
     /// How many keys are read at most.
     pub most_keys: usize,
+    /// Whether one of them wants the values' bodies.
+    pub with_values: bool,
 }
 
 impl RoundPlan {
     /// What all prefixes begin with.
-    fn common_prefix(&self) -> Bytes {
+    pub fn common_prefix(&self) -> Bytes {
         let (Some(first), Some(last)) = (self.prefixes.first(), self.prefixes.last()) else {
             return Bytes::new();
         };

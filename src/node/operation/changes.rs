@@ -76,6 +76,16 @@ pub enum KeyChange {
     },
 }
 
+impl KeyChange {
+    /// Which key has changed.
+    pub fn key(&self) -> &Key {
+        match self {
+            Self::Written(listed) => &listed.key,
+            Self::Deleted { key, .. } => key,
+        }
+    }
+}
+
 /// A page of changes.
 #[derive(Clone, Debug)]
 pub struct ChangesPage {

@@ -40,23 +40,29 @@ pub struct FeedId(pub [u8; 8]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskId([u8; 8]);
 
+impl DiskId {
+    /// Stands for the log of an exact bucket, which is the same on all disks.
+    pub const LOG: Self = Self([0; 8]);
+}
+
 impl From<DataIncarnation> for DiskId {
     fn from(incarnation: DataIncarnation) -> Self {
         Self(xxh3_64(&incarnation.get().to_be_bytes()).to_be_bytes())
     }
 }
 
-/// Names the history that stamps belong to: a cluster, its forced recoveries and a [`FeedId`]. A position of another
-/// origin leads to a reset.
+/// Names the history that stamps belong to: a cluster, its forced recoveries, a [`FeedId`], and the group of an exact
+/// bucket. A position of another origin leads to a reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedOrigin([u8; 8]);
 
 impl FeedOrigin {
-    /// The origin of a bucket's positions; `None` if `changes` is off.
-    pub fn of(state: &ClusterState, bucket: &Bucket) -> Option<Self> {
-        let named = (state.cluster, state.recovery, state.features.feed(bucket)?);
+    /// The origin of a bucket's positions.
+    pub fn of(state: &ClusterState, bucket: &Bucket) -> Self {
+        let group = state.features.exact(bucket).map(|group| (group.id, group.generation));
+        let named = (state.cluster, state.recovery, state.features.feed(bucket), group);
         let bytes = postcard::to_stdvec(&named).expect("plain data always encodes");
-        Some(Self(xxh3_64(&bytes).to_be_bytes()))
+        Self(xxh3_64(&bytes).to_be_bytes())
     }
 }
 
@@ -65,6 +71,16 @@ impl FeedOrigin {
 pub struct Stamps(pub BTreeMap<DiskId, ChangeStamp>);
 
 impl Stamps {
+    /// The position in an exact bucket after a revision.
+    pub fn at_revision(revision: u64) -> Self {
+        Self(BTreeMap::from([(DiskId::LOG, ChangeStamp { start: 0, count: revision })]))
+    }
+
+    /// The revision up to which the list of an exact bucket was read.
+    pub fn revision(&self) -> u64 {
+        self.of(DiskId::LOG).count
+    }
+
     /// A disk that is not named is read from its first entry.
     pub fn of(&self, disk: DiskId) -> ChangeStamp {
         self.0.get(&disk).copied().unwrap_or_default()

@@ -1,0 +1,107 @@
+//! The changes of an exact bucket. It has one list, in the order of its log, and a revision is a stamp in that list.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::lists::Asking;
+use super::round::RoundPlan;
+use crate::node::operation::{
+    ExactChanges, FollowError, KeyChange, List, ListedKey, Selection, Terms,
+};
+use crate::protocol::causality::Shown;
+use crate::protocol::changes::FeedOrigin;
+use crate::types::{Level, Order, RequestId};
+
+/// A round in an exact bucket that has ended.
+pub(super) struct LogRound {
+    pub origin: FeedOrigin,
+    /// The count of the hub's news before the round began.
+    pub news: u64,
+    /// Each with its revision, in their order.
+    changes: Vec<(u64, Arc<KeyChange>)>,
+    read_to: u64,
+    has_more: bool,
+    complete_after: u64,
+}
+
+/// One reader's part of a [`LogRound`].
+pub(super) struct LogPage {
+    pub changes: Vec<Arc<KeyChange>>,
+    /// The reader's next position.
+    pub read_to: u64,
+    pub has_more: bool,
+    /// The round has another page for this reader.
+    pub is_full: bool,
+}
+
+impl LogRound {
+    /// The changes after a revision. `None` if deletions after it have left the list.
+    pub fn page(&self, after: u64, prefix: &[u8], limit: usize) -> Option<LogPage> {
+        if after < self.complete_after {
+            return None;
+        }
+        let mut news = self.changes.iter().filter(|(revision, change)| {
+            *revision > after && change.key().as_bytes().starts_with(prefix)
+        });
+        let changes = news.by_ref().take(limit).map(|(_, change)| Arc::clone(change)).collect();
+        // A key that has changed while the list was read has a revision after `read_to`.
+        let left_out = news.next().map(|(revision, _)| *revision);
+        let read_to = left_out.map_or(self.read_to, |revision| self.read_to.min(revision - 1));
+        let has_more = self.has_more || left_out.is_some();
+        let is_full = left_out.is_some_and(|revision| revision <= self.read_to);
+        Some(LogPage { changes, read_to: read_to.max(after), has_more, is_full })
+    }
+}
+
+impl Asking<'_> {
+    pub fn is_exact(&self) -> bool {
+        self.layout.state.features.exact(self.bucket).is_some()
+    }
+
+    /// The revision of the bucket's last write.
+    pub async fn revision(&self) -> Result<u64, FollowError> {
+        let list = self.list_of(Bytes::new(), 0, false, None);
+        Ok(self.changes.exact.changes(&list, u64::MAX - 1).await?.revision)
+    }
+
+    pub async fn log_round(&self, plan: &RoundPlan, news: u64) -> Result<LogRound, FollowError> {
+        let list = self.list_of(plan.common_prefix(), plan.most_keys, plan.with_values, None);
+        let ExactChanges { keys, has_more, read_to, complete_after, .. } =
+            self.changes.exact.changes(&list, plan.after.revision()).await?;
+        // The group that has answered may be a later one than the layout names.
+        let origin = FeedOrigin::of(&self.changes.layout.serving()?.state, self.bucket);
+        self.changes.runtime.metrics.changed_keys_read(keys.len() as u64);
+        let mut changes: Vec<_> = keys.into_iter().map(change_of).collect();
+        changes.sort_by_key(|(revision, _)| *revision);
+        Ok(LogRound { origin, news, changes, read_to, has_more, complete_after })
+    }
+
+    /// The first page of the bucket's keys with a prefix, at quorum.
+    pub fn list_of(
+        &self,
+        prefix: Bytes,
+        limit: usize,
+        with_values: bool,
+        request_id: Option<RequestId>,
+    ) -> List {
+        let (bucket, start) = (self.bucket.clone(), Bytes::new());
+        let selection = Selection { bucket, prefix, start, end: None, order: Order::Ascending };
+        let terms = Terms {
+            level: Some(Level::Quorum),
+            sloppy: Some(false),
+            deadline: self.terms.deadline,
+            request_id: request_id.unwrap_or_else(|| self.changes.new_request_id()),
+        };
+        List { selection, limit, with_values, cursor: None, terms }
+    }
+}
+
+fn change_of(listed: ListedKey) -> (u64, Arc<KeyChange>) {
+    let revision = listed.revision.unwrap_or_default();
+    let change = match listed.shown {
+        Shown::Nothing { .. } => KeyChange::Deleted { key: listed.key, context: listed.context },
+        _ => KeyChange::Written(Box::new(listed)),
+    };
+    (revision, Arc::new(change))
+}
