@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use crate::types::{Bucket, NodeId};
 
 /// The most bytes of a file that one response has.
 pub const PIECE_BYTES: u64 = 4 << 20;
@@ -28,6 +28,8 @@ pub struct HoldView {
 pub struct CheckpointView {
     /// The replicas in it, for each number of replicas that is in use.
     pub tables: Vec<SavedTable>,
+    /// All exact buckets of the cluster.
+    pub groups: Vec<SavedGroup>,
     /// Its files; null while the node computes their hashes.
     pub manifest: Option<Manifest>,
 }
@@ -42,6 +44,30 @@ pub struct SavedTable {
     pub replicas: u8,
     /// The partitions of which the node has a complete replica.
     pub complete: Vec<u32>,
+}
+
+/// An exact bucket in a checkpoint.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SavedGroup {
+    /// Which bucket.
+    pub bucket: Bucket,
+    /// The id of its group.
+    pub id: String,
+    /// Null unless the node is a member with a complete copy.
+    pub member: Option<SavedMember>,
+}
+
+/// A member's copy of an exact bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct SavedMember {
+    /// The member's id.
+    pub id: String,
+    /// The generation of the group, and the term and index of the log's last entry. A greater one is later.
+    pub position: Vec<u64>,
+    /// The ids of the voters. There are several sets while the members change.
+    pub voters: Vec<Vec<String>>,
 }
 
 /// The files of a checkpoint, as a Merkle tree with BLAKE3.

@@ -4,8 +4,20 @@ use std::collections::BTreeMap;
 
 use crate::api::checkpoints::{HoldView, SavedTable};
 use crate::node::Node;
+use crate::protocol::exact::MemberId;
 use crate::protocol::operation::OperationError;
-use crate::types::{BackupId, ReplicationFactor, VnodeId};
+use crate::types::{BackupId, Bucket, GroupId, ReplicationFactor, VnodeId};
+
+/// A node's part in an exact bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExactMembership {
+    /// Which bucket.
+    pub bucket: Bucket,
+    /// Its group.
+    pub group: GroupId,
+    /// `None` unless the node is a member with a complete copy.
+    pub member: Option<MemberId>,
+}
 
 impl Node {
     /// Stops purges, and keeps delivered hints and moved vnodes, for a minute or until [`Node::end_hold`].
@@ -60,5 +72,19 @@ impl Node {
             Some(SavedTable { n: n.get(), replicas: replicas as u8, complete })
         });
         Ok(tables.collect())
+    }
+
+    /// All exact buckets, each with its group, and with this node's member if that has a complete copy.
+    ///
+    /// # Errors
+    /// The node does not serve.
+    pub fn complete_members(&self) -> Result<Vec<ExactMembership>, OperationError> {
+        let layout = self.layout.serving()?;
+        let all = layout.state.features.exact_buckets().map(|(bucket, group)| ExactMembership {
+            bucket: bucket.clone(),
+            group: group.id,
+            member: self.exact.complete_member(&layout, bucket),
+        });
+        Ok(all.collect())
     }
 }

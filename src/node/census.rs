@@ -21,6 +21,9 @@ use crate::types::{Bucket, NodeId, ReplicationFactor, VnodeId};
 /// How long a node may count.
 const COUNT_WITHIN: Duration = Duration::from_secs(30);
 
+/// How many groups of exact buckets are asked at once.
+const GROUPS_AT_ONCE: usize = 32;
+
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 256 << 10 };
 
 /// When a node has counted this much of a bucket, it only looks which other vnodes have the bucket, and estimates.
@@ -81,10 +84,33 @@ impl Node {
                 }
             }
         }
+        all.extend(self.count_exact(&layout).await?);
         let view = |(bucket, BucketCount { keys, bytes, is_estimated })| {
             (bucket, BucketContents { keys, bytes, estimated: is_estimated })
         };
         Ok(all.into_iter().map(view).collect())
+    }
+
+    /// The members of an exact bucket keep count of its keys.
+    async fn count_exact(
+        &self,
+        layout: &Layout,
+    ) -> Result<Vec<(Bucket, BucketCount)>, OperationError> {
+        let exact: Vec<Bucket> =
+            layout.state.features.exact_buckets().map(|(it, _)| it.clone()).collect();
+        let mut counts = Vec::new();
+        for buckets in exact.chunks(GROUPS_AT_ONCE) {
+            let groups = join_all(buckets.iter().map(|bucket| self.exact.group_view(bucket))).await;
+            for (bucket, group) in buckets.iter().zip(groups) {
+                let silent =
+                    || format!("no member of the exact bucket {bucket} responds; try again later");
+                let group = group.ok_or_else(|| OperationError::NotReady(silent()))?;
+                let count =
+                    BucketCount { keys: group.keys, bytes: group.bytes, is_estimated: false };
+                counts.push((bucket.clone(), count));
+            }
+        }
+        Ok(counts)
     }
 
     /// Counts the keys in some of this node's vnodes.

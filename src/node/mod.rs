@@ -52,6 +52,7 @@ pub mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use backup::ExactMembership;
 pub use cluster::{Duplicate, StartError};
 pub use disk::directory::DirectoryError;
 pub use exact::{ExactStoreError, StoredBucket};

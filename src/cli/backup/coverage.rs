@@ -2,13 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use super::documents::BackupPlan;
+use super::documents::{BackupPlan, GroupCopies};
 
 /// How many partitions a message names.
 const NAMED: usize = 20;
 
-/// Describes the partitions with too few replicas in the backup. Empty if there are none.
+/// Describes the partitions and exact buckets with too few copies in the backup. Empty if there are none.
 pub(super) fn gaps(plan: &BackupPlan) -> Vec<String> {
+    [of_partitions(plan), of_exact_buckets(plan)].concat()
+}
+
+/// Describes the exact buckets of which the backup lacks a majority.
+pub(super) fn of_exact_buckets(plan: &BackupPlan) -> Vec<String> {
+    let lacking = plan.exact_buckets().into_iter().filter(|(_, copies)| !has_majority(copies));
+    let gap = |(bucket, _)| {
+        format!("the exact bucket {bucket} has no majority of its members in the backup")
+    };
+    lacking.map(gap).collect()
+}
+
+/// The member with the latest log knows who the voters are: a later change would have reached one of a majority.
+fn has_majority(copies: &GroupCopies<'_>) -> bool {
+    let members = || copies.members.values();
+    let Some(latest) = members().max_by_key(|member| &member.position) else { return false };
+    let is_saved = |voter: &&String| members().any(|member| member.id == **voter);
+    latest.voters.iter().all(|voters| 2 * voters.iter().filter(is_saved).count() > voters.len())
+}
+
+fn of_partitions(plan: &BackupPlan) -> Vec<String> {
     let mut tables: BTreeMap<(u8, u8), Vec<u8>> = BTreeMap::new();
     for table in plan.nodes.values().flatten() {
         let copies = tables.entry((table.n, table.replicas)).or_default();
@@ -36,4 +57,32 @@ pub(super) fn gaps(plan: &BackupPlan) -> Vec<String> {
         })
     };
     tables.into_iter().filter_map(gap).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::checkpoints::SavedMember;
+    use crate::types::NodeId;
+
+    /// Each member is its id, the length of its log, and its sets of voters. An id is one letter.
+    fn is_enough(members: &[(&str, u64, &str)]) -> bool {
+        let member = |(id, index, sets): &(&str, u64, &str)| {
+            let voters =
+                sets.split(' ').map(|set| set.chars().map(String::from).collect()).collect();
+            let member = SavedMember { id: (*id).into(), position: vec![0, 1, *index], voters };
+            (NodeId::new(id).expect("a letter"), member)
+        };
+        let members: BTreeMap<NodeId, SavedMember> = members.iter().map(member).collect();
+        has_majority(&GroupCopies { id: "", members: members.iter().collect() })
+    }
+
+    #[test]
+    fn an_exact_bucket_needs_a_majority_of_each_set_of_voters_in_the_latest_log() {
+        assert!(!is_enough(&[]));
+        assert!(is_enough(&[("a", 5, "abc"), ("b", 4, "abc")]));
+        assert!(!is_enough(&[("a", 5, "abc"), ("x", 5, "abc")]), "a learner does not count");
+        assert!(!is_enough(&[("a", 4, "abc"), ("b", 5, "abc bde")]), "d and e may have gone on");
+        assert!(is_enough(&[("a", 4, "abc"), ("b", 5, "abc bde"), ("d", 5, "abc bde")]));
+    }
 }

@@ -153,11 +153,16 @@ impl BackupAttempt<'_> {
                 true => "Replicas are incomplete, or have damaged keys".into(),
                 false => format!("These nodes take no part: {}", describe_absent(&plan.absent)),
             };
-            bail!(
+            let why = format!(
                 "the backup could lack acknowledged writes: {}. {cause}. `starling cluster status` says what to do; \
                  --partial makes the backup anyway",
                 gaps.join("; ")
             );
+            // The members of an exact bucket need a moment to start.
+            if gaps == coverage::of_exact_buckets(&plan) {
+                return Err(BeginAgain { node: None, why }.into());
+            }
+            bail!(why);
         }
         let name = name_at(plan.begun_ms);
         self.target.write(&plan_path(&name), &plan).await?;

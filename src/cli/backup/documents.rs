@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::checkpoints::SavedTable;
+use crate::api::checkpoints::{SavedGroup, SavedMember, SavedTable};
 use crate::types::{BackupId, Bucket, NodeId};
 
 /// The format of these files.
@@ -28,13 +28,37 @@ pub(super) struct BackupPlan {
     pub defaults: Value,
     /// The nodes that take part, with their complete replicas.
     pub nodes: BTreeMap<NodeId, Vec<SavedTable>>,
+    /// What each of these nodes has of the exact buckets.
+    pub groups: BTreeMap<NodeId, Vec<SavedGroup>>,
     /// The nodes that take no part, and why.
     pub absent: BTreeMap<NodeId, String>,
     /// Each node is copied by a command of its own, with `--only`.
     pub is_shared: bool,
 }
 
+/// The copies of an exact bucket in a backup.
+#[derive(Debug, Default)]
+pub(super) struct GroupCopies<'a> {
+    /// The id of its group.
+    pub id: &'a str,
+    pub members: BTreeMap<&'a NodeId, &'a SavedMember>,
+}
+
 impl BackupPlan {
+    /// All exact buckets, with their members among the nodes that take part.
+    pub(super) fn exact_buckets(&self) -> BTreeMap<&Bucket, GroupCopies<'_>> {
+        let mut all: BTreeMap<_, GroupCopies<'_>> = BTreeMap::new();
+        for (node, groups) in self.groups.iter().filter(|(node, _)| self.nodes.contains_key(*node))
+        {
+            for group in groups {
+                let copies = all.entry(&group.bucket).or_default();
+                copies.id = &group.id;
+                copies.members.extend(group.member.as_ref().map(|member| (node, member)));
+            }
+        }
+        all
+    }
+
     /// The properties that a bucket had.
     pub(super) fn properties(&self, bucket: &Bucket) -> &Value {
         self.buckets.get(bucket).unwrap_or(&self.defaults)

@@ -172,7 +172,11 @@ impl BackupMembers {
         // No bucket has this random name, so the response has the defaults.
         let defaults = first.call("GET", &format!("/v1/buckets/{id}")).await?;
         try_join_all(self.present.iter().map(|node| node.call::<HoldView>("GET", &hold))).await?;
-        let nodes = self.present.iter().zip(made).map(|(node, it)| (node.id.clone(), it.tables));
+        let (mut nodes, mut groups) = (BTreeMap::new(), BTreeMap::new());
+        for (node, checkpoint) in self.present.iter().zip(made) {
+            nodes.insert(node.id.clone(), checkpoint.tables);
+            groups.insert(node.id.clone(), checkpoint.groups);
+        }
         Ok(BackupPlan {
             id,
             begun_ms,
@@ -180,7 +184,8 @@ impl BackupMembers {
             partitions: self.partitions,
             buckets,
             defaults,
-            nodes: nodes.collect(),
+            nodes,
+            groups,
             absent: self.absent.clone(),
             is_shared: false,
         })

@@ -1,4 +1,4 @@
-//! Restores the properties of a bucket. No property is named here, so new ones need no code.
+//! Restores the properties of a bucket. They pass as JSON, so new ones need no code here.
 
 use std::time::Duration;
 
@@ -19,15 +19,24 @@ pub(super) async fn restore(client: &Client, bucket: &Bucket, saved: &Value) -> 
     let path = format!("/v1/buckets/{bucket}");
     let restored = async {
         loop {
-            let patch = difference(&client.get_patiently(&path).await?, saved);
+            let mut patch = difference(&client.get_patiently(&path).await?, saved);
             if patch.is_empty() {
                 return anyhow::Ok(());
+            }
+            // An exact bucket can't have its own value for some properties. So `exact` changes first, and resets those.
+            let is_last = !patch.contains_key("exact");
+            if let Some(exact) = patch.remove("exact") {
+                let reset =
+                    ["r", "w", "resolve", "sloppy"].map(|name| (name.to_owned(), Value::Null));
+                patch = reset.into_iter().chain([("exact".to_owned(), exact)]).collect();
             }
             let answer = send_again(|| Ok(client.request("PATCH", &path).json(&patch))).await?;
             if answer.header("starling-error") != Some("transition-running") {
                 json_of(&answer)?;
-                if answer.status != StatusCode::ACCEPTED {
-                    return Ok(());
+                match answer.status {
+                    StatusCode::ACCEPTED => {}
+                    _ if is_last => return Ok(()),
+                    _ => continue,
                 }
             }
             wait_for_transition(client, bucket).await?;

@@ -31,7 +31,7 @@ use crate::cli::import::{self, Destination, FoundEntry, Limits};
 use crate::cli::level;
 use crate::cli::output::{self, tell};
 use crate::server::backup::merged::{MergedCheckpoints, Version};
-use crate::types::{Bucket, Key, Level, NodeId, PartitionId};
+use crate::types::{Bucket, GroupId, Key, Level, NodeId, PartitionId};
 
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
@@ -89,7 +89,7 @@ struct RestoredKeys {
     keys: u64,
     /// They have expired since the backup.
     expired: u64,
-    /// The cluster's limits don't allow them.
+    /// The cluster's limits or the bucket don't allow them.
     refused: u64,
 }
 
@@ -111,11 +111,8 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     };
     let folders = workspace.fetch(&target, &manifests).await.inspect_err(tell_of_folder)?;
     let (saved, only) = (plan.clone(), bucket.clone());
-    let n_of = move |bucket: &Bucket| {
-        let n = saved.properties(bucket)["n"].as_u64().and_then(|n| u8::try_from(n).ok());
-        n.filter(|_| only.as_ref().is_none_or(|only| only == bucket))
-    };
-    let merged = Arc::new(spawn_blocking(move || MergedCheckpoints::open(&folders, n_of)).await??);
+    let merged = spawn_blocking(move || open_checkpoints(&folders, &saved, only.as_ref()));
+    let merged = Arc::new(merged.await??);
     if let Some(bucket) = bucket
         && !plan.buckets.contains_key(bucket)
         && merged.buckets().is_empty()
@@ -163,6 +160,30 @@ async fn read_documents(
         manifests.push((node.clone(), manifest));
     }
     Ok((plan, manifests))
+}
+
+/// Opens the nodes' checkpoints, for all buckets or for one. Blocks.
+fn open_checkpoints(
+    folders: &[(NodeId, PathBuf)],
+    plan: &BackupPlan,
+    only: Option<&Bucket>,
+) -> anyhow::Result<MergedCheckpoints> {
+    let is_wanted = |bucket: &Bucket| only.is_none_or(|only| only == bucket);
+    let exact = plan.exact_buckets();
+    let n_of = |bucket: &Bucket| {
+        let n = plan.properties(bucket)["n"].as_u64().and_then(|n| u8::try_from(n).ok());
+        n.filter(|_| is_wanted(bucket) && !exact.contains_key(bucket))
+    };
+    let mut merged = MergedCheckpoints::open(folders, n_of)?;
+    for (bucket, copies) in exact.iter().filter(|(bucket, _)| is_wanted(bucket)) {
+        let group = GroupId::parse_hex(copies.id).context("the id of a group can't be read")?;
+        // What former members have kept may be damaged. It is used only if the backup has nothing else.
+        let is_used =
+            |node: &&NodeId| copies.members.is_empty() || copies.members.contains_key(node);
+        let nodes: Vec<NodeId> = plan.nodes.keys().filter(is_used).cloned().collect();
+        merged.add_exact((*bucket).clone(), group, &nodes)?;
+    }
+    Ok(merged)
 }
 
 impl Restoring<'_> {
@@ -220,7 +241,7 @@ impl Restoring<'_> {
             policy: Resolve::deserialize(&self.plan.properties(&bucket)["resolve"])
                 .unwrap_or_default(),
             at_ms: self.plan.begun_ms,
-            limits: self.limits,
+            limits: self.limits.of_bucket(&self.client, self.destination_of(&bucket)).await?,
             bar: bar.clone(),
         };
         let refused = spawn_blocking(move || reading.send(partitions, &sender));
@@ -343,9 +364,6 @@ fn report(
             "restored {keys} from backup {name} in {seconds:.1} s{expired}"
         ))?;
     }
-    ensure!(
-        refused == 0,
-        "the cluster's limits have kept out {refused} of the keys; raise them, and restore again"
-    );
+    ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
     Ok(Outcome::Done)
 }

@@ -6,8 +6,10 @@ use time::OffsetDateTime;
 
 use crate::api::batch::MOST_META_BYTES;
 use crate::api::cluster::LimitsView;
+use crate::cli::client::{Client, json};
 use crate::cli::dump::Entry;
-use crate::types::Ttl;
+use crate::cli::pages::send_again;
+use crate::types::{Bucket, Ttl};
 
 /// How far the clocks of this machine and of the nodes may differ.
 const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
@@ -20,11 +22,24 @@ pub(in crate::cli) struct Limits {
     node: Option<LimitsView>,
     /// Each entry must say when it was modified.
     needs_dates: bool,
+    /// The bucket is exact, so a key can have no siblings.
+    is_exact: bool,
 }
 
 impl Limits {
     pub(in crate::cli) fn new(node: Option<LimitsView>) -> Self {
-        Self { now: OffsetDateTime::now_utc(), node, needs_dates: false }
+        Self { now: OffsetDateTime::now_utc(), node, needs_dates: false, is_exact: false }
+    }
+
+    /// Adds what the bucket's properties demand.
+    pub(in crate::cli) async fn of_bucket(
+        self,
+        client: &Client,
+        bucket: &Bucket,
+    ) -> anyhow::Result<Self> {
+        let path = format!("/v1/buckets/{bucket}");
+        let properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
+        Ok(Self { is_exact: properties["exact"] == true, ..self })
     }
 
     pub(super) fn needing_dates(self, needs_dates: bool) -> Self {
@@ -37,6 +52,10 @@ impl Limits {
             super::newer::modified(entry)?;
         }
         let versions = entry.all_versions();
+        ensure!(
+            !self.is_exact || versions.len() == 1,
+            "it has siblings, and a key of an exact bucket has one value; resolve the siblings first"
+        );
         let mut bytes = 0;
         for version in versions {
             check_head(version)?;

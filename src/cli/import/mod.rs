@@ -97,7 +97,8 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let Cluster { cluster_id, limits } = cluster_of(&client).await?;
     let target = Target { cluster: &cluster_id, bucket: &args.bucket, about };
     let mut progress = Progress::of(path, target, args.fresh);
-    let limits = Limits::new(limits).needing_dates(args.keep_newer);
+    let limits =
+        Limits::new(limits).needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
     let done = progress.done();
     if done > 0 {

@@ -33,7 +33,7 @@ use crate::node::peers::Peers;
 use crate::node::replica::Replica;
 use crate::node::runtime::Runtime;
 use crate::protocol::cluster::groups::partition_of_exact;
-use crate::protocol::exact::{DiskTag, WantedMembers, WantedVoter};
+use crate::protocol::exact::{DiskTag, MemberId, WantedMembers, WantedVoter};
 use crate::storage::ReadError;
 use crate::types::{Bucket, GroupId};
 
@@ -75,6 +75,13 @@ impl Exact {
     /// This node's data directory, as member ids name it.
     fn own_disk(&self) -> DiskTag {
         self.runtime.opened.identity.incarnation.into()
+    }
+
+    /// The id of this node's member of a bucket's group, if that runs and has a complete copy.
+    pub fn complete_member(&self, layout: &Layout, bucket: &Bucket) -> Option<MemberId> {
+        let member = self.member(layout, bucket)?;
+        let has_copy = member.view.borrow().copy.is_some();
+        has_copy.then_some(member.id)
     }
 
     /// This node's member of the group that a bucket has in a layout, if one runs.

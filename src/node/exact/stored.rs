@@ -1,6 +1,6 @@
 //! A copy of a group's state and log on the disk: reading it, and applying entries to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::protocol::causality::Value;
 use crate::protocol::exact::{
     Dated, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition, LogWrite,
-    MemberLog, RowName, StateHead, StateMachine, StateRow, TransactionOutcome,
+    MemberId, MemberLog, RowName, StateHead, StateMachine, StateRow, TransactionOutcome,
 };
 use crate::storage::schema::CopyKeys;
 use crate::storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Store, frame};
@@ -309,6 +309,26 @@ impl<'a> StoredBucket<'a> {
             _ => None,
         });
         Ok(Self { copy, rank: (head.generation(), head.applied), replayed: replayed.collect() })
+    }
+
+    /// The sets of voters in the state and in the rest of the log. Any of them may have committed the last writes.
+    ///
+    /// # Errors
+    /// [`ExactStoreError`].
+    pub async fn voters(&self) -> Result<BTreeSet<BTreeSet<MemberId>>, ExactStoreError> {
+        let head = self.copy.head().await?.ok_or(ExactStoreError::Damaged)?;
+        let (mut all, mut next) = (vec![head.members], head.applied.index + 1);
+        loop {
+            let entries = self.copy.entries(next..u64::MAX).await?;
+            let Some(last) = entries.last() else { break };
+            next = last.at.index + 1;
+            all.extend(entries.into_iter().filter_map(|entry| match entry.payload {
+                LogPayload::Members(members) => Some(members),
+                LogPayload::Command(_) => None,
+            }));
+        }
+        let sets = all.into_iter().flat_map(|members| [members.voters, members.outgoing]);
+        Ok(sets.filter(|set| !set.is_empty()).collect())
     }
 
     /// The next values behind a key, in the order of their keys; none at the end. Expired values are among them.

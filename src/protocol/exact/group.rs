@@ -99,3 +99,9 @@ impl ExactGroup {
         Self { id: self.id, generation: self.generation + 1, founding: None }
     }
 }
+
+impl std::fmt::Display for MemberId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}

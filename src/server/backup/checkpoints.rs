@@ -15,9 +15,9 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::hashes;
+use super::{groups, hashes};
 use crate::api::checkpoints::{
-    CheckpointView, HoldView, Manifest, PIECE_BYTES, SavedFile, SavedTable,
+    CheckpointView, HoldView, Manifest, PIECE_BYTES, SavedFile, SavedGroup, SavedTable,
 };
 use crate::http::{CheckpointError, Checkpoints};
 use crate::node::Node;
@@ -32,6 +32,7 @@ const MOST_CHECKPOINTS: usize = 4;
 
 struct KeptCheckpoint {
     tables: Vec<SavedTable>,
+    groups: Vec<SavedGroup>,
     /// `None` while the hashes are computed.
     manifest: Option<Result<Manifest, String>>,
     used: Instant,
@@ -98,14 +99,14 @@ impl NodeCheckpoints {
         if let Some(oldest) = oldest.filter(|_| count >= MOST_CHECKPOINTS) {
             self.discard(oldest).await;
         }
-        let tables = match self.link_files(id).await {
-            Ok(tables) => tables,
+        let kept = match self.link_files(id).await {
+            Ok(kept) => kept,
             Err(error) => {
                 remove(self.folder_of(id)).await;
                 return Err(error);
             }
         };
-        self.kept().insert(id, KeptCheckpoint { tables, manifest: None, used: Instant::now() });
+        self.kept().insert(id, kept);
         let this = Arc::clone(&self);
         self.background.spawn_blocking(move || {
             let manifest = this.manifest_of(id).map_err(|error| format!("{error:#}"));
@@ -116,17 +117,25 @@ impl NodeCheckpoints {
         Ok(())
     }
 
-    /// Makes the checkpoint's folder. Returns the replicas that were complete both before and after that.
-    async fn link_files(&self, id: BackupId) -> Result<Vec<SavedTable>, CheckpointError> {
-        let mut tables = self.node.complete_replicas()?;
+    /// Makes the checkpoint's folder. Replicas and members count if they were complete both before and after that.
+    async fn link_files(&self, id: BackupId) -> Result<KeptCheckpoint, CheckpointError> {
+        let (mut tables, mut members) =
+            (self.node.complete_replicas()?, self.node.complete_members()?);
         tokio::fs::create_dir_all(&self.folder).await.map_err(of_disk)?;
         self.store.checkpoint(self.folder_of(id)).await.map_err(of_disk)?;
         for (table, after) in tables.iter_mut().zip(self.node.complete_replicas()?) {
             let after: BTreeSet<u32> = after.complete.into_iter().collect();
             table.complete.retain(|partition| after.contains(partition));
         }
+        for (before, after) in members.iter_mut().zip(self.node.complete_members()?) {
+            before.member = before.member.filter(|_| *before == after);
+        }
         self.node.hold(id).ok_or(CheckpointError::NoHold)?;
-        Ok(tables)
+        let folder = self.folder_of(id);
+        let groups =
+            spawn_blocking(move || groups::describe(&folder, members)).await.map_err(of_disk)?;
+        let groups = groups.map_err(|error| of_disk(format!("{error:#}")))?;
+        Ok(KeptCheckpoint { tables, groups, manifest: None, used: Instant::now() })
     }
 
     /// Hashes the files of a checkpoint. Blocks.
@@ -184,7 +193,11 @@ impl Checkpoints for Arc<NodeCheckpoints> {
     fn show(&self, id: BackupId) -> Result<CheckpointView, CheckpointError> {
         self.using(id, |kept| {
             let manifest = kept.manifest.clone().transpose().map_err(CheckpointError::Disk)?;
-            Ok(CheckpointView { tables: kept.tables.clone(), manifest })
+            Ok(CheckpointView {
+                tables: kept.tables.clone(),
+                groups: kept.groups.clone(),
+                manifest,
+            })
         })
     }
 

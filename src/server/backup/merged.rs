@@ -1,4 +1,5 @@
 //! Reads the keys of a backup: all copies of each key in all checkpoints, hints included, merged as replicas merge them.
+//! Of an exact bucket, the copy with the latest log counts alone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -6,12 +7,13 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use bytes::Bytes;
 
+use super::groups;
 use crate::node::Hint;
 pub use crate::protocol::causality::Version;
 use crate::protocol::causality::{Liveness, Record, Resolve, Shown};
 use crate::storage::schema::{parse_hint_key, parse_record_key};
 use crate::storage::{CheckpointReader, KeyRange, ScanLimit, Space};
-use crate::types::{Bucket, Key, NodeId, PartitionId};
+use crate::types::{Bucket, GroupId, Key, NodeId, PartitionId};
 
 const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 1 << 20 };
 
@@ -32,6 +34,8 @@ struct Copies {
 pub struct MergedCheckpoints {
     nodes: Vec<(NodeId, CheckpointReader)>,
     buckets: BTreeMap<Bucket, BTreeMap<PartitionId, Vec<Copies>>>,
+    /// Each exact bucket with its group, and the index of the node that has the latest log.
+    exact: BTreeMap<Bucket, (GroupId, usize)>,
 }
 
 impl MergedCheckpoints {
@@ -44,7 +48,8 @@ impl MergedCheckpoints {
         n_of: impl Fn(&Bucket) -> Option<u8>,
     ) -> anyhow::Result<Self> {
         let open_files = (OPEN_FILES / folders.len().max(1)).max(16) as i32;
-        let mut merged = Self { nodes: Vec::new(), buckets: BTreeMap::new() };
+        let mut merged =
+            Self { nodes: Vec::new(), buckets: BTreeMap::new(), exact: BTreeMap::new() };
         for (node, (id, folder)) in folders.iter().enumerate() {
             let reader = CheckpointReader::open(folder, open_files);
             merged.nodes.push((id.clone(), reader.with_context(|| unreadable(id))?));
@@ -64,7 +69,7 @@ impl MergedCheckpoints {
     ) -> anyhow::Result<()> {
         let mut rest = KeyRange::all();
         while let Some((key, _)) =
-            self.nodes[node].1.scan(space, &rest, ScanLimit::ONE)?.entries.pop()
+            self.nodes[node].1.page(space, &rest, ScanLimit::ONE)?.entries.pop()
         {
             let (vnode, path) = match space {
                 Space::Hints => parse_hint_key(&key).map(|(_, vnode, path)| (vnode, path))?,
@@ -83,15 +88,56 @@ impl MergedCheckpoints {
         Ok(())
     }
 
-    /// The buckets that have records, each with the partitions that have some.
+    /// Adds an exact bucket, from the node that has the latest log among these.
+    ///
+    /// # Errors
+    /// Names the node whose checkpoint can't be read.
+    pub fn add_exact(
+        &mut self,
+        bucket: Bucket,
+        group: GroupId,
+        nodes: &[NodeId],
+    ) -> anyhow::Result<()> {
+        let mut ranks = Vec::new();
+        for (node, (id, reader)) in self.nodes.iter().enumerate() {
+            if nodes.contains(id) {
+                let stored = groups::open(reader, group).with_context(|| unreadable(id))?;
+                ranks.extend(stored.map(|stored| (stored.rank, node)));
+            }
+        }
+        self.exact.extend(ranks.into_iter().max().map(|(_, node)| (bucket, (group, node))));
+        Ok(())
+    }
+
+    /// The buckets that have records, each with the partitions that have some. An exact bucket counts as one partition.
     pub fn buckets(&self) -> BTreeMap<Bucket, BTreeSet<PartitionId>> {
-        let all = self.buckets.iter();
-        all.map(|(bucket, parts)| (bucket.clone(), parts.keys().copied().collect())).collect()
+        let all =
+            self.buckets.iter().map(|(it, parts)| (it.clone(), parts.keys().copied().collect()));
+        all.chain(self.exact.keys().map(|it| (it.clone(), [PartitionId::new(0)].into()))).collect()
     }
 
     /// The keys of a bucket in one partition that had a value at `now_ms`, in their order, with the versions that a read
     /// would have shown.
-    pub fn keys(
+    pub fn keys<'a>(
+        &'a self,
+        place: (&'a Bucket, PartitionId),
+        policy: Resolve,
+        now_ms: u64,
+    ) -> Box<dyn Iterator<Item = anyhow::Result<(Key, Vec<Version>)>> + 'a> {
+        let Some(&(group, node)) = self.exact.get(place.0) else {
+            return Box::new(self.merged_keys(place, policy, now_ms));
+        };
+        let (id, reader) = &self.nodes[node];
+        match groups::open(reader, group) {
+            Ok(stored) => {
+                let keys = stored.into_iter().flat_map(move |it| groups::keys(it, group, now_ms));
+                Box::new(keys.map(move |key| key.with_context(|| unreadable(id))))
+            }
+            Err(error) => Box::new(std::iter::once(Err(error.context(unreadable(id))))),
+        }
+    }
+
+    fn merged_keys(
         &self,
         (bucket, partition): (&Bucket, PartitionId),
         policy: Resolve,
@@ -154,7 +200,7 @@ impl CopyCursor {
         while self.read.is_empty()
             && let Some(rest) = self.rest.take()
         {
-            let page = reader.scan(self.copies.space, &rest, PAGE)?;
+            let page = reader.page(self.copies.space, &rest, PAGE)?;
             self.rest = page.next.map(|next| rest.resume_at(next));
             for (key, value) in page.entries {
                 // A hint without a record refers to the node's own one.

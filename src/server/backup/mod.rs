@@ -2,6 +2,7 @@
 //! the checkpoints of several nodes.
 
 mod checkpoints;
+mod groups;
 pub mod hashes;
 pub mod merged;
 

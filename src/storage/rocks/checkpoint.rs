@@ -2,17 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::future::ready;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, Options};
+use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, Options};
 
 use super::RocksStore;
 use super::options::{self, RocksOptions, SharedOptions};
 use super::read::checked;
 use crate::storage::range::PageBuilder;
-use crate::storage::{EngineError, KeyRange, Page, ScanLimit, Space};
+use crate::storage::{
+    Batch, BoxFuture, Cached, CommitError, EngineError, KeyRange, Page, ReadError, ScanLimit,
+    Snapshot, Space, Store, StoreStatistics, Syncing,
+};
+use crate::types::Order;
 
 /// The spaces that a checkpoint keeps. The others hold indexes, or the cluster state with its secrets.
 const KEPT: [Space; 4] = [Space::Records, Space::Hints, Space::Exact, Space::Log];
@@ -49,8 +55,9 @@ fn trim(folder: &Path) -> Result<(), EngineError> {
 }
 
 /// Reads a checkpoint, and changes none of its files. All calls block on the disk.
+#[derive(Clone)]
 pub struct CheckpointReader {
-    db: DB,
+    db: Arc<DB>,
 }
 
 impl CheckpointReader {
@@ -75,35 +82,117 @@ impl CheckpointReader {
             ColumnFamilyDescriptor::new(space.name(), options::family(space, &shared))
         });
         let db = DB::open_cf_descriptors_read_only(&database, folder, families, false);
-        Ok(Self { db: db.map_err(failed)? })
+        Ok(Self { db: Arc::new(db.map_err(failed)?) })
     }
 
     /// The first page of a range, in key order. A space that the checkpoint lacks is empty.
     ///
     /// # Errors
     /// A file is missing or damaged.
-    pub fn scan(
+    pub fn page(
         &self,
         space: Space,
         range: &KeyRange,
         limit: ScanLimit,
-    ) -> Result<Page, EngineError> {
-        let Some(family) = self.db.cf_handle(space.name()).filter(|_| !range.is_empty()) else {
-            return Ok(Page::default());
-        };
-        let mut options = checked();
-        range.end.iter().for_each(|end| options.set_iterate_upper_bound(end.clone()));
-        let mut entries = self.db.raw_iterator_cf_opt(&family, options);
-        entries.seek(&range.start);
+    ) -> Result<Page, ReadError> {
+        self.read(space, std::slice::from_ref(range), Order::Ascending, limit)
+    }
+
+    fn read(
+        &self,
+        space: Space,
+        ranges: &[KeyRange],
+        order: Order,
+        limit: ScanLimit,
+    ) -> Result<Page, ReadError> {
+        let Some(family) = self.db.cf_handle(space.name()) else { return Ok(Page::default()) };
         let mut page = PageBuilder::new(limit);
-        while let Some((key, value)) = entries.item() {
-            if !page.push(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)) {
-                break;
+        for range in ranges.iter().filter(|range| !range.is_empty()) {
+            let mut options = checked();
+            options.set_iterate_lower_bound(range.start.clone());
+            range.end.iter().for_each(|end| options.set_iterate_upper_bound(end.clone()));
+            let from = match order {
+                Order::Ascending => IteratorMode::Start,
+                Order::Descending => IteratorMode::End,
+            };
+            for entry in self.db.iterator_cf_opt(&family, options, from) {
+                let (key, value) =
+                    entry.map_err(|error| ReadError::Io { space, cause: failed(error) })?;
+                if !page.push(key.into(), value.into()) {
+                    return Ok(page.finish());
+                }
             }
-            entries.next();
         }
-        entries.status().map_err(failed)?;
         Ok(page.finish())
+    }
+
+    fn value(&self, space: Space, key: Bytes) -> Result<Option<Bytes>, ReadError> {
+        let found = self.page(space, &KeyRange::only(key), ScanLimit::ONE)?.entries.pop();
+        Ok(found.map(|(_, value)| value))
+    }
+}
+
+impl Snapshot for CheckpointReader {
+    fn scan(
+        &self,
+        space: Space,
+        range: KeyRange,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        Box::pin(ready(self.page(space, &range, limit)))
+    }
+}
+
+/// A store that takes no commits. Its calls block, and return futures that are ready.
+impl Store for CheckpointReader {
+    fn get_cached(&self, _: Space, _: &[u8]) -> Result<Cached, ReadError> {
+        Ok(Cached::Miss)
+    }
+
+    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
+        Box::pin(ready(self.value(space, key)))
+    }
+
+    fn walk(
+        &self,
+        space: Space,
+        ranges: Vec<KeyRange>,
+        order: Order,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        Box::pin(ready(self.read(space, &ranges, order, limit)))
+    }
+
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn commit(&self, _: Batch, _: Syncing) -> BoxFuture<'static, Result<(), CommitError>> {
+        Box::pin(ready(Err(CommitError::CLOSED)))
+    }
+
+    fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn last_sequence(&self) -> u64 {
+        self.db.latest_sequence_number()
+    }
+
+    fn synced_sequence(&self) -> u64 {
+        self.last_sequence()
+    }
+
+    fn free_bytes(&self) -> std::io::Result<u64> {
+        Ok(0)
+    }
+
+    fn statistics(&self) -> StoreStatistics {
+        StoreStatistics::default()
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<(), CommitError>> {
+        self.sync()
     }
 }
 
