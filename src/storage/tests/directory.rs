@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::Pid;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -325,30 +324,6 @@ async fn always_syncs_whatever_the_setting_says() {
     assert_eq!(store.statistics().syncs, 1);
     store.sync().await.expect("healthy");
     assert_eq!(store.statistics().syncs, 2);
-}
-
-/// At the lowest priority a flush takes many seconds when requests keep all processors busy, and writes
-/// wait for it.
-#[tokio::test]
-async fn flushes_and_compactions_give_way_but_not_to_everybody() {
-    if !cfg!(target_os = "linux") {
-        return;
-    }
-    let dir = tempfile::tempdir().expect("room");
-    let _store = open(dir.path(), Durability::Os);
-    let own = rustix::process::getpriority_process(None).expect("it has one");
-    let mut pools = BTreeSet::new();
-    for task in fs::read_dir("/proc/self/task").expect("readable") {
-        let task = task.expect("readable");
-        // A thread of another test may have ended.
-        let Ok(name) = fs::read_to_string(task.path().join("comm")) else { continue };
-        let Some(pool) = name.trim().strip_prefix("rocksdb:") else { continue };
-        let id = task.file_name().to_str().and_then(|id| Pid::from_raw(id.parse().ok()?));
-        let priority = rustix::process::getpriority_process(id).expect("it has one");
-        assert_eq!(priority, (own + 10).min(19), "{pool}");
-        pools.insert(pool.to_owned());
-    }
-    assert_eq!(pools.into_iter().collect::<Vec<_>>(), ["high", "low"]);
 }
 
 /// As with `starling server 2>data/node.log`.

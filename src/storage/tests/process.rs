@@ -1,11 +1,14 @@
-//! What is left of a process that is killed or meets a full disk. Each test runs another one,
-//! marked `ignore`, alone in a process of its own.
+//! Tests that need a process of their own: it is killed, meets a full disk, or starts RocksDB's threads. Each test runs
+//! another one, marked `ignore`, alone in that process.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
+
+use rustix::process::{Pid, getpriority_process};
 
 use crate::storage::{
     Batch, Durability, OpenError, Recovery, RocksOptions, RocksStore, Space, Store, Syncing,
@@ -125,4 +128,39 @@ async fn write_until_the_disk_is_full() {
     assert!(after.is_err(), "what follows a hole in the log can't be acknowledged");
     assert_eq!(keys(&store).await.len(), acknowledged, "reads go on");
     assert_eq!(store.statistics().failed_groups, 2);
+}
+
+/// At the lowest priority a flush takes many seconds when requests keep all processors busy, and writes wait for it.
+#[test]
+fn flushes_and_compactions_give_way_but_not_to_everybody() {
+    if !cfg!(target_os = "linux") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("room");
+    let Output { status, stdout, .. } = Command::new(std::env::current_exe().expect("known"))
+        .args(["--ignored", "--exact", "storage::tests::process::check_the_priority_of_threads"])
+        .env(DIR_VARIABLE, dir.path())
+        .output()
+        .expect("the test binary runs");
+    let output = String::from_utf8_lossy(&stdout);
+    assert!(status.success() && output.contains("1 passed"), "{output}");
+}
+
+#[tokio::test]
+#[ignore = "run by the test above: all databases of a process share the threads that the first one has started"]
+async fn check_the_priority_of_threads() {
+    let Some(dir) = dir_of_child() else { return };
+    let _store = open(&dir, Durability::Os);
+    let own = getpriority_process(None).expect("it has one");
+    let mut pools = BTreeSet::new();
+    for task in fs::read_dir("/proc/self/task").expect("readable") {
+        let task = task.expect("readable");
+        // The thread may have ended.
+        let Ok(name) = fs::read_to_string(task.path().join("comm")) else { continue };
+        let Some(pool) = name.trim().strip_prefix("rocksdb:") else { continue };
+        let id = task.file_name().to_str().and_then(|id| Pid::from_raw(id.parse().ok()?));
+        assert_eq!(getpriority_process(id).expect("it has one"), (own + 10).min(19), "{pool}");
+        pools.insert(pool.to_owned());
+    }
+    assert_eq!(pools.into_iter().collect::<Vec<_>>(), ["high", "low"]);
 }
