@@ -17,7 +17,7 @@ use crate::types::{AuthMode, Bucket};
 /// `GET /v1/buckets?all=`: those with properties of their own, or all that hold keys too.
 ///
 /// # Errors
-/// `invalid-parameter`, `not-ready`.
+/// `invalid-parameter`, `upgrade-unfinished`, `not-ready`.
 pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let wants_all = match query::only(call.head.uri.query(), "all")?.as_deref() {
         None | Some("false") => false,

@@ -16,7 +16,7 @@ use crate::protocol::cluster::StateStamp;
 use crate::protocol::operation::OperationError;
 use crate::storage::schema::{bucket_range, parse_record_key, vnode_range};
 use crate::storage::{ScanLimit, Space};
-use crate::types::{Bucket, NodeId, ReplicationFactor, VnodeId};
+use crate::types::{Bucket, CENSUS_SINCE, NodeId, ReplicationFactor, VnodeId};
 
 /// How long a node may count.
 const COUNT_WITHIN: Duration = Duration::from_secs(30);
@@ -61,6 +61,9 @@ impl Node {
     ) -> Result<BTreeMap<Bucket, BucketContents>, OperationError> {
         let layout = self.layout.serving()?;
         let state = &layout.state;
+        if state.features.level() < CENSUS_SINCE {
+            return Err(OperationError::LevelTooLow("all buckets can be listed".into()));
+        }
         let tables = ReplicationFactor::all().filter(|n| state.table(*n).is_some());
         let of = |table| state.partitions.iter().map(move |partition| VnodeId { table, partition });
         let mut left: Vec<VnodeId> = tables.flat_map(of).collect();
@@ -184,8 +187,7 @@ fn share_out(
         let Some(peer) = holders.iter().find(|it| layout.is_up(it) && !failed.contains(&it.id))
         else {
             return Err(OperationError::NotReady(format!(
-                "no replica of partition {} could count its keys: each is down, incomplete, too slow, or runs a release \
-                 before 0.3.0; try again later",
+                "no replica of partition {} could count its keys: each is down, incomplete or too slow; try again later",
                 vnode.partition.get()
             )));
         };

@@ -34,6 +34,9 @@ pub const RENEWAL_SINCE: FeatureLevel = FeatureLevel(2);
 /// The feature level from which on a bucket can be exact.
 pub const EXACT_SINCE: FeatureLevel = FeatureLevel(2);
 
+/// The feature level from which on nodes count the keys of buckets for one another.
+pub const CENSUS_SINCE: FeatureLevel = FeatureLevel(2);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];

@@ -144,7 +144,7 @@ fn buckets() -> Paths {
         "getBuckets",
         "The buckets with properties of their own, or all that hold keys",
         parameters(&["AllBuckets", "RequestId"]),
-        with_errors(reply("The buckets", "Buckets"), &[400, 405, 429, 500, 503]),
+        with_errors(reply("The buckets", "Buckets"), &[400, 405, 409, 429, 500, 503]),
     );
     let mut one = reading(operation(
         "buckets",

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::world::{World, address, id, path};
 use crate::node::cluster::upgrades::Obstacle;
-use crate::node::operation::{BucketPatch, ChangeRequest, JoinRequest, Service, TopologyError};
+use crate::node::operation::{
+    BucketPatch, ChangeRequest, JoinRequest, OperationError, Service, TopologyError,
+};
 use crate::types::{FeatureLevel, Level, Release};
 
 const HOLD: Duration = Duration::from_secs(600);
@@ -43,6 +45,13 @@ async fn no_bucket_becomes_exact_while_a_node_can_go_back() {
     let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
     let refused = world.member(1).node.patch_bucket(path("b", "k").bucket, patch).await;
     assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn buckets_are_not_counted_while_a_node_can_go_back() {
+    let world = old(3).await;
+    let refused = world.member(1).node.census().await;
+    assert!(matches!(refused, Err(OperationError::LevelTooLow(_))), "{refused:?}");
 }
 
 #[tokio::test(start_paused = true)]
