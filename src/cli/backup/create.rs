@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::catalog::plan_path;
 use super::copy::{Copied, Copying};
 use super::documents::{BackupPlan, Completion};
-use super::list::{describe, name_at, now_ms};
+use super::list::{describe, name_at, now_ms, state};
 use super::members::{BackupMember, BackupMembers, BeginAgain, describe_absent};
 use super::target::{BackupTarget, TargetArgs};
 use super::{coverage, delete};
@@ -260,7 +260,9 @@ fn report(args: &CreateBackupArgs, created: &Created, took: Duration) -> anyhow:
     }
     let copied = format!("copied {} in {:.1} s", HumanBytes(copied.bytes), took.as_secs_f64());
     output::write_line(&match completion {
-        Some(done) => format!("backup {name} is complete: {}; {copied}", HumanBytes(done.bytes)),
+        Some(done) => {
+            format!("backup {name} is {}: {}; {copied}", state(done), HumanBytes(done.bytes))
+        }
         None => format!("backup {name} waits for the commands of other nodes; {copied}"),
     })?;
     Ok(Outcome::Done)

@@ -72,7 +72,7 @@ fn render(backups: &[(String, Option<Completion>)]) -> String {
     table.render()
 }
 
-fn state(completion: &Completion) -> &'static str {
+pub(super) fn state(completion: &Completion) -> &'static str {
     if coverage::gaps(&completion.plan).is_empty() { "complete" } else { "partial" }
 }
 

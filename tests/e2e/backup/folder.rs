@@ -100,7 +100,8 @@ async fn too_few_replicas_make_only_a_partial_backup_which_has_the_hints() {
         "{why}"
     );
     assert_eq!((files_below(&backups).len(), checkpoint_files(&cluster)), (0, 0));
-    shell.ends(0, &format!("backup create {target} --partial")).await;
+    let (result, _) = shell.ends(0, &format!("backup create {target} --partial")).await;
+    assert!(result.contains(" is partial: "), "{result}");
     assert_eq!(
         shell.json(&format!("backup list {target}")).await["backups"][0]["state"],
         "partial"
