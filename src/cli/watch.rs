@@ -93,7 +93,7 @@ async fn next_page(
         Ok(page) => page,
         Err(_) => {
             tell!("no node can send the changes; still trying");
-            next.await.inspect(|_| tell!("the changes come again; none was missed"))
+            next.await.inspect(|_| tell!("the nodes respond again"))
         }
     };
     page.map_err(|error| error.answer().map_or_else(|| error.clone().into(), problem))
