@@ -39,7 +39,7 @@ pub const CENSUS_SINCE: FeatureLevel = FeatureLevel(2);
 
 impl FeatureLevel {
     /// The oldest release that supports each level.
-    const RELEASES: [&'static str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+    const RELEASES: [&'static str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
     /// Wraps a number that was counted elsewhere.
     pub const fn new(level: u8) -> Self {
@@ -140,11 +140,11 @@ pub struct Release {
 
 impl Release {
     /// The one that this is.
-    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 2);
+    pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 3);
 
     /// The next one. It knows nothing new, but upgrades can be tried with it.
     #[cfg(feature = "sim")]
-    const NEXT: Self = Self::with_level("0.4.0", 3);
+    const NEXT: Self = Self::with_level("0.5.0", 4);
 
     /// The first one, as a simulated node plays it.
     #[cfg(any(test, feature = "sim"))]
@@ -153,6 +153,10 @@ impl Release {
     /// Release 0.2.0, as a simulated node plays it.
     #[cfg(any(test, feature = "sim"))]
     pub const SECOND: Self = Self::with_level("0.2.0", 1);
+
+    /// Release 0.3.0, as a simulated node plays it.
+    #[cfg(any(test, feature = "sim"))]
+    pub const THIRD: Self = Self::with_level("0.3.0", 2);
 
     /// The one that this process claims to be. A build with the simulator takes itself for the next one if
     /// `STARLING_CLAIMS` is `next`.

@@ -79,6 +79,28 @@ async fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_hold_is_over() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_exact_bucket_serves_during_and_after_the_upgrade_from_level_2() {
+    let mut world = World::new(3).running(Release::THIRD).started().await.running(Release::THIS);
+    let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
+    let key = path("b", "k");
+    world.member(1).node.patch_bucket(key.bucket.clone(), patch).await.expect("level 2");
+    world.settle().await;
+    for i in 1..=3 {
+        world.stop(i).await;
+        world.start(&[i]).await;
+        world.settle().await;
+        world.put(i, &key, &format!("during {i}")).ok().await;
+        assert_eq!(world.values(i % 3 + 1, &key).await, [format!("during {i}")]);
+        assert_eq!(level(&world, i), Release::THIRD.level);
+    }
+    world.member(1).node.cluster.upgrades.finish().await.expect("all are upgraded");
+    assert_eq!(level(&world, 1), Release::THIS.level);
+    assert_eq!(world.values(2, &key).await, ["during 3"]);
+    world.put(3, &key, "after").ok().await;
+    assert_eq!(world.values(1, &key).await, ["after"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_operator_ends_the_hold_but_not_before_all_are_upgraded() {
     let mut world = old(3).await.running(Release::THIS);
     for i in 1..=2 {
@@ -107,5 +129,6 @@ async fn an_old_release_does_not_get_into_a_cluster_of_a_higher_level() {
         JoinRequest { id: id(4), peer: Some(address(4).to_string()), zone: None, weight: None };
     let refused = world.change(1, ChangeRequest { join: vec![join], ..<_>::default() }).await;
     let Err(TopologyError::Wrong(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("node-4 runs release 0.1.0") && why.contains("0.3.0"), "{why}");
+    assert!(why.contains("node-4 runs release 0.1.0"), "{why}");
+    assert!(why.contains(Release::THIS.version), "{why}");
 }
