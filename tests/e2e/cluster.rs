@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -171,6 +171,17 @@ impl Cluster {
     /// A place for other files of the test.
     pub fn folder(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// Compiles a C file of this folder into a library for `LD_PRELOAD`.
+    pub fn compile_library(&self, name: &str) -> PathBuf {
+        let library = self.folder().join(format!("{name}.so"));
+        let source = format!("{}/tests/e2e/{name}.c", env!("CARGO_MANIFEST_DIR"));
+        let mut compiler = Command::new("cc");
+        let status =
+            compiler.args(["-shared", "-fPIC", "-O1", &source, "-o"]).arg(&library).status();
+        assert!(status.expect("there is a C compiler: the store is built with it").success());
+        library
     }
 
     pub fn launch(&mut self, i: usize) {

@@ -8,7 +8,7 @@ use starling::storage::Space;
 
 use crate::cluster::Cluster;
 use crate::copies::{put_back, save, start_all};
-use crate::disk_faults::{data_file_of, hanging_disk, value};
+use crate::disk_faults::{data_file_of, value};
 use crate::http::{Answer, Request, ask};
 use crate::process::eventually;
 
@@ -234,7 +234,7 @@ async fn the_bucket_survives_kills_an_older_folder_and_a_new_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_hangs_holds_up_no_write() {
     let mut cluster = Cluster::planned(3, "");
-    let library = hanging_disk(cluster.folder());
+    let library = cluster.compile_library("hanging_disk");
     let hangs = [0, 1, 2].map(|i| cluster.folder().join(format!("hangs-{i}")));
     (0..3).for_each(|i| {
         cluster.launch_under(i, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs[i])])

@@ -1,8 +1,6 @@
 //! What a cluster says of itself in several situations: by the API, by `starling cluster status`, and while that watches.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -88,16 +86,6 @@ async fn the_right_sentence_stands_at_the_head_in_every_situation() {
     says(&cluster, 0, WELL).await;
 }
 
-/// Compiles a library that makes a disk slow or hanging.
-fn compiled(cluster: &Cluster, name: &str) -> PathBuf {
-    let library = cluster.folder().join(format!("{name}.so"));
-    let source = format!("{}/tests/e2e/{name}.c", env!("CARGO_MANIFEST_DIR"));
-    let mut compiler = Command::new("cc");
-    let status = compiler.args(["-shared", "-fPIC", &source, "-o"]).arg(&library).status();
-    assert!(status.expect("cc starts").success());
-    library
-}
-
 /// Waits until the first node reports a situation.
 async fn reports(cluster: &Cluster, code: &str, text: &str) {
     eventually(code, Duration::from_secs(60), || async {
@@ -110,7 +98,7 @@ async fn reports(cluster: &Cluster, code: &str, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_disk_is_named_until_it_is_fast_again() {
     let mut cluster = Cluster::planned(3, "");
-    let (library, slow) = (compiled(&cluster, "slow_disk"), cluster.folder().join("slow"));
+    let (library, slow) = (cluster.compile_library("slow_disk"), cluster.folder().join("slow"));
     (0..2).for_each(|i| cluster.launch(i));
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("SLOW_WHILE", &slow)]);
     cluster.wait_ready().await;
@@ -136,7 +124,8 @@ async fn a_node_that_opens_its_data_is_named_and_scripts_can_wait_for_it() {
     cluster.kill9(2);
     reports(&cluster, "node-down", "Start node-3 again").await;
     cluster.ask(0, Request::put("/v1/kv/b/missed", "v")).await.expect(204);
-    let (library, hangs) = (compiled(&cluster, "hanging_disk"), cluster.folder().join("hangs"));
+    let (library, hangs) =
+        (cluster.compile_library("hanging_disk"), cluster.folder().join("hangs"));
     fs::write(&hangs, "").expect("written");
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
     reports(&cluster, "node-opening", "node-3 is opening its data, nothing to do.").await;

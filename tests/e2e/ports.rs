@@ -4,6 +4,9 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 const LOWEST: u32 = 20_000;
 const COUNT: u32 = 12_000;
@@ -31,6 +34,18 @@ impl Port {
             offsets.iter().map(|offset| Self::reserve(base + offset)).collect::<Option<Vec<_>>>()
         });
         row.expect("a row of free ports")
+    }
+
+    /// The port with this number, as soon as no other test has it.
+    pub async fn numbered(number: u16) -> Self {
+        let deadline = Instant::now() + Duration::from_secs(180);
+        loop {
+            if let Some(port) = Self::reserve(number) {
+                return port;
+            }
+            assert!(Instant::now() < deadline, "port {number} is in use, and this test needs it");
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     fn reserve(number: u16) -> Option<Self> {

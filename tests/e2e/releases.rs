@@ -1,16 +1,24 @@
-//! Data of earlier releases opens whole.
+//! Data of earlier releases opens whole, and what their nodes gave to clients still works.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use serde_json::{Value, json};
+use starling::types::Release;
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Request};
+use crate::ports::Port;
+use crate::process::{command, eventually, run};
 
 /// See `tests/fixtures/README.md`.
-const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.1.0/data");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
-/// A context that a node of that release gave for `log/22`.
+/// A context that a node of release 0.1.0 gave for `log/22`.
 const OLD_CONTEXT: &str = "AQFaMqCsfPRu8gK2SwoUTn_imnLuf9V1b-ct";
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
@@ -27,7 +35,7 @@ async fn get(cluster: &Cluster, path: &str) -> Answer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_of_the_first_release_opens_whole() {
     let mut cluster = Cluster::planned(1, "");
-    copy(Path::new(DATA), &cluster.nodes[0].data_dir());
+    copy(&Path::new(FIXTURES).join("0.1.0/data"), &cluster.nodes[0].data_dir());
     cluster.launch(0);
     cluster.wait_ready().await;
     for number in 3..=20 {
@@ -56,4 +64,222 @@ async fn a_directory_of_the_first_release_opens_whole() {
     cluster.ask(0, replace).await.expect(204);
     assert_eq!(get(&cluster, "kv/log/22").await.expect(200).text(), "new");
     assert!(cluster.sigterm(0).await.success());
+}
+
+/// What `tests/fixtures/make.py` has kept of a release.
+struct Fixture {
+    folder: PathBuf,
+    /// What the nodes gave to clients, their ports, and when they were killed.
+    given: Value,
+}
+
+impl Fixture {
+    fn of(release: Release) -> Self {
+        let folder = Path::new(FIXTURES).join(release.version);
+        let given = fs::read(folder.join("given.json")).expect("it is there");
+        Self { folder, given: serde_json::from_slice(&given).expect("JSON") }
+    }
+
+    /// The text that a JSON Pointer names in `given.json`.
+    fn text(&self, pointer: &str) -> &str {
+        self.given.pointer(pointer).and_then(Value::as_str).expect(pointer)
+    }
+
+    /// Variables that set a process's clock to a minute after the fixture was written. Hints, cursors and values
+    /// expire, so the tests would otherwise depend on the date.
+    #[expect(clippy::disallowed_methods, reason = "the shift is counted from the real clock")]
+    fn clock(&self, cluster: &Cluster) -> [(&'static str, PathBuf); 2] {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
+        let shift =
+            self.given["ended"].as_i64().expect("seconds") + 60 - now.as_secs().cast_signed();
+        [
+            ("LD_PRELOAD", cluster.compile_library("shifted_clock")),
+            ("CLOCK_SHIFT", shift.to_string().into()),
+        ]
+    }
+
+    /// Plans three nodes on copies of the data directories.
+    async fn cluster(&self) -> Cluster {
+        let mut cluster = Cluster::planned(3, "");
+        let ports: Vec<u16> =
+            serde_json::from_value(self.given["peer_ports"].clone()).expect("ports");
+        for (node, port) in cluster.nodes.iter_mut().zip(ports) {
+            node.peer = Port::numbered(port).await;
+            copy(&self.folder.join(&node.id), &node.data_dir());
+        }
+        (0..3).for_each(|i| cluster.write_settings(i, ""));
+        cluster
+    }
+}
+
+async fn launch(cluster: &mut Cluster, nodes: &[usize], clock: &[(&str, PathBuf); 2]) {
+    let variables = clock.each_ref().map(|(name, value)| (*name, value.as_path()));
+    nodes.iter().for_each(|i| cluster.launch_under(*i, &variables));
+    cluster.wait_ready().await;
+}
+
+/// Checks what `write_values` of the fixture's script has written.
+async fn assert_values(cluster: &Cluster, bucket: &str) {
+    for number in 2..=10 {
+        let answer = get(cluster, &format!("kv/{bucket}/{number}")).await.expect(200);
+        assert_eq!(answer.text(), format!("value {number}"));
+        assert_eq!(answer.header("Content-Type"), Some("text/plain"));
+        assert_eq!(answer.header("Starling-Meta-Number"), Some(&*number.to_string()));
+    }
+    get(cluster, &format!("kv/{bucket}/1")).await.expect(404);
+    let expiring = get(cluster, &format!("kv/{bucket}/expiring")).await.expect(200);
+    assert_eq!(expiring.text(), "soon");
+    assert!(expiring.header("Starling-Expires").is_some(), "{expiring:?}");
+}
+
+async fn assert_siblings_and_properties(cluster: &Cluster) {
+    assert_eq!(get(cluster, "kv/pairs/a/siblings").await.expect(300).values(), [b"one", b"two"]);
+    assert_eq!(get(cluster, "kv/latest/a/siblings").await.expect(200).text(), "two");
+    let latest = get(cluster, "buckets/latest").await.expect(200).json();
+    assert_eq!((&latest["resolve"], &latest["group_by"]), (&json!("lww"), &json!("/")));
+}
+
+/// Repeats a write of the fixture under its `Idempotency-Key`.
+async fn repeat_write(cluster: &Cluster, bucket: &str) -> Answer {
+    let put = Request::put(format!("/v1/kv/{bucket}/once"), "first");
+    let answer = cluster.ask(0, put.header("Idempotency-Key", "once")).await.expect(204);
+    assert_eq!(answer.header("Starling-Replayed"), Some("true"));
+    answer
+}
+
+/// The number of hints that the first two nodes keep.
+async fn hints(cluster: &Cluster) -> u64 {
+    let mut count = 0;
+    for i in 0..2 {
+        let repair = cluster.ask(i, Request::get("/v1/repair")).await.expect(200).json();
+        let targets = repair["hints"].as_array().expect("hints").iter();
+        count += targets.map(|target| target["count"].as_u64().expect("a number")).sum::<u64>();
+    }
+    count
+}
+
+/// Starts the nodes of a fixture, and checks that the third one gets the writes that it missed as hints.
+async fn open(fixture: &Fixture) -> Cluster {
+    let mut cluster = fixture.cluster().await;
+    let clock = fixture.clock(&cluster);
+    launch(&mut cluster, &[0, 1], &clock).await;
+    assert!(hints(&cluster).await >= 5);
+    launch(&mut cluster, &[2], &clock).await;
+    eventually("the hints are gone", PATIENCE, || async { hints(&cluster).await == 0 }).await;
+    let mut delivered = 0.0;
+    for i in 0..2 {
+        delivered += cluster.metric(i, r#"starling_hints_total{outcome="replayed"}"#).await;
+    }
+    assert!(delivered >= 5.0, "{delivered} hints were delivered");
+    for number in 1..=5 {
+        let missed = get(&cluster, &format!("kv/missed/{number}?consistency=all")).await;
+        assert_eq!(missed.expect(200).text(), format!("value {number}"));
+    }
+    cluster
+}
+
+async fn assert_ordinary_buckets(cluster: &Cluster, fixture: &Fixture) {
+    assert_values(cluster, "files").await;
+    assert_values(cluster, "log").await;
+    assert_siblings_and_properties(cluster).await;
+    repeat_write(cluster, "pairs").await;
+    let tokens = get(cluster, "tokens").await.expect(200).json();
+    let mut tokens = tokens["tokens"].as_array().expect("tokens").iter();
+    assert!(tokens.any(|token| token["name"] == "shop" && token["rights"] == json!(["read"])));
+
+    let rest = get(cluster, &format!("keys/files?cursor={}", fixture.text("/cursor"))).await;
+    let rest = rest.expect(200).json();
+    let rest = rest["keys"].as_array().expect("keys").iter().map(|entry| &entry["key"]);
+    let listed = fixture.given["listed"].as_array().expect("keys").iter().chain(rest);
+    let mut listed: Vec<&str> = listed.filter_map(Value::as_str).collect();
+    listed.sort_unstable();
+    assert_eq!(listed, ["10", "2", "3", "4", "5", "6", "7", "8", "9", "expiring"]);
+
+    let replace = Request::put("/v1/kv/files/2", "new").context(fixture.text("/context"));
+    cluster.ask(0, replace).await.expect(204);
+    assert_eq!(get(cluster, "kv/files/2").await.expect(200).text(), "new");
+}
+
+/// Checks that a follower gets the changes after the fixture's position, and no reset.
+async fn assert_changes_continue(cluster: &Cluster, fixture: &Fixture, bucket: &str) {
+    let mut position = fixture.text(&format!("/positions/{bucket}")).to_owned();
+    let mut changes = Vec::new();
+    loop {
+        let page =
+            get(cluster, &format!("changes/{bucket}?since={position}")).await.expect(200).json();
+        assert_eq!(page["reset"], false, "{page}");
+        let keys = page["changes"].as_array().expect("changes").iter();
+        changes.extend(keys.map(|change| (change["key"].clone(), change["deleted"] == true)));
+        position = page["next"].as_str().expect("a position").to_owned();
+        if page["caught_up"] == true {
+            break;
+        }
+    }
+    assert!(changes.contains(&("late".into(), false)), "{changes:?}");
+    assert!(changes.contains(&("gone".into(), true)), "{changes:?}");
+}
+
+/// Raises the feature level from that of the fixture to that of this release.
+async fn finish_upgrade(cluster: &Cluster, from: Release) {
+    let level =
+        || async { get(cluster, "cluster").await.expect(200).json()["feature_level"].clone() };
+    assert_eq!(level().await, from.level.get());
+    let node = cluster.http(0).to_string();
+    let finished = run(&["cluster", "upgrade", "--finish", "--node", &node]).await;
+    assert!(finished.status.success(), "{finished:?}");
+    assert_eq!(level().await, Release::THIS.level.get());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_second_release_opens_whole() {
+    let fixture = Fixture::of(Release::SECOND);
+    let cluster = open(&fixture).await;
+    assert_ordinary_buckets(&cluster, &fixture).await;
+    finish_upgrade(&cluster, Release::SECOND).await;
+    assert_values(&cluster, "log").await;
+    assert_siblings_and_properties(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_the_third_release_opens_whole() {
+    let fixture = Fixture::of(Release::THIRD);
+    let cluster = open(&fixture).await;
+    assert_ordinary_buckets(&cluster, &fixture).await;
+    for is_finished in [false, true] {
+        if is_finished {
+            finish_upgrade(&cluster, Release::THIRD).await;
+        }
+        for bucket in ["exact", "news"] {
+            assert_values(&cluster, bucket).await;
+            assert_changes_continue(&cluster, &fixture, bucket).await;
+        }
+    }
+    let revision = |answer: Answer| answer.header("Starling-Revision")?.parse::<u64>().ok();
+    let old_revision = fixture.given["exact_revision"].as_u64();
+    assert_eq!(revision(repeat_write(&cluster, "exact").await), old_revision);
+    let replace = Request::put("/v1/kv/exact/2", "new").context(fixture.text("/exact_context"));
+    assert!(revision(cluster.ask(0, replace.clone()).await.expect(204)) > old_revision);
+    cluster.ask(0, replace).await.expect(412);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_the_third_release_is_restored_whole() {
+    let fixture = Fixture::of(Release::THIRD);
+    let mut cluster = Cluster::planned(1, "");
+    let clock = fixture.clock(&cluster);
+    launch(&mut cluster, &[0], &clock).await;
+    let backup = fixture.folder.join("backup");
+    for action in ["verify", "restore"] {
+        let mut command = command(&["backup", action]);
+        command.arg(&backup).envs(clock.clone()).env("XDG_CACHE_HOME", cluster.folder());
+        let output = command.env("STARLING_NODE", cluster.http(0).to_string()).output();
+        let output = output.expect("it starts");
+        assert!(output.status.success(), "{action}: {output:?}");
+    }
+    for bucket in ["files", "exact", "news"] {
+        assert_values(&cluster, bucket).await;
+    }
+    assert_siblings_and_properties(&cluster).await;
+    assert_eq!(get(&cluster, "buckets/exact").await.expect(200).json()["exact"], true);
+    assert_eq!(get(&cluster, "buckets/news").await.expect(200).json()["changes"], true);
 }
