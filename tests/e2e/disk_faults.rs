@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use starling::storage::Space;
@@ -35,6 +34,15 @@ fn largest_data_file(dir: &Path) -> PathBuf {
     files.max_by_key(size).expect("a data file").path()
 }
 
+/// Fails if a compaction has just deleted the file.
+fn damage_largest_file(dir: &Path) -> std::io::Result<PathBuf> {
+    let path = largest_data_file(dir);
+    let mut file = fs::File::options().write(true).open(&path)?;
+    file.seek(SeekFrom::Start(file.metadata()?.len() / 2))?;
+    file.write_all(&[0x5a; 16])?;
+    Ok(path)
+}
+
 async fn write(cluster: &Cluster, keys: impl Iterator<Item = usize>, round: u64, level: &str) {
     for key in keys {
         let target = format!("/v1/kv/b/{key}?consistency={level}");
@@ -53,16 +61,17 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     (0..3).for_each(|i| cluster.launch(i));
     cluster.wait_ready().await;
     write(&cluster, 0..KEYS, 0, "all").await;
-    let file = largest_data_file(&cluster.nodes[2].data_dir());
-    let mut damaged = fs::File::options().write(true).open(&file).expect("it is there");
-    let middle = damaged.metadata().expect("there").len() / 2;
-    damaged.seek(SeekFrom::Start(middle)).expect("there");
-    damaged.write_all(&[0x5a; 16]).expect("written");
-    write(&cluster, (0..KEYS).step_by(2), 1, "quorum").await;
-    eventually("it is replaced", Duration::from_secs(90), || async {
-        cluster.nodes[2].log().contains("what can be read of it is saved")
-    })
-    .await;
+    // Only a compaction reads the damaged block. One that is running may have read it already, and then deletes the
+    // file. Otherwise the next one starts only after more writes.
+    let mut damaged: Option<PathBuf> = None;
+    let deadline = Instant::now() + Duration::from_secs(180);
+    while !cluster.nodes[2].log().contains("what can be read of it is saved") {
+        assert!(Instant::now() < deadline, "the damage of {damaged:?} is not found");
+        if !damaged.as_ref().is_some_and(|file| file.exists()) {
+            damaged = damage_largest_file(&cluster.nodes[2].data_dir()).ok();
+        }
+        write(&cluster, (0..KEYS).step_by(2), 1, "quorum").await;
+    }
     cluster.wait_ready().await;
     // The other nodes replace what was lost with the block. Only then is node 3 read alone.
     eventually("nothing is missing", Duration::from_secs(90), || async {
@@ -116,20 +125,6 @@ async fn a_node_starts_although_an_index_is_damaged() {
     }
 }
 
-/// Compiles the library that makes fsyncs wait.
-pub fn hanging_disk(folder: &Path) -> PathBuf {
-    let library = folder.join("hanging_disk.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/hanging_disk.c");
-    let compiled = Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-o"])
-        .arg(&library)
-        .arg(source)
-        .status()
-        .expect("there is a C compiler: the store is built with it");
-    assert!(compiled.success());
-    library
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_hangs_holds_up_no_request() {
     if !cfg!(target_os = "linux") {
@@ -137,7 +132,7 @@ async fn a_disk_that_hangs_holds_up_no_request() {
     }
     let mut cluster = Cluster::planned(3, "");
     let hangs = cluster.folder().join("hangs");
-    let library = hanging_disk(cluster.folder());
+    let library = cluster.compile_library("hanging_disk");
     (0..2).for_each(|i| cluster.launch(i));
     cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
     cluster.wait_ready().await;
