@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use starling::config::{LogFormat, Overrides, Settings};
-use starling::types::{AuthMode, Bucket};
+use starling_config::{LogFormat, Overrides, Settings};
+use starling_types::{AuthMode, Bucket};
 
 fn examples() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("config")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../config")
 }
 
 fn load(name: &str) -> Settings {
@@ -64,7 +64,7 @@ fn the_pods_share_one_file_that_names_no_node() {
 
 #[test]
 fn the_page_on_limits_has_the_defaults() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/limits.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/limits.md");
     let page = std::fs::read_to_string(page).expect("readable").replace(',', "");
     let loaded = Settings::load(None, std::iter::empty(), Overrides::default());
     let settings = loaded.expect("valid").settings;

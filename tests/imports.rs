@@ -1,40 +1,7 @@
-//! Imports go one way (ARCHITECTURE.md, section 3).
+//! Imports between the parts of a node go one way (ARCHITECTURE.md, section 3).
 
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// Each module, and those that it may import from besides itself.
-const MAY_IMPORT: [(&str, &[&str]); 15] = [
-    ("types", &[]),
-    ("tls", &["types"]),
-    ("protocol", &["types"]),
-    ("storage", &["types", "protocol"]),
-    ("peer", &["types", "tls", "protocol"]),
-    ("api", &["types", "protocol"]),
-    ("config", &["types", "tls", "protocol", "storage", "peer"]),
-    ("telemetry", &["types", "tls", "config"]),
-    ("node", &["types", "protocol", "storage", "peer", "api", "config", "telemetry"]),
-    ("sim", &["types", "protocol", "storage", "peer", "config", "telemetry", "node", "fuzz"]),
-    ("http", &["types", "tls", "protocol", "api", "node"]),
-    ("fuzz", &["types", "tls", "protocol", "peer", "api", "telemetry", "node", "http"]),
-    (
-        "server",
-        &[
-            "types",
-            "tls",
-            "protocol",
-            "storage",
-            "peer",
-            "api",
-            "config",
-            "telemetry",
-            "node",
-            "http",
-        ],
-    ),
-    ("load", &["types", "tls"]),
-    ("cli", &["types", "tls", "api", "config", "telemetry", "server", "load"]),
-];
 
 /// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
 /// parts put them together.
@@ -90,9 +57,6 @@ const PARTS: [(&str, &[&str]); 14] = [
     ),
 ];
 
-/// Crates that the pure part must not know.
-const IMPURE: [&str; 6] = ["tokio", "axum", "hyper", "rocksdb", "rand", "std::time::Instant"];
-
 fn sources(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).expect("readable") {
@@ -106,12 +70,6 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn files_of(module: &str) -> Vec<PathBuf> {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let file = src.join(format!("{module}.rs"));
-    if file.exists() { vec![file] } else { sources(&src.join(module)) }
-}
-
 /// What the code of a file names right after `prefix`.
 fn named_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
     let is_code = |line: &&str| !line.trim_start().starts_with("//");
@@ -123,27 +81,8 @@ fn named_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn imports_go_one_way() {
-    let mut wrong = Vec::new();
-    for (module, allowed) in MAY_IMPORT {
-        let files = files_of(module);
-        assert!(!files.is_empty(), "{module} has no files");
-        for file in files {
-            let text = fs::read_to_string(&file).expect("readable");
-            for named in named_after(&text, "crate::") {
-                let is_module = MAY_IMPORT.iter().any(|(other, _)| *other == named);
-                if is_module && named != module && !allowed.contains(&named) {
-                    wrong.push(format!("{}: {module} imports {named}", file.display()));
-                }
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-#[test]
 fn parts_of_a_node_call_only_those_below() {
-    let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node");
+    let node = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut wrong = Vec::new();
     for (part, allowed) in PARTS {
         let files = sources(&node.join(part));
@@ -151,24 +90,10 @@ fn parts_of_a_node_call_only_those_below() {
         // What tests set up is not shipped.
         for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
             let text = fs::read_to_string(file).expect("readable");
-            for named in named_after(&text, "crate::node::") {
+            for named in named_after(&text, "crate::") {
                 if ![part, "view"].contains(&named) && !allowed.contains(&named) {
                     wrong.push(format!("{}: {part} names {named:?}", file.display()));
                 }
-            }
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-#[test]
-fn the_protocol_knows_no_runtime_no_clock_and_no_randomness() {
-    let mut wrong = Vec::new();
-    for file in files_of("protocol") {
-        let text = fs::read_to_string(&file).expect("readable");
-        for line in text.lines().filter(|line| line.trim_start().starts_with("use ")) {
-            if IMPURE.iter().any(|name| line.contains(&format!("use {name}"))) {
-                wrong.push(format!("{}: {line}", file.display()));
             }
         }
     }

@@ -103,10 +103,11 @@ fn files_that_the_documents_name_are_there() {
     ["src", "tests", "benches"].iter().for_each(|dir| sources(&root.join(dir), &mut files));
     // A folder is named as it is written: its files begin with it.
     let is_there = |name: &str| {
-        files.iter().any(|file| {
-            let path = file.strip_prefix(root).expect("below it").display().to_string();
-            format!("/{path}").contains(&format!("/{name}"))
-        })
+        root.join(name).exists()
+            || files.iter().any(|file| {
+                let path = file.strip_prefix(root).expect("below it").display().to_string();
+                format!("/{path}").contains(&format!("/{name}"))
+            })
     };
     let mut wrong = Vec::new();
     for page in ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/correctness.md", "docs/decisions.md"] {

@@ -8,8 +8,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::display_as_in_json;
-pub use crate::protocol::causality::Resolve;
-use crate::types::{Bucket, Level, NodeId, Separator, Ttl};
+pub use starling_protocol::causality::Resolve;
+use starling_types::{Bucket, Level, NodeId, Separator, Ttl};
 
 /// The buckets with properties of their own, and with `all` also those that hold keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{NodeId, Weight, Zone};
+use starling_types::{NodeId, Weight, Zone};
 
 /// A change of the layout; all of it is done in one transition.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]

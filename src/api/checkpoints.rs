@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Bucket, NodeId};
+use starling_types::{Bucket, NodeId};
 
 /// The most bytes of a file that one response has.
 pub const PIECE_BYTES: u64 = 4 << 20;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::display_as_in_json;
 use super::status::{CopiesView, StatusView};
 use super::verdict::VerdictView;
-use crate::protocol::cluster::TransitionPhase;
-use crate::types::NodeId;
+use starling_protocol::cluster::TransitionPhase;
+use starling_types::NodeId;
 
 /// The cluster, as far as the node that answers knows.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

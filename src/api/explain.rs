@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// Where a key lies, and what each replica holds.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{NodeId, Serial};
+use starling_types::{NodeId, Serial};
 
 /// Whom to invite.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

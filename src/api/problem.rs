@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::batch::FailedOperation;
 use super::codes::ABOUT;
-use crate::protocol::operation::{ReplicaOutcome, ReplicaReport};
-use crate::types::NodeId;
+use starling_protocol::operation::{ReplicaOutcome, ReplicaReport};
+use starling_types::NodeId;
 
 /// Why a request was not done: a problem document (RFC 9457).
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

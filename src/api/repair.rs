@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// How far a node's replicas agree with others, and what it keeps for them.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

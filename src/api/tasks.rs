@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::display_as_in_json;
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// What a node does beside requests.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

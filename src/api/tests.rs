@@ -5,8 +5,8 @@ use super::buckets::{BucketChange, BucketView, LevelView};
 use super::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
 use super::problem::Problem;
 use super::tasks::{TaskState, TasksView};
-use crate::protocol::causality::Resolve;
-use crate::types::Level;
+use starling_protocol::causality::Resolve;
+use starling_types::Level;
 
 fn read<T: DeserializeOwned>(answer: Value) -> T {
     serde_json::from_value(answer).expect("it can be read")

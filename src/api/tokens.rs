@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{BucketPattern, CallerName, Rights};
+use starling_types::{BucketPattern, CallerName, Rights};
 
 /// A token to be made.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

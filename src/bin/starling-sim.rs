@@ -1,9 +1,9 @@
-//! The simulator's command: `cargo run --release --features sim --bin starling-sim -- --help`.
+//! The simulator's command: `cargo sim --help`.
 
 use std::process::ExitCode;
 
 use clap::Parser;
-use starling::sim::command::{Arguments, execute};
+use starling_sim::command::{Arguments, execute};
 
 /// The most bytes that a piece of work holds at a time.
 fn most_bytes(work: &mut dyn FnMut()) -> u64 {

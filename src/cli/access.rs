@@ -7,7 +7,7 @@ use clap::Args;
 use rustls::ClientConfig;
 
 use super::exit::WrongUsage;
-use crate::tls::{PairFiles, trust};
+use starling_tls::{PairFiles, trust};
 
 /// The variable that may hold the token itself. There is no flag for that: other users see flags.
 const TOKEN: &str = "STARLING_TOKEN";

@@ -10,9 +10,9 @@ use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::table::{Align, Table};
 use super::{bucket_contents, exact_groups, level, output};
-use crate::api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
-use crate::cli::output::tell;
-use crate::types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
+use crate::output::tell;
+use starling_api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
+use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
 
 /// What to do with buckets.
 #[derive(Debug, Subcommand)]

@@ -11,10 +11,10 @@ use super::import::counted;
 use super::pages::{MOST_KEYS, Pages, run_batch, send_again};
 use super::table::{Align, Table};
 use super::{level, output};
-use crate::api::batch::OperationResult;
-use crate::api::buckets::{BucketContents, BucketsView};
-use crate::api::keys::KeyView;
-use crate::types::{Bucket, Level};
+use starling_api::batch::OperationResult;
+use starling_api::buckets::{BucketContents, BucketsView};
+use starling_api::keys::KeyView;
+use starling_types::{Bucket, Level};
 
 /// Deletes all keys of a bucket, and keeps its properties. Keys that clients write meanwhile may stay.
 #[derive(Args, Debug)]

@@ -10,10 +10,10 @@ use time::OffsetDateTime;
 use super::client::{NodeArgs, problem, send};
 use super::exit::{Outcome, WrongUsage};
 use super::output;
-use crate::cli::output::tell;
-use crate::tls::issue::{self, Authority, Issued, PrivateKey, Wanted};
-use crate::tls::{Kind, PUBLIC, SECRET, certificate_in, write_file};
-use crate::types::{NodeId, Serial};
+use crate::output::tell;
+use starling_tls::issue::{self, Authority, Issued, PrivateKey, Wanted};
+use starling_tls::{Kind, PUBLIC, SECRET, certificate_in, write_file};
+use starling_types::{NodeId, Serial};
 
 /// The names of the authority's files, without their ending.
 const AUTHORITY: &str = "authority";

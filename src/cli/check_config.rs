@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::exit::Outcome;
 use super::output;
-use crate::cli::output::tell;
-use crate::config::{Loaded, MemoryLimit, MemoryPlan, Overrides, Settings, SettingsErrors};
-use crate::tls::Credentials;
+use crate::output::tell;
+use starling_config::{Loaded, MemoryLimit, MemoryPlan, Overrides, Settings, SettingsErrors};
+use starling_tls::Credentials;
 
 /// Checks a settings file: the file alone, without the environment. Shows the sizes that a node would choose for the memory
 /// of this machine or container.

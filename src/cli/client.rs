@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep};
 
 use super::access::AccessArgs;
 use super::exit::{CODES, Unanswered, WrongUsage};
-use crate::api::cluster::{ClusterView, NodeView};
-use crate::api::problem::Problem;
-use crate::cli::output::tell;
-use crate::types::{Bucket, Key};
+use crate::output::tell;
+use starling_api::cluster::{ClusterView, NodeView};
+use starling_api::problem::Problem;
+use starling_types::{Bucket, Key};
 
 /// The time for a request, of which each try gets a third. That is longer than any deadline that a node accepts: its answer
 /// says more than a timeout here.

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::api::keys::KeyView;
-use crate::types::Key;
+use starling_api::keys::KeyView;
+use starling_types::Key;
 
 /// One line: a key with all that is stored under it, or a mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use super::client::Client;
 use super::table::{Align, Table};
-use crate::api::buckets::{BucketView, BucketsView, GroupMemberView, GroupView, MemberRole};
-use crate::types::Bucket;
+use starling_api::buckets::{BucketView, BucketsView, GroupMemberView, GroupView, MemberRole};
+use starling_types::Bucket;
 
 /// The status shows at most this many buckets, because each takes a request.
 const MOST_BUCKETS: usize = 20;

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use crate::cli::output::tell;
-use crate::config::SettingsErrors;
+use crate::output::tell;
+use starling_config::SettingsErrors;
 
 /// What `--help` says of exit codes.
 pub(super) const CODES: &str = "\

@@ -17,8 +17,8 @@ use super::exit::{Outcome, WrongUsage};
 use super::level;
 use super::pages::{MOST_KEYS, Pages};
 use super::readable::{self, ExportFormat};
-use crate::cli::output::tell;
-use crate::types::{Bucket, Level};
+use crate::output::tell;
+use starling_types::{Bucket, Level};
 
 /// After so many bytes, or so long, what was written is made durable, and marked as a place to go on from.
 const MARK_EVERY_BYTES: u64 = 16 << 20;

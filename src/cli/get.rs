@@ -16,9 +16,9 @@ use starling_client::Answer;
 use super::client::{KeyName, NodeArgs, USUAL_DEADLINE, problem, send, show_context, show_etag};
 use super::exit::Outcome;
 use super::{level, output};
-use crate::api::siblings::{Sibling, Siblings};
-use crate::cli::output::tell;
-use crate::types::Level;
+use crate::output::tell;
+use starling_api::siblings::{Sibling, Siblings};
+use starling_types::Level;
 
 /// Reads a value and writes it to stdout as it is stored. Siblings are listed with their versions,
 /// and the exit code is 3.

@@ -2,7 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use crate::types::{Level, LevelError};
+use starling_types::{Level, LevelError};
 
 /// Takes the levels of reads.
 pub(super) fn of_reads() -> impl TypedValueParser<Value = Level> {

@@ -15,8 +15,8 @@ use super::client::NodeArgs;
 use super::exit::Outcome;
 use super::pages::Pages;
 use super::{level, output};
-use crate::api::keys::KeyView;
-use crate::types::{Bucket, Level};
+use starling_api::keys::KeyView;
+use starling_types::{Bucket, Level};
 
 /// Lists the keys of a bucket that have values, one a line. Those of one group of a bucket with group_by come in order, all
 /// others in none.

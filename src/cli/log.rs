@@ -5,7 +5,7 @@ use clap::Args;
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::output;
-use crate::api::log::{LogChange, LogView};
+use starling_api::log::{LogChange, LogView};
 
 /// Shows or changes what one running node logs. A change lasts until the node's next restart or SIGHUP.
 #[derive(Args, Debug)]

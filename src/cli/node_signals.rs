@@ -13,7 +13,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::signals::ignores_hangup;
-use crate::server::Controls;
+use starling_server::Controls;
 
 /// The signals of a node, caught from the moment this is made.
 pub(super) struct NodeSignals {

@@ -10,12 +10,12 @@ use super::client::read;
 
 /// Writes a line to stderr. A command does its work even where nobody can read of it: `eprintln!` would end it.
 macro_rules! tell {
-    ($($text:tt)*) => { $crate::cli::output::write_note(format_args!($($text)*)) };
+    ($($text:tt)*) => { $crate::output::write_note(format_args!($($text)*)) };
 }
-pub(in crate::cli) use tell;
+pub(crate) use tell;
 
 /// What `tell!` does.
-pub(in crate::cli) fn write_note(text: Arguments<'_>) {
+pub(crate) fn write_note(text: Arguments<'_>) {
     drop(std::io::stderr().lock().write_all(format!("{text}\n").as_bytes()));
 }
 

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use starling_client::{Answer, Request};
 
 use super::client::{Client, LONGEST, json, problem, read, send};
-use crate::api::batch::{BatchResults, OperationResult};
-use crate::api::keys::KeysView;
-use crate::types::{Bucket, Level};
+use starling_api::batch::{BatchResults, OperationResult};
+use starling_api::keys::KeysView;
+use starling_types::{Bucket, Level};
 
 /// The most keys that a page can have.
 pub(super) const MOST_KEYS: usize = 1_000;

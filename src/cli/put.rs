@@ -15,8 +15,8 @@ use super::client::{
 };
 use super::exit::Outcome;
 use super::{level, output};
-use crate::cli::output::tell;
-use crate::types::{Level, Lifespan};
+use crate::output::tell;
+use starling_types::{Level, Lifespan};
 
 /// Writes a value.
 #[derive(Args, Debug)]

@@ -13,11 +13,11 @@ use tracing::{error, info, warn};
 use super::exit::{self, Outcome, WrongUsage};
 use super::node_signals::NodeSignals;
 use super::output::tell;
-use crate::config::{Loaded, LogFormat, MemoryLimit, Overrides, Settings};
-use crate::server::{Controls, NewCluster, Start, invited, return_freed_memory};
-use crate::telemetry::{self, AuditLog};
-use crate::tls::invitation::Invitation;
-use crate::types::NodeId;
+use starling_config::{Loaded, LogFormat, MemoryLimit, Overrides, Settings};
+use starling_server::{Controls, NewCluster, Start, invited, return_freed_memory};
+use starling_telemetry::AuditLog;
+use starling_tls::invitation::Invitation;
+use starling_types::NodeId;
 
 /// Runs a node until SIGTERM. Settings come from the file, then from the environment
 /// (STARLING_HTTP, ...), then from these flags; the later wins. SIGHUP reloads log.filter and reopens audit.file.
@@ -89,7 +89,7 @@ pub(super) async fn run(args: ServerArgs) -> anyhow::Result<Outcome> {
     match format.unwrap_or_else(|| LogFormat::load(file.as_deref(), std::env::vars_os())) {
         LogFormat::Text => Err(error),
         LogFormat::Json => {
-            tell!("{}", telemetry::tracing::last_json_line(&exit::in_one_line(&error)));
+            tell!("{}", starling_telemetry::tracing::last_json_line(&exit::in_one_line(&error)));
             Ok(Outcome::Code(exit::of_failure(&error)))
         }
     }
@@ -110,7 +110,7 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
             args.load(Overrides { invited, ..flags.clone() })?
         }
     };
-    let log = telemetry::tracing::init(&loaded.settings.log)?;
+    let log = starling_telemetry::tracing::init(&loaded.settings.log)?;
     *format = Some(loaded.settings.log.format);
     log_start(&loaded.settings);
     if let Some(invitation) = &invitation {
@@ -133,7 +133,7 @@ async fn serve(args: ServerArgs, format: &mut Option<LogFormat>) -> anyhow::Resu
     let (signalled, delay) = (Arc::clone(&controls), settings.shutdown_delay);
     let stop =
         async move { signals.until_stop(&signalled, delay, || args.reload(&signalled)).await };
-    crate::server::run(settings, start, controls, stop).await
+    starling_server::run(settings, start, controls, stop).await
 }
 
 fn log_start(settings: &Settings) {

@@ -8,9 +8,9 @@ use super::client::{NodeArgs, problem, read, send_write};
 use super::exit::Outcome;
 use super::output;
 use super::table::{Align, Table};
-use crate::api::tokens::{MadeToken, TokenRequest, TokenView, TokensView};
-use crate::cli::output::tell;
-use crate::types::{BucketPattern, CallerName, Right, Rights};
+use crate::output::tell;
+use starling_api::tokens::{MadeToken, TokenRequest, TokenView, TokensView};
+use starling_types::{BucketPattern, CallerName, Right, Rights};
 
 /// What the name of a node's own token begins with.
 const OF_NODE: &str = "admin-token of ";

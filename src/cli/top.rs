@@ -14,8 +14,8 @@ use super::exit::Outcome;
 use super::output::{self, tell};
 use super::signals::StopSignals;
 use super::table::{Align, Cell, Table};
-use crate::api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
-use crate::api::top::{ManySiblingsView, RatesView, TopView};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
+use starling_api::top::{ManySiblingsView, RatesView, TopView};
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
 

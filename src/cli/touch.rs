@@ -7,7 +7,7 @@ use clap::Args;
 use super::client::KeyName;
 use super::exit::Outcome;
 use super::put::WriteArgs;
-use crate::types::Lifespan;
+use starling_types::Lifespan;
 
 /// Sets how long a value lives from now on, and keeps the value.
 #[derive(Args, Debug)]

@@ -21,7 +21,7 @@ use super::exit::Outcome;
 use super::list::shown;
 use super::output::{self, tell};
 use super::signals::StopSignals;
-use crate::types::Bucket;
+use starling_types::Bucket;
 
 /// Nodes send a page at least every 15 s, also if nothing has changed.
 const SILENCE: Duration = Duration::from_secs(25);

@@ -10,7 +10,7 @@ use super::collector::CollectorUrl;
 use super::section::Findings;
 use super::settings::{BucketSettings, Secret, Settings};
 use super::value::MIN_SECRET_BYTES;
-use crate::peer::PeerAddress;
+use starling_peer::PeerAddress;
 
 /// The largest value that a node can be told to take: it passes through memory whole, once for
 /// each replica.

@@ -19,8 +19,8 @@ use super::settings::{
 use super::value::{
     Count, DurationOrZero, FromValue, SecretOrNone, ServiceName, Share, Size, Sourced, Table, Value,
 };
-use crate::peer::PeerAddress;
-use crate::types::{Bucket, BucketPattern, NodeId, WebOrigin};
+use starling_peer::PeerAddress;
+use starling_types::{Bucket, BucketPattern, NodeId, WebOrigin};
 
 const MIB: u64 = 1 << 20;
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::collector::CollectorUrl;
-use crate::peer::PeerAddress;
-use crate::protocol::causality::Resolve;
-use crate::storage::Durability;
-use crate::tls::{Files, PairFiles};
-use crate::types::{
+use starling_peer::PeerAddress;
+use starling_protocol::causality::Resolve;
+use starling_storage::Durability;
+use starling_tls::{Files, PairFiles};
+use starling_types::{
     AuthMode, Bucket, BucketPattern, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin,
     Weight, Zone,
 };

@@ -6,8 +6,8 @@ use super::environment::{KEYS, variable_of};
 use super::{
     INVITED_FILE, Loaded, LogFormat, Origin, Overrides, Problem, Settings, SettingsErrors,
 };
-use crate::protocol::causality::Resolve;
-use crate::types::{AuthMode, Bucket, Level};
+use starling_protocol::causality::Resolve;
+use starling_types::{AuthMode, Bucket, Level};
 
 fn load(toml: &str) -> Result<Loaded, SettingsErrors> {
     load_all(toml, &[], Overrides::default())

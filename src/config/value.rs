@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::collector::CollectorUrl;
 use super::error::Origin;
 use super::settings::{LogFormat, ReadRepair, Secret};
-use crate::peer::PeerAddress;
-use crate::protocol::causality::Resolve;
-use crate::storage::Durability;
-use crate::types::{
+use starling_peer::PeerAddress;
+use starling_protocol::causality::Resolve;
+use starling_storage::Durability;
+use starling_types::{
     AuthMode, BucketPattern, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin, Weight,
     Zone,
 };

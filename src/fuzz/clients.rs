@@ -10,17 +10,17 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use httparse::Status;
 
 use super::{ParsedShape, Shape, Target, kind, magnitude, samples, shape, text};
-use crate::api::batch::{BatchMethod, MOST_OPERATIONS};
-use crate::http::Origins;
-use crate::http::batch::request::{self, Form, Operation};
-use crate::http::error::Failure;
-use crate::http::framing::{Framing, RequestLine};
-use crate::http::parameters::{Kind, RawParameters};
-use crate::http::preconditions::{self, Tags};
-use crate::http::shedding::simple_kind;
-use crate::http::target::{KeyForm, key_path};
-use crate::node::memory::Memory;
-use crate::types::{Level, WebOrigin};
+use starling_api::batch::{BatchMethod, MOST_OPERATIONS};
+use starling_http::Origins;
+use starling_http::batch::request::{self, Form, Operation};
+use starling_http::error::Failure;
+use starling_http::framing::{Framing, RequestLine};
+use starling_http::parameters::{Kind, RawParameters};
+use starling_http::preconditions::{self, Tags};
+use starling_http::shedding::simple_kind;
+use starling_http::target::{KeyForm, key_path};
+use starling_node::memory::Memory;
+use starling_types::{Level, WebOrigin};
 
 pub(super) static TARGETS: [Target; 4] = [
     Target {

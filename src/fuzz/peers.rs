@@ -9,18 +9,18 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ParsedShape, Shape, Target, kind, magnitude, samples, shape};
-use crate::fuzz::run::parse_hex;
-use crate::peer::http::frame::{Frame, FrameKind, HEAD_BYTES, Parsed, parse};
-use crate::peer::http::upgrade::{self, Agreed};
-use crate::peer::messages::{
+use crate::run::parse_hex;
+use starling_peer::http::frame::{Frame, FrameKind, HEAD_BYTES, Parsed, parse};
+use starling_peer::http::upgrade::{self, Agreed};
+use starling_peer::messages::{
     Answer, Envelope, Gossip, ListAsk, Mint, Packed, Reply, Request, Status, UpgradeAsk, Versioned,
     decode_with, encode, encode_with,
 };
-use crate::protocol::causality::{Record, Summary, decode_with_digest, encode_with_digest};
-use crate::protocol::cluster::ClusterState;
-use crate::tls::files::certificates;
-use crate::tls::{Source, Subject};
-use crate::types::{
+use starling_protocol::causality::{Record, Summary, decode_with_digest, encode_with_digest};
+use starling_protocol::cluster::ClusterState;
+use starling_tls::files::certificates;
+use starling_tls::{Source, Subject};
+use starling_types::{
     KeyPath, KeyRange, Lifespan, MessageVersions, Order, Release, ReplicationFactor, Serial,
 };
 

@@ -15,13 +15,13 @@ use opentelemetry_http::{HeaderExtractor, HeaderInjector};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 
 use super::{ParsedShape, Target, kind, magnitude, samples, shape, text};
-use crate::http::access::bearer;
-use crate::protocol::bearer::BearerToken;
-use crate::protocol::causality::{Context, ContextToken, MAX_TOKEN_CHARS, TokenKey};
-use crate::protocol::listing::{Cursor, Selection};
-use crate::telemetry::parent_in;
-use crate::tls::invitation::{Claim, Invitation};
-use crate::types::{
+use starling_http::access::bearer;
+use starling_protocol::bearer::BearerToken;
+use starling_protocol::causality::{Context, ContextToken, MAX_TOKEN_CHARS, TokenKey};
+use starling_protocol::listing::{Cursor, Selection};
+use starling_telemetry::parent_in;
+use starling_tls::invitation::{Claim, Invitation};
+use starling_types::{
     Bucket, BucketPattern, Key, KeyPath, Lifespan, MessageVersions, NodeId, Order, Right, Serial,
     WebOrigin, Weight,
 };

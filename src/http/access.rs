@@ -13,9 +13,9 @@ use super::line_limit::LineLimit;
 use super::router::Group;
 use super::shown::Shown;
 use super::target;
-use crate::node::operation::{Caller, CallerError, Proof, Service};
-use crate::protocol::bearer::BearerToken;
-use crate::types::{AuthMode, Bucket, Right};
+use starling_node::operation::{Caller, CallerError, Proof, Service};
+use starling_protocol::bearer::BearerToken;
+use starling_types::{AuthMode, Bucket, Right};
 
 /// What a caller is asked for that has sent nothing.
 const CHALLENGE: &str = "Bearer realm=\"starling\"";
@@ -37,19 +37,16 @@ pub enum Need {
 
 impl Need {
     /// Whether it changes the cluster, a bucket or a token, so that the log says who did it.
-    pub(super) fn is_noted(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_noted(self) -> bool {
         matches!(self, Self::Right(Right::Admin) | Self::AdminAlways)
     }
 }
 
 impl App {
     /// Refuses a request whose caller may not make it. Where `auth` is `warn`, it only says so.
-    pub(super) fn judge(
-        &self,
-        call: &mut Call<'_>,
-        shown: &Shown,
-        need: Need,
-    ) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub fn judge(&self, call: &mut Call<'_>, shown: &Shown, need: Need) -> Result<(), Failure> {
         let auth = self.service.auth();
         // Even where nobody needs a token, logs name the token that was sent.
         let is_logged = || {
@@ -119,7 +116,8 @@ fn identify(
 }
 
 /// Whoever reads a list that is sent part by part, or waits for changes. Judged for each part, since a token may be revoked meanwhile.
-pub(super) struct Reader {
+#[doc(hidden)]
+pub struct Reader {
     service: Arc<dyn Service>,
     authorization: Option<HeaderValue>,
     shown: Arc<Shown>,
@@ -128,7 +126,8 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Who has asked for a list of this bucket; `None`: anybody may have it.
-    pub(super) fn of(app: &App, call: &Call<'_>, bucket: &Bucket) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn of(app: &App, call: &Call<'_>, bucket: &Bucket) -> Option<Self> {
         let Parts { headers, extensions, .. } = call.head;
         let reader = || Self {
             service: Arc::clone(&app.service),
@@ -140,7 +139,8 @@ impl Reader {
     }
 
     /// Refuses a reader that may no longer read.
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Failure> {
         let caller = identify(&*self.service, self.authorization.as_ref(), &self.shown)?;
         allow(&caller, Right::Read, || Some(self.bucket.clone()))
     }
@@ -148,7 +148,8 @@ impl Reader {
 
 impl App {
     /// Refuses an operation of a batch that its caller may not do.
-    pub(super) fn judge_operation(
+    #[doc(hidden)]
+    pub fn judge_operation(
         &self,
         call: &Call<'_>,
         right: Right,
@@ -165,7 +166,8 @@ impl App {
 }
 
 /// The token in an `Authorization` header.
-pub(crate) fn bearer(value: &HeaderValue) -> Option<BearerToken> {
+#[doc(hidden)]
+pub fn bearer(value: &HeaderValue) -> Option<BearerToken> {
     let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| BearerToken::parse(token.trim()))?
 }
@@ -240,7 +242,8 @@ fn agent(headers: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Logs refused requests, but never so many that they fill the disk.
 #[derive(Debug, Default)]
-pub(super) struct Strangers(LineLimit);
+#[doc(hidden)]
+pub struct Strangers(LineLimit);
 
 impl Strangers {
     fn note(&self, asked: &RefusedCall<'_>, failure: &Failure, is_served: bool) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::limits::HttpLimits;
-use crate::node::memory::{Room, SMALL_BYTES};
+use starling_node::memory::{Room, SMALL_BYTES};
 
 /// How often a transfer that has used up its time checks whether others wait.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -54,7 +54,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::node::memory::Memory;
+    use starling_node::memory::Memory;
 
     #[tokio::test(start_paused = true)]
     async fn only_who_is_slow_gives_way_and_only_to_those_who_wait() {

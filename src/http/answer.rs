@@ -22,9 +22,9 @@ use httpdate::HttpDate;
 use serde::Serialize;
 use time::OffsetDateTime;
 
-use crate::node::memory::Share;
-use crate::node::operation::{Acks, EtagSet};
-use crate::types::text::{BASE64, fill_digits};
+use starling_node::memory::Share;
+use starling_node::operation::{Acks, EtagSet};
+use starling_types::text::{BASE64, fill_digits};
 
 /// An answer of the API.
 pub type Answer = http::Response<Payload>;

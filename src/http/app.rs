@@ -33,13 +33,13 @@ use super::router::{self, Group, Route};
 use super::shedding::Refusals;
 use super::shown::Shown;
 use super::{audit, headers, preconditions, slow, target, trace};
-use crate::api::log::LogView;
-use crate::api::top::TopView;
-use crate::node::memory::{PATIENCE, SMALL_BYTES, Share};
-use crate::node::operation::{AuditLog, Caller, KeyUse, OperationError, Scope, Service};
-use crate::node::view::NodeRole;
-use crate::tls::Credentials;
-use crate::types::{Bucket, KeyPath, ReplicationFactor, RequestId};
+use starling_api::log::LogView;
+use starling_api::top::TopView;
+use starling_node::memory::{PATIENCE, SMALL_BYTES, Share};
+use starling_node::operation::{AuditLog, Caller, KeyUse, OperationError, Scope, Service};
+use starling_node::view::NodeRole;
+use starling_tls::Credentials;
+use starling_types::{Bucket, KeyPath, ReplicationFactor, RequestId};
 
 /// The longest request target that is served.
 pub const MAX_TARGET_BYTES: usize = 16 * 1024;

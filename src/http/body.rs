@@ -22,8 +22,8 @@ use super::allowance::Allowance;
 use super::app::App;
 use super::error::{Code, Failure};
 use super::limits::HttpLimits;
-use crate::node::memory::{Memory, PATIENCE, SMALL_BYTES, Share};
-use crate::node::operation::OperationError;
+use starling_node::memory::{Memory, PATIENCE, SMALL_BYTES, Share};
+use starling_node::operation::OperationError;
 
 /// An unread body up to this size is read and dropped, so that the connection can be used again.
 const MAX_SKIPPED_BYTES: u64 = 64 * 1024;

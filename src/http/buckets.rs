@@ -9,10 +9,10 @@ use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::{audit, json, query, target};
-use crate::api::buckets::{
+use starling_api::buckets::{
     BucketChange, BucketContents, BucketPatch, BucketView, BucketsView, ListedBucket,
 };
-use crate::types::{AuthMode, Bucket};
+use starling_types::{AuthMode, Bucket};
 
 /// `GET /v1/buckets?all=`: those with properties of their own, or all that hold keys too.
 ///

@@ -9,14 +9,14 @@ use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::{json, query};
-use crate::api::invitations::{
+use starling_api::invitations::{
     Certified, InvitationView, NewInvitation, Redemption, RevokedCertificate, RevokedView,
 };
-use crate::node::operation::{InvitationError, TopologyError};
-use crate::node::view::{NodeState, NodeView};
-use crate::tls::Credentials;
-use crate::tls::invitation::{Claim, Invitation};
-use crate::types::{InvitationId, Serial};
+use starling_node::operation::{InvitationError, TopologyError};
+use starling_node::view::{NodeState, NodeView};
+use starling_tls::Credentials;
+use starling_tls::invitation::{Claim, Invitation};
+use starling_types::{InvitationId, Serial};
 
 /// A node has few names.
 const MOST_ADDRESSES: usize = 16;

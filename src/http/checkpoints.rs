@@ -7,9 +7,9 @@ use super::answer::{self, Answer, Payload};
 use super::app::{App, Call};
 use super::error::{Code, Failure};
 use super::query;
-use crate::api::checkpoints::{CheckpointView, HoldView, PIECE_BYTES};
-use crate::node::operation::{BoxFuture, OperationError};
-use crate::types::BackupId;
+use starling_api::checkpoints::{CheckpointView, HoldView, PIECE_BYTES};
+use starling_node::operation::{BoxFuture, OperationError};
+use starling_types::BackupId;
 
 /// The holds and checkpoints of a node, each under the id of its backup.
 pub trait Checkpoints: Send + Sync {

@@ -12,10 +12,10 @@ use super::error::{Code, Failure};
 use super::parameters::{DEFAULT_TIMEOUT, parse_timeout};
 use super::query;
 use super::{audit, json};
-use crate::api::changes::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
-use crate::api::cluster::{PhaseView, TransitionView};
-use crate::api::repair::RepairBegun;
-use crate::types::NodeId;
+use starling_api::changes::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
+use starling_api::cluster::{PhaseView, TransitionView};
+use starling_api::repair::RepairBegun;
+use starling_types::NodeId;
 
 /// `GET /v1/cluster`.
 ///

@@ -35,7 +35,7 @@ use super::framing::Extent;
 use super::router;
 use super::shown::Shown;
 use super::wire::{Exchanges, Phase, Stream, Wire};
-use crate::tls::{Newcomer, Visitor};
+use starling_tls::{Newcomer, Visitor};
 
 /// Targets of [`MAX_TARGET_BYTES`], 32 KiB of headers, method and version.
 const MAX_HEAD_BYTES: usize = MAX_TARGET_BYTES + 32 * 1024 + 64;

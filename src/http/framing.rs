@@ -4,7 +4,7 @@
 
 /// What is known of the last request on a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Framing {
+pub struct Framing {
     /// Bytes received after its head. `None` for good once the boundary is lost: after a head in
     /// pieces, a chunked body, or a request that began before the last one had ended.
     behind_head: Option<u64>,
@@ -12,19 +12,25 @@ pub(crate) struct Framing {
     body: Option<u64>,
 }
 
+impl Default for Framing {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Framing {
     /// The state of a new connection.
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self { behind_head: Some(0), body: Some(0) }
     }
 
     /// Whether the next bytes begin a request.
-    pub(crate) fn awaits_request(&self) -> bool {
+    pub fn awaits_request(&self) -> bool {
         self.behind_head.is_some() && self.behind_head == self.body
     }
 
     /// Counts received bytes.
-    pub(crate) fn came(&mut self, bytes: &[u8]) {
+    pub fn came(&mut self, bytes: &[u8]) {
         let len = bytes.len() as u64;
         if self.awaits_request() {
             self.behind_head = head_end(bytes).map(|end| len - end as u64);
@@ -39,7 +45,7 @@ impl Framing {
     }
 
     /// hyper has read the head. `bytes` is the length of the body, if the head states it.
-    pub(crate) fn has_body(&mut self, bytes: Option<u64>) {
+    pub fn has_body(&mut self, bytes: Option<u64>) {
         self.body = bytes;
         self.give_up_beyond_body();
     }
@@ -53,7 +59,7 @@ impl Framing {
 /// Watches a request's first line for a fragment. hyper silently drops what follows a `#` in the
 /// target: `a#1` and `a#2` would be one key.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct RequestLine {
+pub struct RequestLine {
     has_begun: bool,
     is_whole: bool,
     has_fragment: bool,
@@ -61,7 +67,7 @@ pub(crate) struct RequestLine {
 
 impl RequestLine {
     /// Looks at more bytes of the request.
-    pub(crate) fn came(&mut self, bytes: &[u8]) {
+    pub fn came(&mut self, bytes: &[u8]) {
         if self.is_whole {
             return;
         }
@@ -74,7 +80,7 @@ impl RequestLine {
     }
 
     /// Whether there is a fragment in its target.
-    pub(crate) fn has_fragment(self) -> bool {
+    pub fn has_fragment(self) -> bool {
         self.has_fragment
     }
 }

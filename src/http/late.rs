@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::answer::{Payload, Piece};
-use crate::types::text::BASE64;
+use starling_types::text::BASE64;
 
 /// A value up to this size is encoded at once: a piece of its own would cost more than it saves.
 const ENCODED_AT_ONCE: usize = 8 << 10;

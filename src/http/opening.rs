@@ -18,9 +18,9 @@ use super::origin::Origins;
 use super::port::{self, Opened, Port};
 use super::refusal::{Signature, refusal};
 use super::wire::Stream;
-use crate::api::health::Status;
-use crate::node::{Clock, Randomness};
-use crate::types::{Epoch, RequestId};
+use starling_api::health::Status;
+use starling_node::{Clock, Randomness};
+use starling_types::{Epoch, RequestId};
 
 /// How many clients are answered at once. The others wait to be accepted.
 const TOGETHER: usize = 64;

@@ -7,10 +7,10 @@ use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{self, Code, Failure};
 use super::{audit, json, query};
-use crate::api::health::Status;
-use crate::api::log::LogChange;
-use crate::api::status::Acknowledged;
-use crate::node::view::Readiness;
+use starling_api::health::Status;
+use starling_api::log::LogChange;
+use starling_api::status::Acknowledged;
+use starling_node::view::Readiness;
 
 /// Prometheus's text format.
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

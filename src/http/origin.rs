@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use super::answer::{self, Answer, Payload};
 use super::error::{Code, Failure};
 use super::unread;
-use crate::types::WebOrigin;
+use starling_types::WebOrigin;
 
 static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
@@ -99,7 +99,8 @@ impl Origins {
 
     /// Lets the page that has sent a request read the answer, if its origin is allowed. Comes after all other
     /// headers of the answer, which it names.
-    pub(crate) fn mark(&self, request: &HeaderMap, answer: &mut HeaderMap) {
+    #[doc(hidden)]
+    pub fn mark(&self, request: &HeaderMap, answer: &mut HeaderMap) {
         if self.allowed.is_empty() {
             return;
         }
@@ -115,7 +116,8 @@ impl Origins {
     ///
     /// If its origin can't be known from that, any page may read the answer: it says only why the node does not
     /// read the request, and a client that is told so knows that nothing was written.
-    pub(crate) fn mark_unread(&self, came: &[u8], answer: &mut HeaderMap) {
+    #[doc(hidden)]
+    pub fn mark_unread(&self, came: &[u8], answer: &mut HeaderMap) {
         match unread::header(came, &ORIGIN) {
             Ok(origin) => {
                 let request = origin.map(|origin| (ORIGIN, origin));

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use super::error::{Code, Failure};
 use super::headers::{META_PREFIX, PREFIX};
 use super::query::{self, keep};
-use crate::types::{Level, LevelError, Lifespan};
+use starling_types::{Level, LevelError, Lifespan};
 
 /// The timeout of a request that names none.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

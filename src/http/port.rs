@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::say_goodbye;
-use crate::tls::{Credentials, Newcomer, Opening, Stream, Visitor, opening};
+use starling_tls::{Credentials, Newcomer, Opening, Stream, Visitor, opening};
 
 /// How long a client that speaks no TLS has to read why it gets no answer.
 const LINGER: Duration = Duration::from_millis(500);

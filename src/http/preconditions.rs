@@ -9,7 +9,7 @@ use http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::error::{Code, Failure};
-use crate::node::operation::{Condition, EtagSet};
+use starling_node::operation::{Condition, EtagSet};
 
 /// One entity tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::error::{Code, ErrorContext, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::origin::Origins;
 use super::{headers, unread};
-use crate::types::{Epoch, RequestId};
+use starling_types::{Epoch, RequestId};
 
 /// Who answers a request that was not read as one, and when.
 pub(super) struct Signature<'a> {

@@ -23,8 +23,8 @@ use super::{
     batch, buckets, certificates, changes, checkpoints, cluster, kv, listing, openapi, ops, tokens,
     ui,
 };
-use crate::node::operation::BoxFuture;
-use crate::types::Right;
+use starling_node::operation::BoxFuture;
+use starling_types::Right;
 
 /// Answers the requests of some methods to a path.
 pub(super) type Handler = for<'r, 'a> fn(

@@ -26,8 +26,8 @@ use super::limits::HttpLimits;
 use super::origin::Origins;
 use super::port::{self, Opened, Port};
 use super::wire::Stream;
-use crate::node::operation::Service;
-use crate::tls::{Credentials, Newcomer, Newcomers, Visitor};
+use starling_node::operation::Service;
+use starling_tls::{Credentials, Newcomer, Newcomers, Visitor};
 
 /// Connections that the system queues until they are accepted.
 const BACKLOG: u32 = 4_096;

@@ -22,7 +22,7 @@ use super::app::{App, Call, is_host};
 use super::connection::encode;
 use super::kv::IDEMPOTENCY_KEY;
 use super::router;
-use crate::types::{Epoch, RequestId};
+use starling_types::{Epoch, RequestId};
 
 /// Methods that a key takes, each with its own text.
 const METHODS: [Method; 5] =
@@ -116,7 +116,7 @@ impl App {
 
 /// The place of its refusal in [`Refusals`], if these bytes are one whole request for a key, and the refusal
 /// depends on nothing else in it.
-pub(crate) fn simple_kind(came: &[u8]) -> Option<usize> {
+pub fn simple_kind(came: &[u8]) -> Option<usize> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut request = httparse::Request::new(&mut headers);
     let Ok(Status::Complete(head_bytes)) = request.parse(came) else { return None };

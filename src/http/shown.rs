@@ -8,9 +8,9 @@ use constant_time_eq::constant_time_eq;
 use http::HeaderValue;
 
 use super::access::bearer;
-use crate::protocol::bearer::BearerToken;
-use crate::tls::Visitor;
-use crate::types::ClientCertificate;
+use starling_protocol::bearer::BearerToken;
+use starling_tls::Visitor;
+use starling_types::ClientCertificate;
 
 /// Its certificate, and the last token. Most clients send the same one with each request: it is read and hashed once.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::app::{App, Call};
 use super::router::Group;
 use super::target;
-use crate::node::operation::{StepTime, Timeline};
+use starling_node::operation::{StepTime, Timeline};
 
 /// A replica is named if the request has waited for it for 1 in so many parts of its time.
 const SLOW_PART: u32 = 4;
@@ -80,8 +80,8 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::node::operation::Scope;
-    use crate::types::NodeId;
+    use starling_node::operation::Scope;
+    use starling_types::NodeId;
 
     #[tokio::test(start_paused = true)]
     async fn phases_have_their_longest_call_and_slow_replicas_are_named() {

@@ -8,7 +8,7 @@ use base64::engine::GeneralPurpose;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::error::{Code, Failure};
-use crate::types::{Bucket, Key, KeyPath};
+use starling_types::{Bucket, Key, KeyPath};
 
 /// How the key is written in the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

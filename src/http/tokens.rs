@@ -10,9 +10,9 @@ use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::{json, query};
-use crate::api::tokens::{MadeToken, TokenRequest, TokenView, TokensView};
-use crate::node::operation::{Grant, NewToken, TokenEntry, TopologyError};
-use crate::types::{BucketPattern, Right, TokenId, Ttl};
+use starling_api::tokens::{MadeToken, TokenRequest, TokenView, TokensView};
+use starling_node::operation::{Grant, NewToken, TokenEntry, TopologyError};
+use starling_types::{BucketPattern, Right, TokenId, Ttl};
 
 /// `GET /v1/tokens`.
 ///

@@ -4,7 +4,7 @@ use opentelemetry_http::HeaderExtractor;
 
 use super::answer::Answer;
 use super::app::{App, Call};
-use crate::node::operation::Span;
+use starling_node::operation::Span;
 
 /// What a request to no route is called.
 const NOWHERE: &str = "no route";

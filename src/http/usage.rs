@@ -5,12 +5,12 @@ use http::Method;
 use super::answer;
 use super::app::{App, Call, Observer};
 use super::error::{Code, Failure};
-use crate::node::operation::{
+use starling_node::operation::{
     AuditEntry, Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
 };
-use crate::node::operation::{ChangesPage, KeyChange};
-use crate::protocol::causality::{Content, Shown, Version};
-use crate::types::{Bucket, KeyPath};
+use starling_node::operation::{ChangesPage, KeyChange};
+use starling_protocol::causality::{Content, Shown, Version};
+use starling_types::{Bucket, KeyPath};
 
 /// Reads a key, and reports it.
 pub(super) async fn read(app: &App, get: Get) -> Result<GetAnswer, OperationError> {

@@ -29,8 +29,8 @@ use super::allowance::Allowance;
 use super::app::App;
 use super::framing::{Extent, Framing, Outgoing, RequestLine};
 use super::limits::HttpLimits;
-use crate::node::memory::Room;
-use crate::tls::Newcomer;
+use starling_node::memory::Room;
+use starling_tls::Newcomer;
 
 /// Built once: every answer's head is searched.
 static HEAD_END: LazyLock<memmem::Finder<'static>> =

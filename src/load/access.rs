@@ -11,7 +11,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::tls::Stream;
+use starling_tls::Stream;
 
 /// See the module. By default: without TLS, as nobody in particular.
 #[derive(Clone, Default)]

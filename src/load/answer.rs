@@ -3,6 +3,10 @@
 use std::io;
 use std::ops::Range;
 
+/// The name of [`Response`] in release 0.1.0.
+#[doc(hidden)]
+pub use self::Response as Answer;
+
 /// More headers than any answer of a node has.
 const MAX_HEADERS: usize = 48;
 

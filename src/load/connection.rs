@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::access::Access;
 use super::answer::{Layout, Response};
-use crate::tls::Stream;
+use starling_tls::Stream;
 
 /// Room for an answer with a value of 1 KiB; more is made when it is needed.
 const BUFFER_BYTES: usize = 4 << 10;

@@ -10,8 +10,8 @@ use rand::rngs::StdRng;
 use super::access::Access;
 use super::values::Values;
 use super::workload::{BATCH_KEYS, PAGE_KEYS};
-use crate::types::Bucket;
-use crate::types::text::BASE64;
+use starling_types::Bucket;
+use starling_types::text::BASE64;
 
 /// What all keys begin with. Where a bucket has [`SEPARATOR`] as its `group_by`, they are one group.
 const GROUP: &str = "key-";
@@ -182,8 +182,8 @@ mod tests {
     use rand::rngs::StdRng;
 
     use super::{Requests, Target};
-    use crate::load::values::{ValueSizes, Values};
-    use crate::types::Bucket;
+    use crate::values::{ValueSizes, Values};
+    use starling_types::Bucket;
 
     #[test]
     fn requests_are_what_the_api_takes() {

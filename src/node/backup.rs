@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::checkpoints::{HoldView, SavedTable};
-use crate::node::Node;
-use crate::protocol::exact::MemberId;
-use crate::protocol::operation::OperationError;
-use crate::types::{BackupId, Bucket, GroupId, ReplicationFactor, VnodeId};
+use crate::Node;
+use starling_api::checkpoints::{HoldView, SavedTable};
+use starling_protocol::exact::MemberId;
+use starling_protocol::operation::OperationError;
+use starling_types::{BackupId, Bucket, GroupId, ReplicationFactor, VnodeId};
 
 /// A node's part in an exact bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::node::disk::Disk;
-use crate::node::layout::CurrentLayout;
-use crate::node::peers::Peers;
-use crate::node::replica::Replica;
-use crate::node::runtime::Runtime;
+use crate::disk::Disk;
+use crate::layout::CurrentLayout;
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::runtime::Runtime;
 
 /// See the module's head.
 #[derive(Clone)]

@@ -1,8 +1,8 @@
 //! Who may ask what of this node, by what a connection proves of its other end.
 
-use crate::node::layout::CurrentLayout;
-use crate::peer::Caller;
-use crate::peer::messages::{Asker, Envelope, Refusal, Request, only_joins};
+use crate::layout::CurrentLayout;
+use starling_peer::Caller;
+use starling_peer::messages::{Asker, Envelope, Refusal, Request, only_joins};
 
 /// Whether a connection proves that its other end is no node of this cluster.
 pub(super) fn is_stranger(layout: &CurrentLayout, caller: &Caller) -> bool {

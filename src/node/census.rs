@@ -7,16 +7,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::api::buckets::BucketContents;
-use crate::node::Node;
-use crate::node::layout::Layout;
-use crate::peer::messages::{Answer, BucketCount, Refusal, Reply, Request};
-use crate::protocol::causality::{Liveness, Record};
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::operation::OperationError;
-use crate::storage::schema::{bucket_range, parse_record_key, vnode_range};
-use crate::storage::{ScanLimit, Space};
-use crate::types::{Bucket, CENSUS_SINCE, NodeId, ReplicationFactor, VnodeId};
+use crate::Node;
+use crate::layout::Layout;
+use starling_api::buckets::BucketContents;
+use starling_peer::messages::{Answer, BucketCount, Refusal, Reply, Request};
+use starling_protocol::causality::{Liveness, Record};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::operation::OperationError;
+use starling_storage::schema::{bucket_range, parse_record_key, vnode_range};
+use starling_storage::{ScanLimit, Space};
+use starling_types::{Bucket, CENSUS_SINCE, NodeId, ReplicationFactor, VnodeId};
 
 /// How long a node may count.
 const COUNT_WITHIN: Duration = Duration::from_secs(30);

@@ -9,23 +9,23 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::Node;
-use crate::node::layout::Place;
-use crate::node::layout::{Layout, Peer};
-use crate::node::runtime::Phase;
-use crate::node::view::{
+use crate::Node;
+use crate::layout::Place;
+use crate::layout::{Layout, Peer};
+use crate::runtime::Phase;
+use crate::view::{
     BucketView, ExplainReplica, ExplainVersion, ExplainView, PartitionView, Readiness, RepairView,
     RingView,
 };
-use crate::node::view::{rfc3339, view_of};
-use crate::peer::messages::Refusal;
-use crate::peer::messages::{Answer, Held, HeldVersion, Request};
-use crate::protocol::causality::Version;
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::cluster::groups::token_of;
-use crate::protocol::operation::OperationError;
-use crate::protocol::ring::Table;
-use crate::types::{Bucket, KeyPath, ReplicationFactor, VnodeId};
+use crate::view::{rfc3339, view_of};
+use starling_peer::messages::Refusal;
+use starling_peer::messages::{Answer, Held, HeldVersion, Request};
+use starling_protocol::causality::Version;
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::cluster::groups::token_of;
+use starling_protocol::operation::OperationError;
+use starling_protocol::ring::Table;
+use starling_types::{Bucket, KeyPath, ReplicationFactor, VnodeId};
 
 /// How long the other nodes have to release damaged keys.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::types::OperationId;
+use starling_types::OperationId;
 
 /// How long an operation is remembered. No request may take longer.
 const REMEMBERED_FOR: Duration = Duration::from_secs(70);

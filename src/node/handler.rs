@@ -10,22 +10,22 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::node::Node;
-use crate::node::callers::{check_caller, is_stranger};
-use crate::node::cluster::Greetings;
-use crate::node::peers::ThisNode;
-use crate::node::peers::calls::{CallTerms, deadline_of};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::{Phase, Runtime};
-use crate::peer::messages::{
+use crate::Node;
+use crate::callers::{check_caller, is_stranger};
+use crate::cluster::Greetings;
+use crate::peers::ThisNode;
+use crate::peers::calls::{CallTerms, deadline_of};
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::{Phase, Runtime};
+use starling_peer::messages::{
     Answer, Aside, Asker, Envelope, Gossip, Mark, Packed, Refusal, Reply, Request, decode_with,
     encode, encode_with,
 };
-use crate::peer::{Caller, Handler, Lane};
-use crate::protocol::cluster::{Standing, StateStamp};
-use crate::storage::BoxFuture;
-use crate::telemetry::{Scope, Span};
-use crate::types::{NodeId, TraceParent};
+use starling_peer::{Caller, Handler, Lane};
+use starling_protocol::cluster::{Standing, StateStamp};
+use starling_storage::BoxFuture;
+use starling_telemetry::{Scope, Span};
+use starling_types::{NodeId, TraceParent};
 
 impl Handler for Node {
     fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes> {

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::Node;
-use crate::node::disk::directory::Directory;
-use crate::node::layout::Place;
-use crate::node::replica::imprint::{Deleted, Imprint, decode_digest, leaf_of};
-use crate::node::replica::{is_left_over, is_to_be_dropped};
-use crate::peer::messages::ExactTrouble;
-use crate::protocol::causality::Record;
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::merkle::{Tree, entry_hash};
-use crate::storage::Space;
-use crate::storage::schema::{parse_noted_key, parse_record_key, parse_tree_key, tree_key};
-use crate::types::{Bucket, KeyPath, NodeId, VnodeId};
+use crate::Node;
+use crate::disk::directory::Directory;
+use crate::layout::Place;
+use crate::replica::imprint::{Deleted, Imprint, decode_digest, leaf_of};
+use crate::replica::{is_left_over, is_to_be_dropped};
+use starling_peer::messages::ExactTrouble;
+use starling_protocol::causality::Record;
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::merkle::{Tree, entry_hash};
+use starling_storage::Space;
+use starling_storage::schema::{parse_noted_key, parse_record_key, parse_tree_key, tree_key};
+use starling_types::{Bucket, KeyPath, NodeId, VnodeId};
 
 impl Node {
     /// Where a key lies, and who holds it.

@@ -9,18 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
-use crate::node::Node;
-use crate::node::coordinator::WriteOutcome;
-use crate::node::coordinator::fetched::{comparable_digest, heads_of};
-use crate::node::layout::Place;
-use crate::node::memory::Growing;
-use crate::node::operation::{Terms, Write};
-use crate::node::peers::calls::CallTerms;
-use crate::peer::messages::{
+use crate::Node;
+use crate::coordinator::WriteOutcome;
+use crate::coordinator::fetched::{comparable_digest, heads_of};
+use crate::layout::Place;
+use crate::memory::Growing;
+use crate::operation::{Terms, Write};
+use crate::peers::calls::CallTerms;
+use starling_peer::messages::{
     Answer, Carried, ForwardedWrite, Mint, Minted, Part, Refusal, Reply, Request,
 };
-use crate::protocol::causality::{DecodeError, Record, Summary};
-use crate::types::{KeyPath, Lifespan, NodeId, RequestId};
+use starling_protocol::causality::{DecodeError, Record, Summary};
+use starling_types::{KeyPath, Lifespan, NodeId, RequestId};
 
 /// The most bytes of records in the answer to a batch, about.
 const MOST_RECORD_BYTES: usize = 1 << 20;

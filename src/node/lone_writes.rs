@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::Node;
-use crate::node::layout::Place;
-use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::{Context, New};
-use crate::types::KeyPath;
+use crate::Node;
+use crate::layout::Place;
+use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::{Context, New};
+use starling_types::KeyPath;
 
 struct LoneWrite {
     new: New,

@@ -1,8 +1,8 @@
 //! What the log says of settings that have no effect in the cluster of the data directory.
 
-use crate::config::Settings;
-use crate::protocol::cluster::ClusterState;
-use crate::types::{ReplicationFactor, STARTS_SINCE, Weight, Zone};
+use starling_config::Settings;
+use starling_protocol::cluster::ClusterState;
+use starling_types::{ReplicationFactor, STARTS_SINCE, Weight, Zone};
 
 /// Logs it if the settings name nodes, but none that is in the cluster of the data directory:
 /// if this node was meant to join them, it would wait in vain. This is no error, as those nodes

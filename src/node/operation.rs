@@ -22,26 +22,26 @@ pub use self::exact::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead,
 };
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
-use crate::api::buckets::BucketContents;
-pub use crate::api::buckets::{BucketChange, BucketPatch};
-pub use crate::api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
-use crate::node::memory::{Memory, Share};
-use crate::node::peers::calls::CallTerms;
-use crate::node::view::{
+use crate::memory::{Memory, Share};
+use crate::peers::calls::CallTerms;
+use crate::view::{
     BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
     TasksView,
 };
-use crate::protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
-use crate::protocol::cluster::StateStamp;
-pub use crate::protocol::cluster::{InvitationError, Invited};
-pub use crate::protocol::operation::{
+use starling_api::buckets::BucketContents;
+pub use starling_api::buckets::{BucketChange, BucketPatch};
+pub use starling_api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
+use starling_protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
+use starling_protocol::cluster::StateStamp;
+pub use starling_protocol::cluster::{InvitationError, Invited};
+pub use starling_protocol::operation::{
     Acks, Condition, EtagSet, ExactFailure, Mutation, OperationError, Reached, ReplicaOutcome,
     ReplicaReport, Seen, WriteAnswer,
 };
-pub use crate::storage::BoxFuture;
-pub use crate::telemetry::usage::{KeyUse, UseKind};
-pub use crate::telemetry::{AuditEntry, AuditLog, Scope, Span, StepTime, Timeline, Tracer};
-use crate::types::{
+pub use starling_storage::BoxFuture;
+pub use starling_telemetry::usage::{KeyUse, UseKind};
+pub use starling_telemetry::{AuditEntry, AuditLog, Scope, Span, StepTime, Timeline, Tracer};
+use starling_types::{
     AuthMode, Bucket, Epoch, InvitationId, KeyPath, Level, Lifespan, NodeId, RequestId, Serial,
     TokenId, Ttl,
 };
@@ -196,7 +196,7 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// What the HTTP API needs of a node. [`crate::node::Node`] is the one implementation that serves
+/// What the HTTP API needs of a node. [`crate::Node`] is the one implementation that serves
 /// clients; the API's own tests bring a scripted one, so that every error can be provoked.
 pub trait Service: Send + Sync + 'static {
     /// Reads a key.

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::api::buckets::BucketContents;
-use crate::node::Node;
-use crate::node::memory::Memory;
-use crate::node::operation::{
+use crate::Node;
+use crate::memory::Memory;
+use crate::operation::{
     Atomic, AtomicAnswer, BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest,
     Get, GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof,
     RecoverRequest, Service, TokenEntry, TokenFailure, TopologyError, Tracer, Write,
 };
-use crate::node::operation::{Follow, FollowError, Follower, KeyWatch};
-use crate::node::view::{
+use crate::operation::{Follow, FollowError, Follower, KeyWatch};
+use crate::view::{
     BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
     TasksView,
 };
-use crate::protocol::causality::{Context, ContextToken};
-use crate::protocol::operation::{OperationError, WriteAnswer};
-use crate::types::{
+use starling_api::buckets::BucketContents;
+use starling_protocol::causality::{Context, ContextToken};
+use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_types::{
     AuthMode, Bucket, Epoch, InvitationId, KeyPath, NodeId, RequestId, Serial, TokenId,
 };
 

@@ -57,15 +57,15 @@ use super::runtime::process::Process;
 use super::runtime::seams::{AdminFile, Clock, Randomness};
 use super::runtime::{Phase, Runtime};
 use super::transfer::Transfer;
-use crate::config::Settings;
-use crate::node::replica::HintStore;
-use crate::peer::Transport;
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::cluster::formation::FormationError;
-use crate::protocol::cluster::renewal::NewCluster;
-use crate::storage::{Doubtful, Store};
-use crate::telemetry::{Metrics, Tracer};
-use crate::types::{NodeId, Release};
+use crate::replica::HintStore;
+use starling_config::Settings;
+use starling_peer::Transport;
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::formation::FormationError;
+use starling_protocol::cluster::renewal::NewCluster;
+use starling_storage::{Doubtful, Store};
+use starling_telemetry::{Metrics, Tracer};
+use starling_types::{NodeId, Release};
 
 /// How long a stop waits for work that was begun.
 const DRAIN: Duration = Duration::from_secs(4);

@@ -3,21 +3,21 @@
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub use crate::api::buckets::{BucketView, GroupMemberView, GroupView, LevelView, MemberRole};
-pub use crate::api::changes::{BalanceView, MoveView, PlanView};
-pub use crate::api::cluster::{
+pub use starling_api::buckets::{BucketView, GroupMemberView, GroupView, LevelView, MemberRole};
+pub use starling_api::changes::{BalanceView, MoveView, PlanView};
+pub use starling_api::cluster::{
     ClusterView, LimitsView, NodeRole, NodeState, NodeView, PartitionView, PhaseView, RingView,
     TransitionView, UpgradeView,
 };
-pub use crate::api::explain::{ExplainReplica, ExplainVersion, ExplainView};
-pub use crate::api::repair::{HintsView, NodeRepairView, PairView, RepairView};
-pub use crate::api::status::{CopiesView, LatencyView, RequestsView, StatusView};
-pub use crate::api::tasks::{TaskState, TaskView, TasksView};
-pub use crate::api::verdict::{AdviceView, Severity, VerdictView};
-use crate::config::BucketSettings;
-use crate::protocol::causality::Resolve;
-use crate::protocol::cluster::Features;
-use crate::types::{Bucket, Level};
+pub use starling_api::explain::{ExplainReplica, ExplainVersion, ExplainView};
+pub use starling_api::repair::{HintsView, NodeRepairView, PairView, RepairView};
+pub use starling_api::status::{CopiesView, LatencyView, RequestsView, StatusView};
+pub use starling_api::tasks::{TaskState, TaskView, TasksView};
+pub use starling_api::verdict::{AdviceView, Severity, VerdictView};
+use starling_config::BucketSettings;
+use starling_protocol::causality::Resolve;
+use starling_protocol::cluster::Features;
+use starling_types::{Bucket, Level};
 
 /// Whether a node can serve, for `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq)]

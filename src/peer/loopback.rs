@@ -27,14 +27,14 @@ use tokio::sync::futures::OwnedNotified;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::peer::address::PeerAddress;
-use crate::peer::loopback::state::{Breaks, Direction, NetworkState, Passage, Route};
-pub use crate::peer::loopback::state::{Happening, Link, Witness};
-use crate::peer::transport::{
+use crate::address::PeerAddress;
+use crate::loopback::state::{Breaks, Direction, NetworkState, Passage, Route};
+pub use crate::loopback::state::{Happening, Link, Witness};
+use crate::transport::{
     BreakReason, CallError, Caller, Condition, Handler, Lane, NotSentReason, PeerStatistics,
     Transport, Written,
 };
-use crate::types::{MessageVersions, Release};
+use starling_types::{MessageVersions, Release};
 
 /// Delays from this length on can be cut short by [`LoopbackNetwork::hurry`].
 const LONG_DELAY: Duration = Duration::from_secs(1);

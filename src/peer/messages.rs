@@ -15,6 +15,7 @@ mod changes;
 mod exact;
 mod fixed;
 mod holdings;
+mod kinds;
 mod list;
 mod mint;
 mod packed;
@@ -27,12 +28,12 @@ mod wording;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::peer::PeerAddress;
-use crate::protocol::cluster::formation::Offer;
-use crate::protocol::cluster::register::Ask;
-use crate::protocol::cluster::{Change, ClusterState, Joiner, StateStamp};
-use crate::protocol::operation::Mutation;
-use crate::types::{
+use crate::PeerAddress;
+use starling_protocol::cluster::formation::Offer;
+use starling_protocol::cluster::register::Ask;
+use starling_protocol::cluster::{Change, ClusterState, Joiner, StateStamp};
+use starling_protocol::operation::Mutation;
+use starling_types::{
     BootNumber, Bucket, DataIncarnation, KeyPath, Level, NodeId, OperationId, PurgeNumber,
     ReplicationFactor, RequestId, VnodeId,
 };
@@ -57,6 +58,10 @@ pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
 pub use upgrade::{Abilities, UpgradeAsk};
 pub use wording::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
+
+/// The version that release 0.1.0 speaks, under the name that it had there.
+#[doc(hidden)]
+pub use starling_types::FIRST_MESSAGE_VERSION as MESSAGE_VERSION;
 
 /// A request with the fields that go along with each.
 #[derive(Clone, Debug, Serialize, Deserialize)]

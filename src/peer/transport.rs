@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::peer::address::PeerAddress;
-use crate::types::{NodeId, Serial};
+use crate::address::PeerAddress;
+use starling_types::{NodeId, Serial};
 
 /// How long to wait for the name of a peer where nothing can be done without it: a resolver takes 5 s
 /// for each dead server that it asks first.

@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
-use crate::types::TokenId;
-use crate::types::text::decode_hex;
+use starling_types::TokenId;
+use starling_types::text::decode_hex;
 
 /// What every token begins with, for those who look for leaked ones.
 const PREFIX: &str = "starling_";

@@ -4,9 +4,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::causality::{Content, Context, Dot};
-use crate::types::text::Hex;
-use crate::types::{Bucket, Epoch, KeyPath, LevelError, NodeId};
+use crate::causality::{Content, Context, Dot};
+use starling_types::text::Hex;
+use starling_types::{Bucket, Epoch, KeyPath, LevelError, NodeId};
 
 /// How a client wants a key to change. Goes as it is to the replica that mints the version.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 
-use crate::node::{AdminFile, Randomness};
-use crate::protocol::bearer::{AdminToken, BearerToken};
-use crate::storage::BoxFuture;
-use crate::types::TokenId;
+use starling_node::{AdminFile, Randomness};
+use starling_protocol::bearer::{AdminToken, BearerToken};
+use starling_storage::BoxFuture;
+use starling_types::TokenId;
 
 /// Its name in the data directory.
 const NAME: &str = "admin-token";

@@ -12,12 +12,12 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::node::{Clock, SystemClock};
-use crate::protocol::causality::{Liveness, Record};
-use crate::storage::schema::parse_record_key;
-use crate::storage::{KeyRange, ReadError, ScanLimit, Space, Store};
-use crate::telemetry::usage::{MOST_BUCKETS, OTHER_BUCKETS};
-use crate::telemetry::{Metrics, Sample};
+use starling_node::{Clock, SystemClock};
+use starling_protocol::causality::{Liveness, Record};
+use starling_storage::schema::parse_record_key;
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space, Store};
+use starling_telemetry::usage::{MOST_BUCKETS, OTHER_BUCKETS};
+use starling_telemetry::{Metrics, Sample};
 
 const PAGE: ScanLimit = ScanLimit { entries: 1_024, bytes: 1 << 20 };
 

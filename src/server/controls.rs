@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::config::Settings;
-use crate::telemetry::AuditLog;
-use crate::telemetry::tracing::LogFilter;
+use starling_config::Settings;
+use starling_telemetry::AuditLog;
+use starling_telemetry::tracing::LogFilter;
 
 /// See the module.
 #[derive(Debug, Default)]

@@ -13,14 +13,15 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use crate::config::Settings;
-use crate::http;
-use crate::node::{Node, Randomness, StartError};
-use crate::peer::PeerAddress;
-use crate::peer::http::takes_connections;
-use crate::protocol::cluster::renewal::NewCluster;
-use crate::storage::{OpenError, Recovery, RocksOptions, RocksStore, Store};
-use crate::types::NodeId;
+use starling_config::Settings;
+use starling_http::Opening;
+use starling_node::{Node, Randomness, StartError};
+use starling_peer::PeerAddress;
+use starling_peer::http::takes_connections;
+use starling_protocol::cluster::renewal::NewCluster;
+use starling_rocks::{Recovery, RocksOptions, RocksStore};
+use starling_storage::{OpenError, Store};
+use starling_types::NodeId;
 
 /// How long a node may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -141,7 +142,7 @@ fn keep_private(dir: &Path) {
 pub(super) async fn open_again(
     settings: &Settings,
     damaged: Option<u64>,
-    clients: &http::Opening,
+    clients: &Opening,
 ) -> anyhow::Result<Arc<RocksStore>> {
     const TRY_EVERY: Duration = Duration::from_secs(1);
     const SAY_EVERY: Duration = Duration::from_secs(30);

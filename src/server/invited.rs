@@ -11,14 +11,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::data_directory;
-use crate::api::invitations::{Certified, Redemption};
-use crate::api::problem::Problem;
-use crate::config::{INVITED_FILE, Settings};
-use crate::storage::RocksStore;
-use crate::tls::invitation::{Claim, Invitation};
-use crate::tls::issue::PrivateKey;
-use crate::tls::{PUBLIC, PairFiles, SECRET, proven, trust, write_file};
-use crate::types::NodeId;
+use starling_api::invitations::{Certified, Redemption};
+use starling_api::problem::Problem;
+use starling_config::{INVITED_FILE, Settings};
+use starling_rocks::RocksStore;
+use starling_tls::invitation::{Claim, Invitation};
+use starling_tls::issue::PrivateKey;
+use starling_tls::{PUBLIC, PairFiles, SECRET, proven, trust, write_file};
+use starling_types::NodeId;
 
 /// How long a node may take to redeem an invitation: the cluster decides that together.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::Controls;
 use super::backup::NodeCheckpoints;
-use crate::api::log::LogView;
-use crate::api::top::{ManySiblingsView, RatesView, TopView};
-use crate::http::{Checkpoints, Load, Observer};
-use crate::node::Node;
-use crate::telemetry::usage::{KeyUse, Top, Traffic, Usage};
-use crate::telemetry::{AuditLog, Metrics};
-use crate::types::{Bucket, Key, NodeId};
+use starling_api::log::LogView;
+use starling_api::top::{ManySiblingsView, RatesView, TopView};
+use starling_http::{Checkpoints, Load, Observer};
+use starling_node::Node;
+use starling_telemetry::usage::{KeyUse, Top, Traffic, Usage};
+use starling_telemetry::{AuditLog, Metrics};
+use starling_types::{Bucket, Key, NodeId};
 
 /// Records what the HTTP API reports, and gives it access to the process's controls.
 pub(super) struct ProcessObserver {
@@ -120,7 +120,7 @@ impl Observer for ProcessObserver {
     }
 
     fn checkpoints(&self) -> Option<&dyn Checkpoints> {
-        Some(&self.checkpoints)
+        Some(&*self.checkpoints)
     }
 
     fn is_draining(&self) -> bool {

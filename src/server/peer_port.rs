@@ -8,15 +8,15 @@ use bytes::Bytes;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-use crate::http::Opening;
-use crate::node::Node;
-use crate::peer::http::{PeerListener, PeerServer};
-use crate::peer::messages::{
+use starling_http::Opening;
+use starling_node::Node;
+use starling_peer::http::{PeerListener, PeerServer};
+use starling_peer::messages::{
     Answer, Asker, Envelope, Refusal, Reply, Request, StartStage, Status, decode_with, encode,
 };
-use crate::peer::{Caller, Handler};
-use crate::storage::BoxFuture;
-use crate::types::Release;
+use starling_peer::{Caller, Handler};
+use starling_storage::BoxFuture;
+use starling_types::Release;
 
 /// See the module.
 pub(super) struct PeerPort {

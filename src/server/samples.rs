@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::node::Node;
-use crate::node::operation::Service as _;
-use crate::node::view::RepairView;
-use crate::peer::http::HttpTransport;
-use crate::peer::{PeerStatistics, Transport};
-use crate::storage::{Health, RocksStore, Store};
-use crate::telemetry::{Metrics, Sample};
-use crate::tls::Credentials;
+use starling_node::Node;
+use starling_node::operation::Service as _;
+use starling_node::view::RepairView;
+use starling_peer::http::HttpTransport;
+use starling_peer::{PeerStatistics, Transport};
+use starling_rocks::RocksStore;
+use starling_storage::{Health, Store};
+use starling_telemetry::{Metrics, Sample};
+use starling_tls::Credentials;
 
 pub(super) fn register_samples(
     metrics: &Metrics,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use crate::config::Settings;
-use crate::peer::http::HttpOptions;
-use crate::tls::Credentials;
-use crate::types::AuthMode;
+use starling_config::Settings;
+use starling_peer::http::HttpOptions;
+use starling_tls::Credentials;
+use starling_types::AuthMode;
 
 /// Opens the certificates that the settings name, and has them looked after. `None`: neither port speaks TLS.
 pub(super) async fn open_credentials(

@@ -7,9 +7,9 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 use tokio::time::{Instant, sleep};
 
-use crate::node::Node;
-use crate::node::operation::Service as _;
-use crate::node::view::Readiness;
+use starling_node::Node;
+use starling_node::operation::Service as _;
+use starling_node::view::Readiness;
 
 /// A node that still waits for other nodes after this time counts as started. Otherwise `systemctl start` on the first node
 /// of a cluster would block until somebody has started the others.

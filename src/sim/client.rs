@@ -16,14 +16,14 @@ use tokio::time::{Instant, sleep};
 use super::history::{Claim, ClientOutcome, Known, Reach, Request, ValueId, request_id, value_id};
 use super::scenario::{Call, KeyKind, Step, With};
 use super::world::World;
-use crate::node::operation::{Get, GetAnswer, ListAnswer, ListError, Service, Terms, Write};
-use crate::node::{Clock, Node};
-use crate::protocol::causality::{Content, Dot, Intent, Shown, Value, Version};
-use crate::protocol::operation::{
+use starling_node::operation::{Get, GetAnswer, ListAnswer, ListError, Service, Terms, Write};
+use starling_node::{Clock, Node};
+use starling_protocol::causality::{Content, Dot, Intent, Shown, Value, Version};
+use starling_protocol::operation::{
     Acks, Condition, EtagSet, Mutation, OperationError, Seen, WriteAnswer,
 };
-use crate::storage::BoxFuture;
-use crate::types::{KeyPath, Level, Lifespan};
+use starling_storage::BoxFuture;
+use starling_types::{KeyPath, Level, Lifespan};
 
 /// How long a client waits beyond its timeout for an answer.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -16,8 +16,8 @@ use super::shrink::shrink;
 use super::trace::Detail;
 use super::world::Selection;
 use super::{exact, levels};
-use crate::fuzz::{Fuzzing, Measure};
-use crate::node::PlantedBug;
+use starling_fuzz::{Fuzzing, Measure};
+use starling_node::PlantedBug;
 
 /// Runs whole clusters from seeds, with faults, and checks what they promise.
 #[derive(Clone, Debug, Parser)]
@@ -235,8 +235,7 @@ fn report(seed: u64, outcome: &RunOutcome, only: &Selection, arguments: &Argumen
 }
 
 fn command(seed: u64, only: &Selection) -> String {
-    let mut command =
-        format!("cargo run --release --features sim --bin starling-sim -- --seed {seed} --trace");
+    let mut command = format!("cargo sim --seed {seed} --trace");
     if let Some(actions) = &only.actions {
         let actions: Vec<String> = actions.iter().map(usize::to_string).collect();
         command.push_str(&format!(" --only-actions '{}'", actions.join(",")));

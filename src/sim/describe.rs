@@ -1,10 +1,10 @@
 //! Messages and batches as text, for traces.
 
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Envelope, Gossip, Reply, Request, decode};
-use crate::storage::schema::parse_record_key;
-use crate::storage::{Batch, BatchEntry, Space};
-use crate::types::{KeyPath, MessageVersions, Release};
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Envelope, Gossip, Reply, Request, decode};
+use starling_storage::schema::parse_record_key;
+use starling_storage::{Batch, BatchEntry, Space};
+use starling_types::{KeyPath, MessageVersions, Release};
 
 const SPOKEN: MessageVersions = Release::THIS.messages;
 

@@ -13,11 +13,11 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::storage::{
+use starling_storage::{
     Batch, BoxFuture, Cached, CommitError, Durability, EngineError, Health, KeyRange, MemoryStore,
     Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
 };
-use crate::types::Order;
+use starling_types::Order;
 
 /// How often an `interval` store is synced.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -356,7 +356,7 @@ impl Store for SimDisk {
                 return Box::pin(std::future::pending());
             }
             if state.happens(|faults| faults.refusal) {
-                let cause = crate::storage::NotAppliedCause::QueueFull;
+                let cause = starling_storage::NotAppliedCause::QueueFull;
                 return Box::pin(std::future::ready(Err(CommitError::NotApplied { cause })));
             }
             state.queue.push(Queued { batch: batch.clone(), syncing, done });

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::history::{Attempt, Claim, ClientOutcome, Mint, Reach, Recorded, Request, ValueId};
 use super::observer::SeenVersion;
 use super::scenario::{KeyPlan, Scenario};
-use crate::protocol::causality::{Context, Dot, Record};
+use starling_protocol::causality::{Context, Dot, Record};
 
 /// A rule that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]

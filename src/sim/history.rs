@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::node::MintedWrite;
-use crate::protocol::causality::{Context, Dot, Version};
-use crate::types::{KeyPath, RequestId};
+use starling_node::MintedWrite;
+use starling_protocol::causality::{Context, Dot, Version};
+use starling_types::{KeyPath, RequestId};
 
 /// A logical time that orders all requests and answers of clients. No two are equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

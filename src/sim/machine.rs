@@ -10,17 +10,17 @@ use tokio::time::Instant;
 use super::disk::{BatchWitness, DiskFaults, Ending, SimDisk};
 use super::history::History;
 use super::trace::Trace;
-use crate::config::Settings;
-use crate::node::{
+use starling_config::Settings;
+use starling_node::{
     Clock, Instruments, Node, Phase, PlantedBug, Process, Randomness, Seams, StartError,
 };
-use crate::peer::loopback::LoopbackNetwork;
-use crate::peer::{Caller, Handler, PeerAddress};
-use crate::protocol::causality::Dot;
-use crate::storage::schema::MetaKey;
-use crate::storage::{Batch, BatchEntry, BoxFuture, Durability, MemoryStore, Space, Store};
-use crate::telemetry::Metrics;
-use crate::types::{KeyPath, NodeId, Release};
+use starling_peer::loopback::LoopbackNetwork;
+use starling_peer::{Caller, Handler, PeerAddress};
+use starling_protocol::causality::Dot;
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, BatchEntry, BoxFuture, Durability, MemoryStore, Space, Store};
+use starling_telemetry::Metrics;
+use starling_types::{KeyPath, NodeId, Release};
 
 /// A wall clock that is off, drifts and jumps.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ use tokio::time::sleep;
 use super::disk::{DiskFaults, Ending};
 use super::scenario::{Fault, PlannedFault};
 use super::world::{World, address};
-use crate::config::Settings;
-use crate::node::{Phase, StartError};
-use crate::peer::PeerAddress;
-use crate::storage::{MemoryStore, Space};
-use crate::types::STARTS_SINCE;
+use starling_config::Settings;
+use starling_node::{Phase, StartError};
+use starling_peer::PeerAddress;
+use starling_storage::{MemoryStore, Space};
+use starling_types::STARTS_SINCE;
 
 /// How soon a process that wakes up has to stop serving, if a copy has taken its place.
 const REPLACED_WITHIN: Duration = Duration::from_secs(5);

@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::history::ValueId;
 use super::history::value_id;
-use crate::node::record_of_hint;
-use crate::protocol::causality::{Context, Dot, Record};
-use crate::protocol::cluster::ClusterState;
-use crate::storage::schema::{MetaKey, parse_hint_key, parse_record_key};
-use crate::storage::{Batch, BatchEntry, Space, frame};
-use crate::types::{KeyPath, NodeId};
+use starling_node::record_of_hint;
+use starling_protocol::causality::{Context, Dot, Record};
+use starling_protocol::cluster::ClusterState;
+use starling_storage::schema::{MetaKey, parse_hint_key, parse_record_key};
+use starling_storage::{Batch, BatchEntry, Space, frame};
+use starling_types::{KeyPath, NodeId};
 
 /// A version that reached some disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,10 +10,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::machine::Running;
 use super::scenario::{Action, PlannedAction, SAFETY_PHASE};
 use super::world::{World, node_id};
-use crate::node::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
-use crate::node::{Node, Phase};
-use crate::protocol::cluster::Role;
-use crate::types::{Bucket, Weight};
+use starling_node::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
+use starling_node::{Node, Phase};
+use starling_protocol::cluster::Role;
+use starling_types::{Bucket, Weight};
 
 /// Operators abort a transition after this long without a later state.
 const PATIENCE: Duration = Duration::from_secs(20);

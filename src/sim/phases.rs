@@ -21,11 +21,11 @@ use super::nemesis;
 use super::operators::{self, Helper};
 use super::scenario::{Following, SAFETY_PHASE, Weather};
 use super::world::{World, node_id, node_number};
-use crate::node::operation::{Get, Service, Terms};
-use crate::node::{Node, Phase};
-use crate::protocol::cluster::Role;
-use crate::storage::Space;
-use crate::types::{Level, RequestId};
+use starling_node::operation::{Get, Service, Terms};
+use starling_node::{Node, Phase};
+use starling_protocol::cluster::Role;
+use starling_storage::Space;
+use starling_types::{Level, RequestId};
 
 /// From the end of all faults until every node that can serve does, and sees all others as up. By
 /// then a transition has ended or was aborted, and a node whose disk was lost was replaced by

@@ -14,7 +14,7 @@ use super::properties;
 use super::scenario::{Following, Scenario};
 use super::trace::{Detail, Trace, Traced};
 use super::world::{Selection, World};
-use crate::node::PlantedBug;
+use starling_node::PlantedBug;
 
 /// What to run besides the seed.
 #[derive(Clone, Debug, Default)]

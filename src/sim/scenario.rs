@@ -28,8 +28,8 @@ pub use self::followers::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM};
 pub use self::levels::{LEVELS_PLAYED_FOR, Levels, Situation};
 pub use self::operators::{Action, PlannedAction};
 pub use self::workload::{Call, ClientPlan, FREE_KEYS, KeyKind, KeyPlan, Step, With};
-use crate::protocol::causality::REMEMBERED_MS;
-use crate::storage::Durability;
+use starling_protocol::causality::REMEMBERED_MS;
+use starling_storage::Durability;
 
 /// How long faults are made, in virtual time.
 pub const SAFETY_PHASE: Duration = Duration::from_secs(60);

@@ -11,12 +11,14 @@ use super::machine::{Common, KeptWitness, Machine, MachineWitness};
 use super::observer::Observer;
 use super::scenario::{KeyKind, Scenario};
 use super::trace::Trace;
-use crate::config::{InitialNode, Overrides, Settings};
-use crate::node::{PlantedBug, StartError};
-use crate::peer::PeerAddress;
-use crate::peer::loopback::{Happening, LoopbackNetwork};
-use crate::protocol::causality::Resolve;
-use crate::types::{Bucket, Key, KeyPath, NodeId, PartitionCount, ReplicationFactor, Weight, Zone};
+use starling_config::{InitialNode, Overrides, Settings};
+use starling_node::{PlantedBug, StartError};
+use starling_peer::PeerAddress;
+use starling_peer::loopback::{Happening, LoopbackNetwork};
+use starling_protocol::causality::Resolve;
+use starling_types::{
+    Bucket, Key, KeyPath, NodeId, PartitionCount, ReplicationFactor, Weight, Zone,
+};
 
 /// Which faults and steps of a scenario are played; by default all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -256,7 +258,7 @@ fn settings(scenario: &Scenario) -> Settings {
             weight: Weight::default(),
         })
         .collect();
-    let lww = crate::config::BucketSettings { resolve: Resolve::Lww, ..settings.default_bucket };
+    let lww = starling_config::BucketSettings { resolve: Resolve::Lww, ..settings.default_bucket };
     settings.buckets.insert(Bucket::new("lww").expect("a valid bucket"), lww);
     settings
 }

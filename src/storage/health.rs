@@ -22,7 +22,8 @@ pub enum Health {
 
 impl Health {
     /// What a failed write says about the disk.
-    pub(super) fn of_failure(error: &io::Error) -> Self {
+    #[doc(hidden)]
+    pub fn of_failure(error: &io::Error) -> Self {
         let cause = EngineError::new(error);
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoRoom(cause),
@@ -31,7 +32,8 @@ impl Health {
     }
 
     /// Classifies an error of the engine, which reports the system's error only as text.
-    pub(super) fn of_text(cause: EngineError) -> Self {
+    #[doc(hidden)]
+    pub fn of_text(cause: EngineError) -> Self {
         let text = cause.to_string();
         let says = |system: &str| text.contains(system);
         match says("No space left on device") || says("Disk quota exceeded") {

@@ -14,7 +14,7 @@ use super::{
     Batch, BatchEntry, BoxFuture, Cached, CommitError, Durability, EngineError, KeyRange,
     NotAppliedCause, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics, Syncing,
 };
-use crate::types::Order;
+use starling_types::Order;
 
 /// How the next commit fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 const NICE: i32 = 10;
 
 /// The priority of threads that give way to the calling one.
-pub(crate) fn below_this_thread() -> i32 {
+pub fn below_this_thread() -> i32 {
     const LEAST: i32 = 19;
     let now = rustix::process::getpriority_process(None).unwrap_or_default();
     (now + NICE).min(LEAST)
@@ -15,7 +15,7 @@ pub(crate) fn below_this_thread() -> i32 {
 /// Sets the priority of the calling thread and of those that it will start. The value is absolute, since
 /// threads inherit it: differences would add up. Outside Linux, a priority belongs to the whole process and
 /// is left alone.
-pub(crate) fn take(priority: i32, what: &str) {
+pub fn take(priority: i32, what: &str) {
     if cfg!(target_os = "linux")
         && let Err(error) = rustix::process::setpriority_process(None, priority)
     {

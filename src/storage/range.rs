@@ -33,19 +33,20 @@ pub struct Page {
 
 /// Fills a [`Page`] up to its limit.
 #[derive(Debug)]
-pub(super) struct PageBuilder {
+pub struct PageBuilder {
     page: Page,
     bytes: usize,
     limit: ScanLimit,
 }
 
 impl PageBuilder {
-    pub(super) fn new(limit: ScanLimit) -> Self {
+    /// Begins an empty page.
+    pub fn new(limit: ScanLimit) -> Self {
         Self { page: Page::default(), bytes: 0, limit }
     }
 
     /// Adds the entry. If it does not fit, ends the page before it and returns `false`: push no more then.
-    pub(super) fn push(&mut self, key: Bytes, value: Bytes) -> bool {
+    pub fn push(&mut self, key: Bytes, value: Bytes) -> bool {
         let entry_bytes = key.len() + value.len();
         if !self.limit.admits(self.page.entries.len(), self.bytes, entry_bytes) {
             self.page.next = Some(key);
@@ -56,7 +57,8 @@ impl PageBuilder {
         true
     }
 
-    pub(super) fn finish(self) -> Page {
+    /// Returns the page.
+    pub fn finish(self) -> Page {
         self.page
     }
 }

@@ -24,7 +24,7 @@ use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::types::{
+use starling_types::{
     Bucket, DataIncarnation, GroupId, KeyPath, NodeId, PartitionId, ReplicationFactor, VnodeId,
 };
 
@@ -40,10 +40,12 @@ pub use exact::CopyKeys;
 pub const FORMAT: u32 = 1;
 
 /// The bytes of n and partition that all keys of a vnode begin with.
-pub(super) const VNODE_PREFIX_BYTES: usize = 5;
+#[doc(hidden)]
+pub const VNODE_PREFIX_BYTES: usize = 5;
 
 /// What all keys of a vnode begin with, from one of them. Keys with a date have a 0 before it.
-pub(super) fn begin_with_vnode(key: &[u8]) -> &[u8] {
+#[doc(hidden)]
+pub fn begin_with_vnode(key: &[u8]) -> &[u8] {
     let has_date = key.first() == Some(&0);
     &key[..key.len().min(VNODE_PREFIX_BYTES + usize::from(has_date))]
 }
@@ -354,7 +356,7 @@ mod tests {
     use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::types::Key;
+    use starling_types::Key;
 
     pub(super) fn vnodes() -> impl Strategy<Value = VnodeId> {
         (1..=16_u8, any::<u32>()).prop_map(|(n, partition)| vnode(n, partition))

@@ -6,7 +6,7 @@ use std::fmt::{Error, Write};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 use smallvec::SmallVec;
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// A short text held inline. Callers draw it from a fixed set, which bounds the series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

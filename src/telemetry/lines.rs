@@ -1,4 +1,4 @@
-//! Log lines, each with the id of the request that it is about.
+//! Log lines, each with its public target and the id of its request.
 
 use std::fmt;
 
@@ -8,19 +8,35 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::scope::Scope;
-use crate::config::LogFormat;
+use super::targets::public_target;
+use starling_config::LogFormat;
 
 /// The field with the id.
 const REQUEST_ID: &str = "request_id";
 
-/// Writes lines as another format does, and adds the id at the end.
-pub(super) struct WithRequestId<F> {
-    pub(super) lines: F,
-    /// How those look.
+/// Writes lines as another format does, but translates the target, and adds the id at the end.
+pub(super) struct Lines<F> {
+    pub(super) inner: F,
+    /// The format that `inner` writes.
     pub(super) format: LogFormat,
 }
 
-impl<S, N, F> FormatEvent<S, N> for WithRequestId<F>
+impl<F> Lines<F> {
+    fn translate_target(&self, line: &mut String, target: &str) {
+        let Some(public) = public_target(target) else { return };
+        let start = match self.format {
+            // The target comes before the message.
+            LogFormat::Text => line.find(target),
+            // The target comes after the message and the fields, which may quote it.
+            LogFormat::Json => line.rfind(target),
+        };
+        if let Some(start) = start {
+            line.replace_range(start..start + target.len(), &public);
+        }
+    }
+}
+
+impl<S, N, F> FormatEvent<S, N> for Lines<F>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -32,13 +48,14 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        // Some events tell it themselves, as their place is outside of the request's scope.
-        let is_told = event.metadata().fields().field(REQUEST_ID).is_some();
-        let Some(request_id) = Scope::request_id().filter(|_| !is_told) else {
-            return self.lines.format_event(context, writer, event);
-        };
         let mut line = String::with_capacity(256);
-        self.lines.format_event(context, Writer::new(&mut line), event)?;
+        self.inner.format_event(context, Writer::new(&mut line), event)?;
+        self.translate_target(&mut line, event.metadata().target());
+        // Some events have the id as a field, because they happen outside of the request's scope.
+        let has_id = event.metadata().fields().field(REQUEST_ID).is_some();
+        let Some(request_id) = Scope::request_id().filter(|_| !has_id) else {
+            return writer.write_str(&line);
+        };
         let line = line.trim_end_matches('\n');
         match (self.format, line.strip_suffix('}')) {
             // The characters of an id need no escapes.

@@ -25,7 +25,7 @@ use super::labels::{
 use super::process::ProcessCollector;
 use super::samples::{Sample, SamplesCollector};
 use super::timed::{Latencies, Timed};
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// The content type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -325,6 +325,7 @@ fn add<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metri
 }
 
 impl MetricFamilies {
+    #[expect(clippy::too_many_lines, reason = "a list of all metrics")]
     fn register(mut registry: Registry) -> Self {
         let r = &mut registry;
         let siblings = Histogram::new(SIBLING_BUCKETS);

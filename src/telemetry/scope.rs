@@ -10,7 +10,7 @@ use tokio::task::futures::TaskLocalFuture;
 
 use super::timeline::{RunningStep, Timeline};
 use super::traces::{Branch, Span};
-use crate::types::{NodeId, RequestId};
+use starling_types::{NodeId, RequestId};
 
 tokio::task_local! {
     static PRESENT: Scope;

@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::exposition::to_prometheus_text;
 use super::tracing::subscriber;
 use super::{Metrics, Sample, Scope};
-use crate::config::{LogFormat, LogSettings};
-use crate::types::{NodeId, RequestId};
+use starling_config::{LogFormat, LogSettings};
+use starling_types::{NodeId, RequestId};
 
 fn node(id: &str) -> NodeId {
     NodeId::new(id).expect("a valid name")
@@ -201,4 +201,56 @@ fn the_filter_changes_while_the_process_runs_and_a_misspelt_level_changes_nothin
     assert_eq!(filter.texts().present, "info");
     filter.configure("error").expect("a right filter");
     assert_eq!((&*filter.texts().present, &*filter.texts().configured), ("error", "error"));
+}
+
+/// The lines that pass a filter, of one debug event from each of several modules.
+fn filtered(format: LogFormat, filter: &str) -> Vec<String> {
+    let log = Log::default();
+    let writer = log.clone();
+    let settings = LogSettings { format, filter: filter.into(), slow_requests: Default::default() };
+    let (subscriber, _) =
+        subscriber(&settings, move || writer.clone(), false).expect("a right filter");
+    let _logging = ::tracing::dispatcher::set_default(&subscriber);
+    ::tracing::debug!(target: "starling_peer::http", "from starling_peer::http");
+    ::tracing::debug!(target: "starling_server", "started");
+    ::tracing::debug!(target: "starling_storage::priority", "lowered");
+    ::tracing::debug!(target: "starling_rocks::tidy", "compacted");
+    ::tracing::debug!(target: "starling::slow", "slow");
+    ::tracing::debug!(target: "foca", "probed");
+    let text = String::from_utf8(log.0.lock().expect("not poisoned").clone()).expect("UTF-8");
+    text.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn filters_name_the_public_paths_of_modules() {
+    let (peer, server, slow) = ("starling::peer::http", "starling::server", "starling::slow");
+    let (storage, rocks) = ("starling::storage::priority", "starling::storage::rocks::tidy");
+    for (filter, expected) in [
+        ("debug", &[peer, server, storage, rocks, slow, "foca"][..]),
+        ("starling=debug", &[peer, server, storage, rocks, slow]),
+        ("info,starling::peer=debug", &[peer]),
+        ("starling::peer::http", &[peer]),
+        ("starling::peer::loopback=debug", &[]),
+        ("starling::slow=debug", &[slow]),
+        ("starling::s=debug", &[server, storage, rocks, slow]),
+        ("starling::storage=debug", &[storage, rocks]),
+        ("starling::storage::rocks=debug,starling::storage=warn", &[rocks]),
+        ("starling::storage::rocks::tidy=off,starling::storage=debug", &[storage]),
+        ("starling::server=warn,starling::storage=off,starling=debug", &[peer, slow]),
+    ] {
+        let parse = |line: &String| serde_json::from_str::<Value>(line).expect("JSON");
+        let lines = filtered(LogFormat::Json, filter);
+        let targets: Vec<Value> = lines.iter().map(|line| parse(line)["target"].clone()).collect();
+        assert_eq!(targets, expected, "{filter}");
+    }
+}
+
+#[test]
+fn a_line_has_the_public_target_and_its_message_is_unchanged() {
+    let text = filtered(LogFormat::Text, "starling::peer=debug");
+    assert!(text[0].ends_with("DEBUG starling::peer::http: from starling_peer::http"), "{text:?}");
+    let json = filtered(LogFormat::Json, "starling::peer=debug");
+    let json: Value = serde_json::from_str(&json[0]).expect("JSON");
+    assert_eq!(json["target"], "starling::peer::http");
+    assert_eq!(json["message"], "from starling_peer::http");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// The steps of one request. Steps of one kind with one peer share an entry, which bounds their number.
 #[derive(Debug, Default)]

@@ -11,8 +11,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
-use super::lines::WithRequestId;
-use crate::config::{LogFormat, LogSettings};
+use super::lines::Lines;
+use super::targets::filter_for_crates;
+use starling_config::{LogFormat, LogSettings};
 
 /// Why logging could not be set up or changed.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +70,7 @@ impl LogFilter {
         }
         let mut texts = self.lock();
         let filter = filter.unwrap_or(&texts.configured).to_owned();
-        self.handle.reload(EnvFilter::try_new(&filter)?)?;
+        self.handle.reload(parse_filter(&filter)?)?;
         texts.present = filter;
         Ok(())
     }
@@ -80,7 +81,7 @@ impl LogFilter {
     /// [`LogError`]; the filter then stays as it was.
     pub fn configure(&self, filter: &str) -> Result<(), LogError> {
         let mut texts = self.lock();
-        self.handle.reload(EnvFilter::try_new(filter)?)?;
+        self.handle.reload(parse_filter(filter)?)?;
         *texts = FilterTexts { present: filter.to_owned(), configured: filter.to_owned() };
         Ok(())
     }
@@ -88,6 +89,10 @@ impl LogFilter {
     fn lock(&self) -> MutexGuard<'_, FilterTexts> {
         self.texts.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn parse_filter(filter: &str) -> Result<EnvFilter, ParseError> {
+    EnvFilter::try_new(filter_for_crates(filter))
 }
 
 /// Sets up logging for the whole process; to be called once.
@@ -114,7 +119,7 @@ pub(super) fn subscriber<W>(
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&settings.filter)?);
+    let (filter, handle) = reload::Layer::new(parse_filter(&settings.filter)?);
     let filtered = Registry::default().with(filter);
     let format = settings.format;
     let layer = fmt::layer()
@@ -124,12 +129,12 @@ where
         .log_internal_errors(false);
     let subscriber = match format {
         LogFormat::Text => {
-            let lines = format::format().with_ansi(has_colours);
-            Dispatch::new(filtered.with(layer.event_format(WithRequestId { lines, format })))
+            let inner = format::format().with_ansi(has_colours);
+            Dispatch::new(filtered.with(layer.event_format(Lines { inner, format })))
         }
         LogFormat::Json => {
-            let lines = format::json().flatten_event(true);
-            Dispatch::new(filtered.with(layer.json().event_format(WithRequestId { lines, format })))
+            let inner = format::json().flatten_event(true);
+            Dispatch::new(filtered.with(layer.json().event_format(Lines { inner, format })))
         }
     };
     let texts =

@@ -9,7 +9,7 @@ use super::credentials::seconds;
 use super::error::{Flaw, TlsError};
 use super::judge::{NodeJudge, node_of};
 use super::source::{Source, Which};
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// Certificates, and where they were read.
 pub(super) type Read<'a> = (&'a Source, &'a [CertificateDer<'static>]);

@@ -27,7 +27,7 @@ use super::source::{Source, Which};
 use super::stream::{Heard, Stream};
 use super::subject::{Kind, Subject};
 use super::{chain, provider};
-use crate::types::{ClientCertificate, NodeId};
+use starling_types::{ClientCertificate, NodeId};
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ use rustls::CertificateError;
 use time::OffsetDateTime;
 
 use super::source::{Instead, Source, Which};
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// Why certificates can't be used; each says what is wrong in one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -18,7 +18,7 @@ use super::issue::Authority;
 use super::provider;
 use super::source::{Instead, Source, Which, has_label};
 use super::subject::Subject;
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// The rights to a private key: it is for its owner alone.
 pub const SECRET: u32 = 0o600;
@@ -173,10 +173,7 @@ pub fn write_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), TlsError> 
 }
 
 /// The certificates in a text in PEM, one at least.
-pub(crate) fn certificates(
-    source: &Source,
-    pem: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn certificates(source: &Source, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let mut found = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(without_mark(pem)) {
         let damaged =

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::TlsError;
 use super::provider;
-use crate::types::{InvitationId, NodeId};
+use starling_types::{InvitationId, NodeId};
 
 /// What the text begins with, so that a leaked one is found.
 const PREFIX: &str = "starling_invitation_";

@@ -17,7 +17,7 @@ use super::files::{certificates, without_mark};
 use super::provider;
 use super::source::{Instead, Source, Which};
 use super::subject::{Kind, Subject};
-use crate::types::Serial;
+use starling_types::Serial;
 
 /// Certificates begin to be valid a little before they are made: clocks differ.
 const LEEWAY: Duration = Duration::hours(1);

@@ -16,7 +16,7 @@ use rustls::{
 use super::provider;
 use super::revoked::Revoked;
 use super::subject::{Kind, Subject};
-use crate::types::{ClientCertificate, NodeId};
+use starling_types::{ClientCertificate, NodeId};
 
 /// Judges the certificates of nodes, whichever of them has made the connection.
 ///

@@ -14,7 +14,7 @@ use super::invitation::{Fingerprint, fingerprint};
 use super::judge::NodeJudge;
 use super::revoked::Revoked;
 use super::source::Source;
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// How long a line of base64 is in PEM (RFC 7468).
 const PEM_WIDTH: usize = 64;

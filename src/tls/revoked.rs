@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::types::Serial;
+use starling_types::Serial;
 
 /// The revoked certificates as the cluster state lists them. Clones are the same.
 #[derive(Clone, Debug, Default)]

@@ -2,7 +2,7 @@
 
 use x509_parser::parse_x509_certificate;
 
-use crate::types::Serial;
+use starling_types::Serial;
 
 /// What a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

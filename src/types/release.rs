@@ -147,15 +147,12 @@ impl Release {
     const NEXT: Self = Self::with_level("0.5.0", 4);
 
     /// The first one, as a simulated node plays it.
-    #[cfg(any(test, feature = "sim"))]
     pub const FIRST: Self = Self::with_level("0.1.0", 0);
 
     /// Release 0.2.0, as a simulated node plays it.
-    #[cfg(any(test, feature = "sim"))]
     pub const SECOND: Self = Self::with_level("0.2.0", 1);
 
     /// Release 0.3.0, as a simulated node plays it.
-    #[cfg(any(test, feature = "sim"))]
     pub const THIRD: Self = Self::with_level("0.3.0", 2);
 
     /// The one that this process claims to be. A build with the simulator takes itself for the next one if

@@ -118,6 +118,36 @@ pub enum Lifespan {
     Limited(Ttl),
 }
 
+/// A stored version, as far as [`Lifespan::Kept`] needs to know it.
+pub trait Expiring {
+    /// The expiry in ms since 1970, with 0 for never. `None` if the version is deleted or has expired.
+    fn live_until_ms(&self, now_ms: u64) -> Option<u64>;
+}
+
+impl Lifespan {
+    /// The expiry of a value that is written now, in ms since 1970, with 0 for never. `replaced` are the
+    /// versions that the value replaces.
+    pub fn end_ms(
+        self,
+        now_ms: u64,
+        of_bucket: Option<Ttl>,
+        replaced: impl Iterator<Item = impl Expiring>,
+    ) -> u64 {
+        let after = |ttl: Ttl| now_ms.saturating_add(ttl.ms());
+        let default = of_bucket.map_or(0, after);
+        match self {
+            Self::OfBucket => default,
+            Self::Endless => 0,
+            Self::Limited(ttl) => after(ttl),
+            Self::Kept => {
+                let live = replaced.filter_map(|version| version.live_until_ms(now_ms));
+                // No expiry counts as the latest.
+                live.max_by_key(|ms| ms.wrapping_sub(1)).unwrap_or(default)
+            }
+        }
+    }
+}
+
 impl FromStr for Lifespan {
     type Err = LifespanError;
 

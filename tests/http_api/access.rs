@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use http::Method;
 use serde_json::json;
-use starling::http::router::ROUTES;
-use starling::node::operation::{Caller, CallerError, Grant, ListAnswer, Proof, TokenEntry};
-use starling::protocol::bearer::{BearerToken, SECRET_BYTES};
-use starling::protocol::cluster::Holder;
-use starling::types::{AuthMode, CallerName, Right, Rights, TokenId};
+use starling_http::router::ROUTES;
+use starling_node::operation::{Caller, CallerError, Grant, ListAnswer, Proof, TokenEntry};
+use starling_protocol::bearer::{BearerToken, SECRET_BYTES};
+use starling_protocol::cluster::Holder;
+use starling_types::{AuthMode, CallerName, Right, Rights, TokenId};
 
 use crate::client::{Client, Reply, head};
 use crate::node::Server;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use starling::node::operation::{Condition, EtagSet, OperationError, Seen};
-use starling::protocol::causality::{Content, Context, Shown};
-use starling::types::{Epoch, Level};
+use starling_node::operation::{Condition, EtagSet, OperationError, Seen};
+use starling_protocol::causality::{Content, Context, Shown};
+use starling_types::{Epoch, Level};
 
 use crate::client::{Client, Reply};
 use crate::node::{SET, Server, Step, VERSION_1, answered, one, siblings, wrote};

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use starling::http::HttpLimits;
+use starling_http::HttpLimits;
 use tokio::time::sleep;
 
 use crate::client::{Client, head};

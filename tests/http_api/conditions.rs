@@ -1,8 +1,8 @@
 //! Conditional requests.
 
-use starling::node::operation::{Condition, EtagSet, OperationError};
-use starling::protocol::causality::Shown;
-use starling::types::{Epoch, Level};
+use starling_node::operation::{Condition, EtagSet, OperationError};
+use starling_protocol::causality::Shown;
+use starling_types::{Epoch, Level};
 
 use crate::client::Reply;
 use crate::node::{SET, Server, Step, answered, one, siblings};

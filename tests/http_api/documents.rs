@@ -1,9 +1,9 @@
 //! Everything besides keys.
 
 use serde_json::json;
-use starling::http::error::ABOUT;
-use starling::http::router::ROUTES;
-use starling::node::operation::TopologyError;
+use starling_http::error::ABOUT;
+use starling_http::router::ROUTES;
+use starling_node::operation::TopologyError;
 
 use crate::node::Server;
 

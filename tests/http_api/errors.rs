@@ -1,7 +1,7 @@
 //! Every way an operation fails, as an answer.
 
-use starling::node::operation::{OperationError, Reached};
-use starling::types::{Epoch, NodeId};
+use starling_node::operation::{OperationError, Reached};
+use starling_types::{Epoch, NodeId};
 
 use crate::node::{Server, Step, answered, reached};
 

@@ -1,12 +1,12 @@
 //! Lists of a bucket's keys.
 
 use serde_json::{Value as Json, json};
-use starling::http::HttpLimits;
-use starling::node::operation::{
+use starling_http::HttpLimits;
+use starling_node::operation::{
     EtagSet, ListAnswer, ListError, ListedKey, OperationError, Selection,
 };
-use starling::protocol::causality::{BodyLengths, Content, Shown};
-use starling::types::{Bucket, Key, Level, Order};
+use starling_protocol::causality::{BodyLengths, Content, Shown};
+use starling_types::{Bucket, Key, Level, Order};
 
 use crate::node::{SET, SHORT, Server, VERSION_1, VERSION_2, limits, siblings_of, value, version};
 
@@ -129,7 +129,7 @@ async fn what_is_asked_for_reaches_the_node() {
     assert_eq!((reply.status, reply.problem().as_str()), (400, "invalid-bucket"));
     for (error, status, code) in [
         (ListError::Unsorted, 400, "invalid-parameter"),
-        (ListError::Cursor(starling::node::operation::CursorError::Old), 400, "invalid-cursor"),
+        (ListError::Cursor(starling_node::operation::CursorError::Old), 400, "invalid-cursor"),
         (ListError::OldNodes, 409, "upgrade-unfinished"),
         (ListError::Operation(OperationError::NotReady("it starts".into())), 503, "not-ready"),
     ] {

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use starling::http::HttpLimits;
-use starling::node::memory::Memory;
+use starling_http::HttpLimits;
+use starling_node::memory::Memory;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, Reply, head};

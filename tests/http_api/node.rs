@@ -6,23 +6,23 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use starling::api::log::LogView;
-use starling::http::{HttpLimits, Load, Observer, Origins, listen, serve};
-use starling::node::memory::Memory;
-use starling::node::operation::{
+use starling_api::log::LogView;
+use starling_http::{HttpLimits, Load, Observer, Origins, listen, serve};
+use starling_node::memory::Memory;
+use starling_node::operation::{
     Acks, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest, EtagSet, Get, GetAnswer,
     List, ListAnswer, ListError, OperationError, Proof, Reached, RecoverRequest, ReplicaOutcome,
     ReplicaReport, Service, TokenFailure, TopologyError, Write, WriteAnswer,
 };
-use starling::node::view::{
+use starling_node::view::{
     BalanceView, BucketView, ClusterView, ExplainReplica, ExplainVersion, ExplainView, HintsView,
     LevelView, NodeRole, NodeState, NodeView, PairView, PartitionView, PlanView, Readiness,
     RepairView, RingView, TaskState, TaskView, TasksView,
 };
-use starling::protocol::causality::{
+use starling_protocol::causality::{
     Content, Context, Dot, Modified, Resolve, Shown, Text, Value, Version,
 };
-use starling::types::{
+use starling_types::{
     ActorId, AuthMode, Bucket, Epoch, HlcStamp, InvitationId, KeyPath, NodeId, RequestId, Serial,
 };
 use tokio::sync::{Notify, oneshot};

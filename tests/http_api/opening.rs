@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use starling::http::{Opening, Origins, Port, listen};
-use starling::node::{Randomness, SystemClock};
+use starling_http::{Opening, Origins, Port, listen};
+use starling_node::{Randomness, SystemClock};
 
 use crate::client::Client;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use starling::http::{HttpLimits, Origins};
-use starling::node::operation::OperationError;
-use starling::types::WebOrigin;
+use starling_http::{HttpLimits, Origins};
+use starling_node::operation::OperationError;
+use starling_types::WebOrigin;
 
 use crate::client::{Client, Reply, head};
 use crate::node::{SHORT, Server, Step, limits, reached, siblings};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling::types::Level;
+use starling_types::Level;
 use tokio::time::Instant;
 
 use crate::node::Server;

@@ -1,8 +1,8 @@
 //! Answers to GET and HEAD.
 
 use base64::Engine;
-use starling::protocol::causality::{Content, New, Shown, Text, Value, Version};
-use starling::types::HlcStamp;
+use starling_protocol::causality::{Content, New, Shown, Text, Value, Version};
+use starling_types::HlcStamp;
 
 use crate::client::Reply;
 use crate::node::{SET, Server, Step, VERSION_1, VERSION_2, dot, one, siblings, value, version};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling::http::HttpLimits;
+use starling_http::HttpLimits;
 use tokio::net::TcpStream;
 
 use crate::client::head;

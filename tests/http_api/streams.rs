@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use starling::http::HttpLimits;
+use starling_http::HttpLimits;
 use tokio::time::sleep;
 
 use crate::client::head;

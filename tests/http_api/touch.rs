@@ -1,8 +1,8 @@
 //! PATCH of keys: a new `ttl` for the value that is there.
 
-use starling::node::operation::{Condition, EtagSet, OperationError, Seen};
-use starling::protocol::causality::{Content, Shown, Text, Value};
-use starling::types::{Epoch, Lifespan};
+use starling_node::operation::{Condition, EtagSet, OperationError, Seen};
+use starling_protocol::causality::{Content, Shown, Text, Value};
+use starling_types::{Epoch, Lifespan};
 
 use crate::node::{SET, Server, Step, answered, one, siblings, value, version, wrote};
 

@@ -1,7 +1,7 @@
 //! PUT and DELETE.
 
-use starling::node::operation::{OperationError, Seen, WriteAnswer};
-use starling::protocol::causality::{Content, Context, Shown, Text, Value};
+use starling_node::operation::{OperationError, Seen, WriteAnswer};
+use starling_protocol::causality::{Content, Context, Shown, Text, Value};
 
 use crate::client::head;
 use crate::node::{SET, Server, Step, VERSION_1, value, version, wrote};

@@ -1,15 +1,14 @@
-use starling::sim::scenario::Scenario;
-use starling::sim::{Detail, Options, RunOutcome, exact, run};
+use std::ops::Range;
 
-const SEEDS: u64 = 50;
+use starling_sim::scenario::Scenario;
+use starling_sim::{Detail, Options, RunOutcome, exact, run};
 
 fn play(seed: u64, detail: Detail) -> RunOutcome {
     run(Scenario::from_seed(seed), &Options { detail, ..Options::default() })
 }
 
-#[test]
-fn the_same_seed_run_twice_gives_the_same_trace_byte_for_byte() {
-    for seed in 0..SEEDS {
+fn assert_runs_repeat(seeds: Range<u64>) {
+    for seed in seeds {
         let [first, second] = [0, 1].map(|_| play(seed, Detail::Everything).traced);
         assert!(!first.text.is_empty());
         if let Some((a, b)) = first.text.lines().zip(second.text.lines()).find(|(a, b)| a != b) {
@@ -17,6 +16,17 @@ fn the_same_seed_run_twice_gives_the_same_trace_byte_for_byte() {
         }
         assert!(first == second, "seed {seed} differs");
     }
+}
+
+#[test]
+fn the_same_seed_run_twice_gives_the_same_trace_byte_for_byte() {
+    assert_runs_repeat(0..10);
+}
+
+#[test]
+#[ignore = "slow: scripts/test.sh determinism"]
+fn more_seeds_give_the_same_trace_twice() {
+    assert_runs_repeat(10..50);
 }
 
 #[test]

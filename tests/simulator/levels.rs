@@ -1,7 +1,7 @@
 //! What docs/consistency.md says of N, R and W.
 
-use starling::sim::levels::{Row, measure};
-use starling::sim::scenario::Levels;
+use starling_sim::levels::{Row, measure};
+use starling_sim::scenario::Levels;
 
 fn row(n: u8, r: u8, w: u8) -> Row {
     measure(Levels { n, r, w }, &(0..5))

@@ -1,5 +1,5 @@
 //! What the simulator itself must hold: the same seed gives the same run, and bugs are found. And a short run of
-//! what fuzzes the parsers. Needs `--features sim`. `starling-sim` checks that no seed fails.
+//! what fuzzes the parsers. `starling-sim` checks that no seed fails.
 
 mod determinism;
 mod followers;

@@ -1,6 +1,6 @@
 //! The parsers that face the network, with inputs that are almost valid.
 
-use starling::fuzz::{parse_hex, play, read, targets};
+use starling_fuzz::{parse_hex, play, read, targets};
 
 /// How many inputs are made for each target.
 const INPUTS: u64 = 5_000;

@@ -1,14 +1,19 @@
 //! Each property can fail: a bug that is planted in the node is found.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::fs;
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use starling::node::PlantedBug;
-use starling::sim::scenario::Scenario;
-use starling::sim::{Options, exact, run};
+use starling_node::PlantedBug;
+use starling_sim::scenario::{PLOT_COUNT, PLOTS_FROM, Scenario};
+use starling_sim::{Options, exact, run};
 
-/// How many seeds are tried for each bug.
-const SEEDS: u64 = 200;
+/// The seed that found each bug last. It is tried first, and the test rewrites the file if another seed was needed.
+const LAST_SEEDS: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulator/planted_bugs.txt");
+
+const HEADING: &str = "# The seed that found each planted bug last. planted_bugs.rs writes this file: commit it when it changes.\n";
 
 /// The property that a node's own alarm breaks: it does not prove that the other properties can
 /// fail.
@@ -17,40 +22,65 @@ const ALARM: &str = "no false alarm";
 /// The bug whose only harm is false alarms.
 const ALARMING: PlantedBug = PlantedBug::LeftoversTakenIn;
 
-/// The first seed that finds the bug, and the properties that it breaks.
-fn find(bug: PlantedBug) -> Option<(u64, Vec<&'static str>)> {
+/// The seeds within which a bug has to be found.
+fn seeds_for(bug: PlantedBug) -> Range<u64> {
+    if PlantedBug::OF_CHANGES.contains(&bug) {
+        PLOTS_FROM..PLOTS_FROM + 2 * PLOT_COUNT
+    } else {
+        0..200
+    }
+}
+
+/// Whether a broken property shows that the bug was found.
+fn reveals(property: &str, bug: PlantedBug) -> bool {
+    if PlantedBug::OF_CHANGES.contains(&bug) {
+        property.starts_with("P15")
+    } else {
+        property != ALARM || bug == ALARMING
+    }
+}
+
+fn finds(seed: u64, bug: PlantedBug) -> bool {
     let options = Options { bug: Some(bug), ..Options::default() };
-    (0..SEEDS).find_map(|seed| {
-        let outcome = match PlantedBug::OF_EXACT_BUCKETS.contains(&bug) {
-            true => exact::run(seed, &options),
-            false => run(Scenario::from_seed(seed), &options),
-        };
-        let mut broken: Vec<_> = outcome.violations.iter().map(|broken| broken.property).collect();
-        broken.retain(|property| *property != ALARM || bug == ALARMING);
-        broken.dedup();
-        (!broken.is_empty()).then_some((seed, broken))
-    })
+    let outcome = match PlantedBug::OF_EXACT_BUCKETS.contains(&bug) {
+        true => exact::run(seed, &options),
+        false => run(Scenario::from_seed(seed), &options),
+    };
+    let found = outcome.violations.iter().find(|broken| reveals(broken.property, bug));
+    found.inspect(|found| println!("{bug:?}: seed {seed} breaks {}", found.property)).is_some()
+}
+
+/// Returns a seed that finds the bug.
+fn search(bug: PlantedBug, last_seeds: &str) -> Option<u64> {
+    let name = format!("{bug:?} ");
+    let last = last_seeds.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok());
+    let others = seeds_for(bug).filter(|seed| Some(*seed) != last);
+    last.into_iter().chain(others).find(|seed| finds(*seed, bug))
 }
 
 #[test]
 fn every_planted_bug_is_found() {
-    let (next, all) =
-        (AtomicU64::new(0), [&PlantedBug::ALL[..], &PlantedBug::OF_EXACT_BUCKETS].concat());
-    let search = || {
-        let mut missed = Vec::new();
-        while let Some(bug) = all.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-            match find(*bug) {
-                Some((seed, broken)) => {
-                    println!("{bug:?}: found after {} seeds, by {}", seed + 1, broken.join(", "));
-                }
-                None => missed.push(*bug),
-            }
-        }
-        missed
+    let last_seeds = fs::read_to_string(LAST_SEEDS).expect("it is in the repository");
+    let all =
+        [&PlantedBug::ALL[..], &PlantedBug::OF_CHANGES, &PlantedBug::OF_EXACT_BUCKETS].concat();
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let bugs = std::iter::from_fn(|| all.get(next.fetch_add(1, Ordering::Relaxed)));
+        bugs.map(|bug| (*bug, search(*bug, &last_seeds))).collect::<Vec<_>>()
     };
-    let missed: Vec<PlantedBug> = thread::scope(|scope| {
-        let searches = [0, 1].map(|_| scope.spawn(search));
-        searches.into_iter().flat_map(|search| search.join().expect("it does not panic")).collect()
+    let mut results: Vec<(PlantedBug, Option<u64>)> = thread::scope(|scope| {
+        let threads = [0, 1].map(|_| scope.spawn(work));
+        threads.into_iter().flat_map(|thread| thread.join().expect("it does not panic")).collect()
     });
-    assert!(missed.is_empty(), "not found within {SEEDS} seeds: {missed:?}");
+    results.sort();
+
+    let lines = results.iter().filter_map(|(bug, seed)| Some(format!("{bug:?} {}\n", (*seed)?)));
+    let seeds = format!("{HEADING}{}", lines.collect::<String>());
+    if seeds != last_seeds
+        && let Err(error) = fs::write(LAST_SEEDS, seeds)
+    {
+        println!("{LAST_SEEDS} is out of date, and can't be written: {error}");
+    }
+    results.retain(|(_, seed)| seed.is_none());
+    assert!(results.is_empty(), "not found: {results:?}");
 }

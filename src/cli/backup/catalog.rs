@@ -20,8 +20,8 @@ use serde::de::DeserializeOwned;
 
 use super::documents::{Document, seal, unseal};
 use super::target::BackupTarget;
-use crate::api::checkpoints::{Manifest, SavedFile};
-use crate::types::NodeId;
+use starling_api::checkpoints::{Manifest, SavedFile};
+use starling_types::NodeId;
 
 pub(super) const BACKUPS: &str = "backups";
 pub(super) const FILES: &str = "files";

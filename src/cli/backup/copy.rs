@@ -16,8 +16,8 @@ use super::documents::{BackupPlan, Completion};
 use super::list::now_ms;
 use super::members::{BackupMember, BeginAgain};
 use super::target::BackupTarget;
-use crate::api::checkpoints::{Manifest, SavedFile};
-use crate::server::backup::hashes;
+use starling_api::checkpoints::{Manifest, SavedFile};
+use starling_server::backup::hashes;
 
 /// One backup on its way to the target.
 pub(super) struct Copying<'a> {

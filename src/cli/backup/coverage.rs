@@ -62,8 +62,8 @@ fn of_partitions(plan: &BackupPlan) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::checkpoints::SavedMember;
-    use crate::types::NodeId;
+    use starling_api::checkpoints::SavedMember;
+    use starling_types::NodeId;
 
     /// Each member is its id, the length of its log, and its sets of voters. An id is one letter.
     fn is_enough(members: &[(&str, u64, &str)]) -> bool {

@@ -18,11 +18,11 @@ use super::list::{describe, name_at, now_ms, state};
 use super::members::{BackupMember, BackupMembers, BeginAgain, describe_absent};
 use super::target::{BackupTarget, TargetArgs};
 use super::{coverage, delete};
-use crate::cli::client::NodeArgs;
-use crate::cli::exit::{Outcome, in_one_line};
-use crate::cli::output::{self, tell};
-use crate::cli::signals::StopSignals;
-use crate::types::{BackupId, NodeId};
+use crate::client::NodeArgs;
+use crate::exit::{Outcome, in_one_line};
+use crate::output::{self, tell};
+use crate::signals::StopSignals;
+use starling_types::{BackupId, NodeId};
 
 /// How often the backup is begun before the command gives up.
 const ATTEMPTS: u32 = 6;
@@ -31,7 +31,7 @@ const ATTEMPTS: u32 = 6;
 const LONGEST_WAIT: Duration = Duration::from_secs(180);
 
 #[derive(Args, Debug)]
-pub(in crate::cli) struct CreateBackupArgs {
+pub(crate) struct CreateBackupArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Make the backup even if so many replicas are missing that it may lack acknowledged writes

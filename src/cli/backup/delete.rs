@@ -20,8 +20,8 @@ use super::catalog::{FILES, UsedFiles, completion_path, manifest_path, node_of_f
 use super::coverage;
 use super::documents::Completion;
 use super::target::{BackupTarget, TargetArgs};
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, tell};
+use crate::exit::Outcome;
+use crate::output::{self, tell};
 
 const MARKERS: &str = "deleting";
 
@@ -33,7 +33,7 @@ const MARKER_LASTS: Duration = Duration::from_secs(60);
 const AT_ONCE: usize = 16;
 
 #[derive(Args, Debug)]
-pub(in crate::cli) struct DeleteBackupArgs {
+pub(crate) struct DeleteBackupArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// The backup, as `starling backup list` names it

@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::checkpoints::{SavedGroup, SavedMember, SavedTable};
-use crate::types::{BackupId, Bucket, NodeId};
+use starling_api::checkpoints::{SavedGroup, SavedMember, SavedTable};
+use starling_types::{BackupId, Bucket, NodeId};
 
 /// The format of these files.
 const FORMAT: u32 = 1;
@@ -133,7 +133,7 @@ mod in_hex {
     use serde::de::Error as _;
     use serde::{Deserialize, Deserializer, Serializer};
 
-    use crate::types::BackupId;
+    use starling_types::BackupId;
 
     pub(super) fn serialize<S: Serializer>(id: &BackupId, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(id)

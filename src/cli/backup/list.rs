@@ -10,12 +10,12 @@ use super::catalog::completion_path;
 use super::coverage;
 use super::documents::Completion;
 use super::target::TargetArgs;
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, tell};
-use crate::cli::table::{Align, Table};
+use crate::exit::Outcome;
+use crate::output::{self, tell};
+use crate::table::{Align, Table};
 
 #[derive(Args, Debug)]
-pub(in crate::cli) struct ListBackupsArgs {
+pub(crate) struct ListBackupsArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Write the list as JSON

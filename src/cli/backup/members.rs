@@ -12,12 +12,12 @@ use serde_json::Value;
 use starling_client::Answer;
 
 use super::documents::BackupPlan;
-use crate::api::checkpoints::{CheckpointView, HoldView, SavedFile};
-use crate::api::cluster::{ClusterView, NodeRole, NodeState};
-use crate::cli::client::{Client, LONGEST, NodeArgs, json, problem, read, send};
-use crate::cli::exit::in_one_line;
-use crate::cli::pages::send_again;
-use crate::types::{BackupId, NodeId};
+use crate::client::{Client, LONGEST, NodeArgs, json, problem, read, send};
+use crate::exit::in_one_line;
+use crate::pages::send_again;
+use starling_api::checkpoints::{CheckpointView, HoldView, SavedFile};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState};
+use starling_types::{BackupId, NodeId};
 
 /// The time for a call that is quick on a healthy node. A node that hangs must not use up the minute of the others' holds.
 const QUICK: Duration = Duration::from_secs(10);

@@ -7,12 +7,12 @@ use http::StatusCode;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use crate::api::buckets::BucketPatch;
-use crate::api::cluster::ClusterView;
-use crate::cli::client::{Client, json as json_of};
-use crate::cli::output::tell;
-use crate::cli::pages::send_again;
-use crate::types::Bucket;
+use crate::client::{Client, json as json_of};
+use crate::output::tell;
+use crate::pages::send_again;
+use starling_api::buckets::BucketPatch;
+use starling_api::cluster::ClusterView;
+use starling_types::Bucket;
 
 /// Gives a bucket the properties that the API has shown as `saved`, and waits until its data has moved.
 pub(super) async fn restore(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {

@@ -21,23 +21,23 @@ use super::list::rfc3339;
 use super::target::{BackupTarget, TargetArgs};
 use super::workspace::{RestoredUpTo, Workspace};
 use super::{coverage, properties};
-use crate::api::batch::KeyName;
-use crate::api::buckets::Resolve;
-use crate::api::checkpoints::Manifest;
-use crate::cli::client::{Client, NodeArgs};
-use crate::cli::dump::Entry;
-use crate::cli::exit::{Outcome, WrongUsage, in_one_line};
-use crate::cli::import::{self, Destination, FoundEntry, Limits};
-use crate::cli::level;
-use crate::cli::output::{self, tell};
-use crate::server::backup::merged::{MergedCheckpoints, Version};
-use crate::types::{Bucket, GroupId, Key, Level, NodeId, PartitionId};
+use crate::client::{Client, NodeArgs};
+use crate::dump::Entry;
+use crate::exit::{Outcome, WrongUsage, in_one_line};
+use crate::import::{self, Destination, FoundEntry, Limits};
+use crate::level;
+use crate::output::{self, tell};
+use starling_api::batch::KeyName;
+use starling_api::buckets::Resolve;
+use starling_api::checkpoints::Manifest;
+use starling_server::backup::merged::{MergedCheckpoints, Version};
+use starling_types::{Bucket, GroupId, Key, Level, NodeId, PartitionId};
 
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
 
 #[derive(Args, Debug)]
-pub(in crate::cli) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// The backup, as `starling backup list` names it [default: the latest]

@@ -12,7 +12,7 @@ use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 
-use crate::cli::exit::WrongUsage;
+use crate::exit::WrongUsage;
 
 #[derive(Args, Debug)]
 pub(super) struct TargetArgs {
@@ -89,7 +89,7 @@ impl TargetArgs {
             s3 = s3.with_config(S3Setting::Client(ClientConfigKey::Timeout), "15m");
         }
         // The S3 client takes no provider as a parameter. This fails only if one is installed already.
-        drop(Arc::unwrap_or_clone(crate::tls::provider()).install_default());
+        drop(Arc::unwrap_or_clone(starling_tls::provider()).install_default());
         let s3 = s3.build().with_context(|| format!("can't open {}", self.target))?;
         Ok(Arc::new(PrefixStore::new(s3, prefix)))
     }

@@ -15,18 +15,18 @@ use super::catalog::{
 use super::coverage;
 use super::documents::{BackupPlan, Completion, Document};
 use super::target::{BackupTarget, TargetArgs};
-use crate::api::checkpoints::{Manifest, SavedFile};
-use crate::cli::exit::Outcome;
-use crate::cli::output::{self, tell};
-use crate::server::backup::hashes;
-use crate::types::NodeId;
+use crate::exit::Outcome;
+use crate::output::{self, tell};
+use starling_api::checkpoints::{Manifest, SavedFile};
+use starling_server::backup::hashes;
+use starling_types::NodeId;
 
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exit codes: 0 the backup is sound; 1 a file is missing or damaged, or the target can't be read; \
                         2 wrong usage;\n4 the backup is sound, and there are foreign files"
 )]
-pub(in crate::cli) struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// The backup, as `starling backup list` names it [default: the latest]

@@ -13,9 +13,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::file_path;
 use super::target::{BackupTarget, create_private};
-use crate::api::checkpoints::{Manifest, SavedFile};
-use crate::server::backup::hashes;
-use crate::types::{Bucket, NodeId};
+use starling_api::checkpoints::{Manifest, SavedFile};
+use starling_server::backup::hashes;
+use starling_types::{Bucket, NodeId};
 
 const FOLDER_PREFIX: &str = "starling-restore-";
 

@@ -10,17 +10,17 @@ use std::time::Duration;
 use clap::Args;
 use rustls::pki_types::ServerName;
 
-use crate::cli::access::AccessArgs;
-use crate::cli::client::Client;
-use crate::cli::exit::WrongUsage;
-use crate::cli::level;
-use crate::load::access::Access;
-use crate::load::keys::{Distribution, Keys};
-use crate::load::plan::{Length, Pace, Plan};
-use crate::load::request::Target;
-use crate::load::values::{ValueSizes, Values};
-use crate::load::workload::{BATCH_KEYS, Workload};
-use crate::types::{Bucket, Level};
+use crate::access::AccessArgs;
+use crate::client::Client;
+use crate::exit::WrongUsage;
+use crate::level;
+use starling_load::access::Access;
+use starling_load::keys::{Distribution, Keys};
+use starling_load::plan::{Length, Pace, Plan};
+use starling_load::request::Target;
+use starling_load::values::{ValueSizes, Values};
+use starling_load::workload::{BATCH_KEYS, Workload};
+use starling_types::{Bucket, Level};
 
 /// How much longer than a node's own deadline to wait for its answer.
 const GRACE: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// load. Both need the keys to be there: they are stored first, unless --no-load is given.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
-pub(in crate::cli) struct BenchArgs {
+pub(crate) struct BenchArgs {
     /// read, write, mixed, rmw (read-modify-write), batch and batch-read (100 keys a request), list (pages
     /// of 1,000 keys), ttl (writes that live for a minute), ycsb-a, -b, -c, -d or -f
     #[arg(default_value = "mixed")]

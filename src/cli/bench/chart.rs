@@ -6,8 +6,8 @@ use plotters::prelude::{IntoDrawingArea, IntoLogRange, LineSeries, PathElement, 
 use plotters::style::{BLACK, Color, RGBColor, WHITE};
 
 use super::summary;
-use crate::load::Report;
-use crate::load::report::Point;
+use starling_load::Report;
+use starling_load::report::Point;
 
 const SIZE: (u32, u32) = (1_000, 320);
 const BLUE: RGBColor = RGBColor(0x1f, 0x77, 0xb4);
@@ -130,7 +130,7 @@ fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::render;
-    use crate::load::report::{Latency, Point, Report};
+    use starling_load::report::{Latency, Point, Report};
 
     fn report(points: usize) -> Report {
         let latency = Latency { p50_us: 400.0, p99_us: 2_000.0, max_us: 9e6, ..Latency::default() };

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 
-use crate::cli::table::{Align, Table};
-use crate::load::Report;
-use crate::load::report::FORMAT;
+use crate::table::{Align, Table};
+use starling_load::Report;
+use starling_load::report::FORMAT;
 
 /// Reads a file of `--save`.
 ///

@@ -10,7 +10,7 @@ use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
 use super::open_to_write;
-use crate::load::run::{Part, Second};
+use starling_load::run::{Part, Second};
 
 /// See the module.
 #[derive(Debug)]
@@ -81,9 +81,9 @@ mod tests {
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 
     use super::HistogramLog;
-    use crate::load::recorder::{Interval, Tally};
-    use crate::load::run::{Part, Second};
-    use crate::load::workload::Operation;
+    use starling_load::recorder::{Interval, Tally};
+    use starling_load::run::{Part, Second};
+    use starling_load::workload::Operation;
 
     #[test]
     fn seconds_are_read_back_as_they_were_measured() {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::load::plan::{Length, Plan};
-use crate::load::report::Point;
-use crate::load::run::{Part, Second};
+use starling_load::plan::{Length, Plan};
+use starling_load::report::Point;
+use starling_load::run::{Part, Second};
 
 /// See the module.
 #[derive(Debug)]

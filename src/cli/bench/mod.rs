@@ -24,10 +24,10 @@ use super::exit::Outcome;
 use super::output;
 use super::server::raise_file_limit;
 use super::signals::StopSignals;
-use crate::load::request::SEPARATOR;
-use crate::load::run::Measured;
-use crate::load::{Plan, Report, run as drive};
-use crate::types::Bucket;
+use starling_load::request::SEPARATOR;
+use starling_load::run::Measured;
+use starling_load::{Plan, Report, run as drive};
+use starling_types::Bucket;
 
 pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     if let Some([old, new]) = args.compared() {

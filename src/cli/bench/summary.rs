@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use crate::cli::table::{Align, Cell, Table};
-use crate::load::report::{Latency, Report, Summary};
+use crate::table::{Align, Cell, Table};
+use starling_load::report::{Latency, Report, Summary};
 
 /// From this share of its busiest thread's time on, the generator may be what limits the
 /// throughput.

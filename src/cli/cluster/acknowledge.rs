@@ -3,17 +3,17 @@
 use anyhow::{Context as _, ensure};
 use clap::Args;
 
-use crate::api::cluster::{ClusterView, NodeState, NodeView};
-use crate::api::status::Acknowledged;
-use crate::cli::client::{NodeArgs, json, read, send};
-use crate::cli::exit::Outcome;
-use crate::cli::output::tell;
-use crate::types::NodeId;
+use crate::client::{NodeArgs, json, read, send};
+use crate::exit::Outcome;
+use crate::output::tell;
+use starling_api::cluster::{ClusterView, NodeState, NodeView};
+use starling_api::status::Acknowledged;
+use starling_types::NodeId;
 
 /// Removes alarms from `cluster status` and the web page, once their cause is gone. An alarm that is raised again
 /// returns. All other warnings end with their cause.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct AcknowledgeArgs {
+pub(crate) struct AcknowledgeArgs {
     /// Only the alarms of this node [default: of all nodes that are up]
     #[arg(value_name = "NODE")]
     only: Option<NodeId>,
@@ -21,7 +21,7 @@ pub(in crate::cli) struct AcknowledgeArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: AcknowledgeArgs) -> anyhow::Result<Outcome> {
     let cluster: ClusterView = args.node.client()?.get("/v1/cluster").await?;
     let is_meant = |node: &&NodeView| {
         node.state != NodeState::Down && args.only.as_ref().is_none_or(|only| *only == node.id)

@@ -11,21 +11,21 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::waiting::advice;
-use crate::api::changes::{BalanceView, ChangeRequest, JoinRequest, PlanView};
-use crate::api::cluster::{ClusterView, NodeRole, PhaseView, TransitionView};
-use crate::cli::client::{self, Client, NodeArgs, read, send};
-use crate::cli::exit::{Outcome, WrongUsage};
-use crate::cli::output;
-use crate::cli::output::tell;
-use crate::cli::table::{Align, Table};
-use crate::types::{NodeId, Weight, Zone};
+use crate::client::{self, Client, NodeArgs, read, send};
+use crate::exit::{Outcome, WrongUsage};
+use crate::output;
+use crate::output::tell;
+use crate::table::{Align, Table};
+use starling_api::changes::{BalanceView, ChangeRequest, JoinRequest, PlanView};
+use starling_api::cluster::{ClusterView, NodeRole, PhaseView, TransitionView};
+use starling_types::{NodeId, Weight, Zone};
 
 /// How often the progress of a transition is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// What is to be changed; all of it in one transition.
 #[derive(Args, Debug, Default)]
-pub(in crate::cli) struct ChangeArgs {
+pub(crate) struct ChangeArgs {
     /// Add a node that was started with --join. Give its peer address too if `cluster status` does not list it as a
     /// candidate
     #[arg(long, value_name = "ID[=PEER]")]
@@ -52,7 +52,7 @@ pub(in crate::cli) struct ChangeArgs {
 
 /// Shows what a change would move, how even the shares would be, and what it would not hold.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct PlanArgs {
+pub(crate) struct PlanArgs {
     #[command(flatten)]
     change: ChangeArgs,
     /// Write the node's answer as JSON
@@ -65,7 +65,7 @@ pub(in crate::cli) struct PlanArgs {
 /// Changes the layout, while clients go on reading and writing. Shows the plan, and with --yes
 /// begins; `starling cluster status` shows how far it is.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct ApplyArgs {
+pub(crate) struct ApplyArgs {
     #[command(flatten)]
     change: ChangeArgs,
     /// Apply the change. Without this, the command only shows the plan
@@ -83,7 +83,7 @@ pub(in crate::cli) struct ApplyArgs {
 
 /// Returns to the old layout: nothing is lost, and what was copied is deleted.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct AbortArgs {
+pub(crate) struct AbortArgs {
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -142,14 +142,14 @@ async fn planned(client: &Client, change: &ChangeRequest) -> anyhow::Result<Valu
     client::json(&send(request).await?)
 }
 
-pub(in crate::cli) async fn plan(args: PlanArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn plan(args: PlanArgs) -> anyhow::Result<Outcome> {
     let request = args.change.request()?;
     let answer = planned(&args.node.client()?, &request).await?;
     output::show(&answer, args.json, render)?;
     Ok(Outcome::Done)
 }
 
-pub(in crate::cli) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let mut request = args.change.request()?;
     let answer = planned(&client, &request).await?;
@@ -172,7 +172,7 @@ pub(in crate::cli) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-pub(in crate::cli) async fn abort(args: AbortArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn abort(args: AbortArgs) -> anyhow::Result<Outcome> {
     args.node.client()?.post_json("/v1/cluster/abort", &json!({})).await?;
     tell!("aborted: every node keeps what it held before");
     Ok(Outcome::Done)
@@ -292,7 +292,7 @@ mod tests {
     use serde_json::json;
 
     use super::{is_in_effect, progress};
-    use crate::cli::cluster::tests::cluster;
+    use crate::cluster::tests::cluster;
 
     #[test]
     fn progress_says_what_is_known() {

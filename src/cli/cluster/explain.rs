@@ -4,16 +4,16 @@ use std::ffi::OsString;
 
 use clap::Args;
 
-use crate::api::explain::{ExplainReplica, ExplainVersion, ExplainView};
-use crate::cli::client::{KeyName, NodeArgs};
-use crate::cli::exit::Outcome;
-use crate::cli::table::{Align, Cell, Table};
-use crate::cli::{exact_groups, output};
+use crate::client::{KeyName, NodeArgs};
+use crate::exit::Outcome;
+use crate::table::{Align, Cell, Table};
+use crate::{exact_groups, output};
+use starling_api::explain::{ExplainReplica, ExplainVersion, ExplainView};
 
 /// Shows where a key lies on the ring and what each of its replicas holds, and the leader if its bucket is exact. Repairs
 /// nothing.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct ExplainArgs {
+pub(crate) struct ExplainArgs {
     /// The bucket
     bucket: String,
     /// The key
@@ -25,7 +25,7 @@ pub(in crate::cli) struct ExplainArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: ExplainArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: ExplainArgs) -> anyhow::Result<Outcome> {
     let name = KeyName::parse(&args.bucket, &args.key)?;
     let client = args.node.client()?;
     output::show(&client.get_json(&name.path("explain")).await?, args.json, render)?;

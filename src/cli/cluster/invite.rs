@@ -2,24 +2,24 @@
 
 use clap::Args;
 
-use crate::api::invitations::{InvitationView, NewInvitation};
-use crate::cli::client::{NodeArgs, read};
-use crate::cli::exit::{Outcome, WrongUsage};
-use crate::cli::output;
-use crate::cli::output::tell;
-use crate::types::NodeId;
+use crate::client::{NodeArgs, read};
+use crate::exit::{Outcome, WrongUsage};
+use crate::output;
+use crate::output::tell;
+use starling_api::invitations::{InvitationView, NewInvitation};
+use starling_types::NodeId;
 
 /// Invites a node: prints a text with which a new machine gets its certificate and joins, once and within an hour.
 /// There it goes to `starling server --invitation -`. A node that is in the cluster gets a new certificate so.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct InviteArgs {
+pub(crate) struct InviteArgs {
     /// The id of the node
     name: String,
     #[command(flatten)]
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
     let node = NodeId::new(&args.name).map_err(|error| WrongUsage(error.to_string()))?;
     let client = args.node.client()?;
     let answer = client.post_json("/v1/invitations", &NewInvitation { node }).await?;

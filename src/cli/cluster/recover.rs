@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 
-use crate::api::changes::RecoverRequest;
-use crate::api::cluster::{ClusterView, RingView};
-use crate::cli::client::{Client, NodeArgs};
-use crate::cli::exit::{Outcome, WrongUsage};
-use crate::cli::output::tell;
-use crate::types::NodeId;
+use crate::client::{Client, NodeArgs};
+use crate::exit::{Outcome, WrongUsage};
+use crate::output::tell;
+use starling_api::changes::RecoverRequest;
+use starling_api::cluster::{ClusterView, RingView};
+use starling_types::NodeId;
 
 /// The warning that is shown before a recovery begins.
 const WARNING: &str = "\
@@ -24,7 +24,7 @@ Name every node of the cluster once, and ask a survivor.";
 /// Continues without a majority of the voting nodes, if they are gone for good. The survivors then decide alone. Afterwards
 /// remove the lost nodes with `starling cluster apply --accept-loss --yes`.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// The nodes that go on
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required = true)]
     survivors: Vec<NodeId>,
@@ -38,7 +38,7 @@ pub(in crate::cli) struct RecoverArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: RecoverArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<Outcome> {
     let RecoverArgs { survivors, lost, .. } = args;
     let body = RecoverRequest {
         survivors: survivors.into_iter().collect(),

@@ -7,14 +7,14 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use crate::api::cluster::{ClusterView, NodeRole, NodeState};
-use crate::api::repair::{PairView, RepairBegun, RepairView};
-use crate::cli::client::{Client, NodeArgs, json, read, send};
-use crate::cli::exit::Outcome;
-use crate::cli::output;
-use crate::cli::output::tell;
-use crate::cli::table::{Align, Table};
-use crate::types::NodeId;
+use crate::client::{Client, NodeArgs, json, read, send};
+use crate::exit::Outcome;
+use crate::output;
+use crate::output::tell;
+use crate::table::{Align, Table};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState};
+use starling_api::repair::{PairView, RepairBegun, RepairView};
+use starling_types::NodeId;
 
 /// How often nodes are asked for their progress.
 const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Has every node that is up compare all its replicas with those of the others, now, and exchange
 /// what differs. Then shows how far they agree.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct RepairArgs {
+pub(crate) struct RepairArgs {
     /// Wait until every node has its data, and every two replicas were compared
     #[arg(long)]
     wait: bool,
@@ -48,7 +48,7 @@ struct RepairedNode {
     client: Client,
 }
 
-pub(in crate::cli) async fn run(args: RepairArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: RepairArgs) -> anyhow::Result<Outcome> {
     let mut away = if args.wait { wait_for_data(&args.node).await? } else { Vec::new() };
     let asked = nodes(&args.node).await?;
     let begun = Instant::now();
@@ -244,7 +244,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cli::cluster::tests::cluster;
+    use crate::cluster::tests::cluster;
 
     #[test]
     fn a_node_that_is_filled_again_is_waited_for_and_one_that_is_down_is_told() {

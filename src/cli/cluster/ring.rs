@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::api::cluster::{PartitionView, RingView};
-use crate::cli::client::NodeArgs;
-use crate::cli::exit::Outcome;
-use crate::cli::output;
-use crate::cli::table::{Align, Table};
-use crate::types::NodeId;
+use crate::client::NodeArgs;
+use crate::exit::Outcome;
+use crate::output;
+use crate::table::{Align, Table};
+use starling_api::cluster::{PartitionView, RingView};
+use starling_types::NodeId;
 
 /// Shows each partition of the ring with its replicas, the primary first; then how many each node
 /// holds.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct RingArgs {
+pub(crate) struct RingArgs {
     /// Show the ring for this number of replicas (default: the cluster's)
     #[arg(long, value_name = "N")]
     n: Option<u8>,
@@ -25,7 +25,7 @@ pub(in crate::cli) struct RingArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: RingArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: RingArgs) -> anyhow::Result<Outcome> {
     let query = args.n.map(|n| format!("?n={n}")).unwrap_or_default();
     let answer = args.node.client()?.get_json(&format!("/v1/cluster/ring{query}")).await?;
     output::show(&answer, args.json, render)?;

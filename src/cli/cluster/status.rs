@@ -4,18 +4,18 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{tasks, upgrade, verdict, waiting, watch};
-use crate::api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
-use crate::api::status::CopiesView;
-use crate::api::verdict::Severity;
-use crate::cli::client::{Client, NodeArgs, read};
-use crate::cli::exit::Outcome;
-use crate::cli::table::{Align, Cell, Table};
-use crate::cli::{exact_groups, output};
-use crate::types::NodeId;
+use crate::client::{Client, NodeArgs, read};
+use crate::exit::Outcome;
+use crate::table::{Align, Cell, Table};
+use crate::{exact_groups, output};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
+use starling_api::status::CopiesView;
+use starling_api::verdict::Severity;
+use starling_types::NodeId;
 
 /// Shows the cluster as one of its nodes sees it.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct StatusArgs {
+pub(crate) struct StatusArgs {
     /// Write the node's answer as JSON; where a change waits for a node that is down, with advice
     #[arg(long)]
     json: bool,
@@ -33,7 +33,7 @@ pub(in crate::cli) struct StatusArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     if args.tasks {
         return tasks::show(&client, args.json).await;
@@ -241,7 +241,7 @@ fn transition(cluster: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cluster::tests::cluster;
+    use crate::cluster::tests::cluster;
 
     #[test]
     fn the_summary_says_whether_quorums_are_up() {

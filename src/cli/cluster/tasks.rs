@@ -1,10 +1,10 @@
 //! `starling cluster status --tasks`.
 
-use crate::api::tasks::{TaskState, TasksView};
-use crate::cli::client::Client;
-use crate::cli::exit::Outcome;
-use crate::cli::output;
-use crate::cli::table::{Align, Cell, Table};
+use crate::client::Client;
+use crate::exit::Outcome;
+use crate::output;
+use crate::table::{Align, Cell, Table};
+use starling_api::tasks::{TaskState, TasksView};
 
 pub(super) async fn show(client: &Client, as_json: bool) -> anyhow::Result<Outcome> {
     let answer = client.get_json("/v1/tasks").await?;
@@ -42,8 +42,8 @@ fn colour(state: TaskState) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::tasks::TaskView;
-    use crate::types::NodeId;
+    use starling_api::tasks::TaskView;
+    use starling_types::NodeId;
 
     #[test]
     fn each_task_has_its_line() {

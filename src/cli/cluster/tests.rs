@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::api::cluster::ClusterView;
+use starling_api::cluster::ClusterView;
 
 /// The answer of a node that knows these nodes and this transition, of which only what matters is given.
 pub(super) fn cluster(nodes: &[Value], transition: &Value) -> ClusterView {

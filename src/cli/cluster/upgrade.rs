@@ -2,16 +2,16 @@
 
 use clap::Args;
 
-use crate::api::changes::Upgraded;
-use crate::api::cluster::{ClusterView, UpgradeView};
-use crate::cli::client::{NodeArgs, read};
-use crate::cli::exit::Outcome;
-use crate::cli::output;
+use crate::client::{NodeArgs, read};
+use crate::exit::Outcome;
+use crate::output;
+use starling_api::changes::Upgraded;
+use starling_api::cluster::{ClusterView, UpgradeView};
 
 /// Shows how far the upgrade of the cluster is. It finishes by itself once all nodes run the new
 /// release and the time is over in which they can go back (upgrade_hold, 24 hours).
 #[derive(Args, Debug)]
-pub(in crate::cli) struct UpgradeArgs {
+pub(crate) struct UpgradeArgs {
     /// Finish it now: no node can go back to the release before
     #[arg(long)]
     finish: bool,
@@ -19,7 +19,7 @@ pub(in crate::cli) struct UpgradeArgs {
     node: NodeArgs,
 }
 
-pub(in crate::cli) async fn run(args: UpgradeArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: UpgradeArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     if args.finish {
         let answer = client.post_json("/v1/cluster/upgrade", &serde_json::json!({})).await?;
@@ -53,7 +53,7 @@ pub(super) fn describe(upgrade: &UpgradeView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::NodeId;
+    use starling_types::NodeId;
 
     #[test]
     fn it_says_before_and_after_that_the_way_back_ends() {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::api::verdict::{Severity, VerdictView};
+use starling_api::verdict::{Severity, VerdictView};
 
 /// The sentence, the facts behind it, what to do, and what else there is to know.
 pub(super) fn describe(verdict: &VerdictView, colours: bool) -> String {

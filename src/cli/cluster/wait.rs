@@ -7,12 +7,12 @@ use clap::Args;
 use http::StatusCode;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
-use crate::api::repair::RepairView;
-use crate::cli::client::{Client, NodeArgs, json, problem, read, send};
-use crate::cli::exit::{Outcome, Unanswered, WrongUsage};
-use crate::cli::output::{self, tell};
-use crate::types::{NodeId, Ttl};
+use crate::client::{Client, NodeArgs, json, problem, read, send};
+use crate::exit::{Outcome, Unanswered, WrongUsage};
+use crate::output::{self, tell};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
+use starling_api::repair::RepairView;
+use starling_types::{NodeId, Ttl};
 
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
 /// a quorum. Run it before and after each restart.
 #[derive(Args, Debug)]
-pub(in crate::cli) struct WaitArgs {
+pub(crate) struct WaitArgs {
     /// The node to wait for [default: all nodes, and the end of a running transition]
     #[arg(value_name = "NODE")]
     only: Option<NodeId>,
@@ -38,7 +38,7 @@ pub(in crate::cli) struct WaitArgs {
 #[error("{0}")]
 struct NotYet(String);
 
-pub(in crate::cli) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
+pub(crate) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
     let mut wait = Wait { client: args.node.client()?, args: &args, compared_since: None };
     let mut missing = "no node has responded".to_owned();
     let waiting = async {
@@ -197,7 +197,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::cli::cluster::tests::cluster;
+    use crate::cluster::tests::cluster;
 
     fn node(id: &str, state: &str, may_stop: bool) -> Value {
         json!({"id": id, "state": state, "may_stop": may_stop, "http": "host:7070"})

@@ -1,6 +1,6 @@
 //! What to do where a change of the layout waits for a node that is down.
 
-use crate::api::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
+use starling_api::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
 
 /// A sentence for each node that is down and waited for.
 pub(super) fn advice(cluster: &ClusterView) -> Vec<String> {
@@ -51,7 +51,7 @@ mod tests {
     use serde_json::json;
 
     use super::advice;
-    use crate::cli::cluster::tests::cluster;
+    use crate::cluster::tests::cluster;
 
     #[test]
     fn nodes_that_are_down_and_waited_for_are_named_with_what_to_do() {

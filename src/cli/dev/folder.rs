@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{NodePlan, Plan};
-use crate::config::{Overrides, Settings};
+use starling_config::{Overrides, Settings};
 
 /// Only a folder with this file is ever emptied. It says what the cluster was made of, and is
 /// locked while one runs there.

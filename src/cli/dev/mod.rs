@@ -21,7 +21,7 @@ use super::client::Client;
 use super::exit::Outcome;
 use super::output;
 use super::signals::StopSignals;
-use crate::cli::output::tell;
+use crate::output::tell;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node may take a third of it for its answer.

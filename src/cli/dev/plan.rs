@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::{Context as _, bail};
 
-use crate::cli::exit::WrongUsage;
+use crate::exit::WrongUsage;
 
 /// One node that is to run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::folder::Folder;
 use super::plan::NodePlan;
-use crate::cli::output::tell;
+use crate::output::tell;
 
 /// A node promises to end within 10 s of SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

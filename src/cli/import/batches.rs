@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 use super::place::Place;
 use super::reading::FoundEntry;
 use super::write::Write;
-use crate::types::Key;
+use starling_types::Key;
 
 /// The most entries of a batch.
 const MOST_ENTRIES: u64 = 100;
@@ -128,7 +128,7 @@ impl Batches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::dump::Entry;
+    use crate::dump::Entry;
 
     /// The batches of entries with these keys and sizes, while none has ended: how many entries and writes each has, and
     /// how many batches it waits for.

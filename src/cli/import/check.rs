@@ -4,19 +4,19 @@ use anyhow::{Context as _, anyhow, ensure};
 use http::{HeaderName, HeaderValue};
 use time::OffsetDateTime;
 
-use crate::api::batch::MOST_META_BYTES;
-use crate::api::cluster::LimitsView;
-use crate::cli::client::{Client, json};
-use crate::cli::dump::Entry;
-use crate::cli::pages::send_again;
-use crate::types::{Bucket, Ttl};
+use crate::client::{Client, json};
+use crate::dump::Entry;
+use crate::pages::send_again;
+use starling_api::batch::MOST_META_BYTES;
+use starling_api::cluster::LimitsView;
+use starling_types::{Bucket, Ttl};
 
 /// How far the clocks of this machine and of the nodes may differ.
 const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
 
 /// What a node takes.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cli) struct Limits {
+pub(crate) struct Limits {
     now: OffsetDateTime,
     /// Nodes of older releases don't tell.
     node: Option<LimitsView>,
@@ -27,16 +27,12 @@ pub(in crate::cli) struct Limits {
 }
 
 impl Limits {
-    pub(in crate::cli) fn new(node: Option<LimitsView>) -> Self {
+    pub(crate) fn new(node: Option<LimitsView>) -> Self {
         Self { now: OffsetDateTime::now_utc(), node, needs_dates: false, is_exact: false }
     }
 
     /// Adds what the bucket's properties demand.
-    pub(in crate::cli) async fn of_bucket(
-        self,
-        client: &Client,
-        bucket: &Bucket,
-    ) -> anyhow::Result<Self> {
+    pub(crate) async fn of_bucket(self, client: &Client, bucket: &Bucket) -> anyhow::Result<Self> {
         let path = format!("/v1/buckets/{bucket}");
         let properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
         Ok(Self { is_exact: properties["exact"] == true, ..self })
@@ -46,7 +42,7 @@ impl Limits {
         Self { needs_dates, ..self }
     }
 
-    pub(in crate::cli) fn check(&self, entry: &Entry) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, entry: &Entry) -> anyhow::Result<()> {
         entry.check()?;
         if self.needs_dates {
             super::newer::modified(entry)?;

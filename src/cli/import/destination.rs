@@ -10,11 +10,11 @@ use super::newer;
 use super::place::Place;
 use super::reading::FoundEntry;
 use super::writer::Writer;
-use crate::cli::client::Client;
-use crate::types::{Bucket, Level};
+use crate::client::Client;
+use starling_types::{Bucket, Level};
 
 /// Where and how entries are written.
-pub(in crate::cli) struct Destination {
+pub(crate) struct Destination {
     pub client: Client,
     pub bucket: Bucket,
     pub level: Option<Level>,
@@ -25,7 +25,7 @@ pub(in crate::cli) struct Destination {
 }
 
 /// A batch that is written, as are all before it.
-pub(in crate::cli) struct WrittenBatch {
+pub(crate) struct WrittenBatch {
     /// How many entries it has, with those that were not written.
     pub entries: u64,
     /// How many of them have expired.
@@ -37,7 +37,7 @@ pub(in crate::cli) struct WrittenBatch {
 }
 
 /// Why the writing ended before the entries did.
-pub(in crate::cli) struct Stopped {
+pub(crate) struct Stopped {
     pub error: anyhow::Error,
     /// A part of the batch may be written, and of those that were sent at the same time.
     pub(super) is_within_batch: bool,
@@ -45,7 +45,7 @@ pub(in crate::cli) struct Stopped {
 
 impl Destination {
     /// Writes all entries except the first `done`. Tells `written` of each batch, in the order of the entries.
-    pub(in crate::cli) async fn write_all(
+    pub(crate) async fn write_all(
         self,
         found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
         done: u64,

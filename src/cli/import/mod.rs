@@ -36,9 +36,9 @@ use super::client::{Client, NodeArgs, json as json_of};
 use super::exit::Outcome;
 use super::level;
 use super::pages::send_again;
-use crate::api::cluster::LimitsView;
-use crate::cli::output::tell;
-use crate::types::{Bucket, Level};
+use crate::output::tell;
+use starling_api::cluster::LimitsView;
+use starling_types::{Bucket, Level};
 
 /// Writes the keys of a file into a bucket: an export of Starling or Consul, or with `--key` a table (CSV, Excel) or JSON
 /// objects, also of MongoDB and DynamoDB. Files may be compressed. What the bucket has under these keys is replaced. An

@@ -7,11 +7,11 @@ use time::format_description::well_known::Rfc3339;
 
 use super::batches::Batch;
 use super::write::WriteCondition;
-use crate::api::batch::{FoundSiblings, FoundValue, KeyName, OperationResult};
-use crate::cli::client::Client;
-use crate::cli::dump::Entry;
-use crate::cli::pages::run_batch;
-use crate::types::{Bucket, Key};
+use crate::client::Client;
+use crate::dump::Entry;
+use crate::pages::run_batch;
+use starling_api::batch::{FoundSiblings, FoundValue, KeyName, OperationResult};
+use starling_types::{Bucket, Key};
 
 /// When the latest version of an entry was written.
 pub(super) fn modified(entry: &Entry) -> anyhow::Result<OffsetDateTime> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::reading::{About, KEY_SEPARATOR};
-use crate::types::Bucket;
+use starling_types::Bucket;
 
 /// How often it is written while all goes well.
 const KEEP_EVERY: Duration = Duration::from_secs(1);

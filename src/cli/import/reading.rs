@@ -15,8 +15,8 @@ use super::table::separated::Table;
 use super::table::workbook::Sheet;
 use super::tally::Tally;
 use super::text::Text;
-use crate::cli::dump::Entry;
-use crate::cli::exit::WrongUsage;
+use crate::dump::Entry;
+use crate::exit::WrongUsage;
 
 /// What stands between the parts of a key that several columns or fields make up.
 pub(super) const KEY_SEPARATOR: &str = "/";
@@ -26,7 +26,7 @@ const AHEAD: usize = 100;
 
 /// An entry, and where it stands.
 #[derive(Debug)]
-pub(in crate::cli) struct FoundEntry {
+pub(crate) struct FoundEntry {
     pub(super) entry: Entry,
     pub(super) place: Place,
     /// About how many bytes it has in a request.
@@ -37,7 +37,7 @@ pub(in crate::cli) struct FoundEntry {
 
 impl FoundEntry {
     /// The key with this number among those of a bucket in a backup.
-    pub(in crate::cli) fn of_backup(entry: Entry, number: u64) -> Self {
+    pub(crate) fn of_backup(entry: Entry, number: u64) -> Self {
         // Enough for the key and the metadata, even if JSON has to escape each of their bytes.
         const HEAD_BYTES: usize = 40 << 10;
         let bytes = |version: &Entry| HEAD_BYTES + version.value.as_ref().map_or(0, String::len);

@@ -85,7 +85,7 @@ impl Tally {
 }
 
 /// A number with what it counts.
-pub(in crate::cli) fn counted(count: u64, one: &str, many: &str) -> String {
+pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 

@@ -9,10 +9,10 @@ use time::OffsetDateTime;
 
 use super::place::Place;
 use super::reading::FoundEntry;
-use crate::api::batch::KeyName;
-use crate::cli::client::{self, Client, LONGEST};
-use crate::cli::dump::Entry;
-use crate::types::{Bucket, Key, Ttl};
+use crate::client::{self, Client, LONGEST};
+use crate::dump::Entry;
+use starling_api::batch::KeyName;
+use starling_types::{Bucket, Key, Ttl};
 
 /// The `ttl` of values without an end.
 const ENDLESS: &str = "none";

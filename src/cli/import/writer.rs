@@ -13,10 +13,10 @@ use tokio::sync::watch;
 
 use super::batches::Batch;
 use super::write::Write;
-use crate::api::batch::{BatchResults, OperationResult};
-use crate::cli::client::{Client, problem, send};
-use crate::cli::pages::{PASSING, WAITS, send_again};
-use crate::types::{Bucket, Level};
+use crate::client::{Client, problem, send};
+use crate::pages::{PASSING, WAITS, send_again};
+use starling_api::batch::{BatchResults, OperationResult};
+use starling_types::{Bucket, Level};
 
 /// How many keys of a batch are written at once by a node that takes them one by one.
 const AT_ONCE: usize = 8;

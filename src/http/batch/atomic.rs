@@ -5,14 +5,14 @@ use http::HeaderValue;
 use super::operation::{EndedOperation, OperationOutcome, Requested, Wanted, expected_by, path};
 use super::request::Operation;
 use super::results::Results;
-use crate::api::batch::at_index;
-use crate::http::answer::Answer;
-use crate::http::app::{App, Call};
-use crate::http::error::{Code, Failure};
-use crate::http::preconditions::{self, Both};
-use crate::http::usage::{self, BegunWrite};
-use crate::http::{headers, kv};
-use crate::node::operation::{Atomic, AtomicAnswer, AtomicOperation, AtomicResult};
+use crate::answer::Answer;
+use crate::app::{App, Call};
+use crate::error::{Code, Failure};
+use crate::preconditions::{self, Both};
+use crate::usage::{self, BegunWrite};
+use crate::{headers, kv};
+use starling_api::batch::at_index;
+use starling_node::operation::{Atomic, AtomicAnswer, AtomicOperation, AtomicResult};
 
 /// Carries out an atomic batch, whose body has these bytes.
 ///

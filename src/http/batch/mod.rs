@@ -5,7 +5,8 @@
 
 mod atomic;
 mod operation;
-pub(crate) mod request;
+#[doc(hidden)]
+pub mod request;
 mod results;
 
 use std::collections::HashMap;

@@ -4,16 +4,18 @@ use http::{HeaderName, HeaderValue, Method};
 use tokio::time::Instant;
 
 use super::request::Operation;
-use crate::api::batch::{BatchMethod, BatchOperation};
-use crate::http::app::{App, Call};
-use crate::http::error::{Code, Failure};
-use crate::http::parameters::{Kind, RawParameters};
-use crate::http::preconditions::{self, Both};
-use crate::http::usage::{self, BegunWrite};
-use crate::http::{body, kv, parameters};
-use crate::node::operation::{Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer};
-use crate::protocol::causality::{Content, Value};
-use crate::types::{Bucket, Key, KeyPath, Level, Lifespan, Right};
+use crate::app::{App, Call};
+use crate::error::{Code, Failure};
+use crate::parameters::{Kind, RawParameters};
+use crate::preconditions::{self, Both};
+use crate::usage::{self, BegunWrite};
+use crate::{body, kv, parameters};
+use starling_api::batch::{BatchMethod, BatchOperation};
+use starling_node::operation::{
+    Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer,
+};
+use starling_protocol::causality::{Content, Value};
+use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Right};
 
 /// The type of a text that names none.
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";

@@ -8,13 +8,13 @@ use base64::Engine as _;
 use bytes::Bytes;
 use http::HeaderMap;
 
-use crate::api::batch::{
+use crate::error::{Code, Failure};
+use crate::{json, target};
+use starling_api::batch::{
     Batch, BatchMethod, BatchOperation, MOST_OPERATIONS, TOO_MANY, at_index, read_object,
 };
-use crate::http::error::{Code, Failure};
-use crate::http::{json, target};
-use crate::node::memory::{Room, SMALL_BYTES};
-use crate::types::text::BASE64;
+use starling_node::memory::{Room, SMALL_BYTES};
+use starling_types::text::BASE64;
 
 /// How a batch is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,7 +179,7 @@ fn shared(body: &Bytes, text: &str) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::memory::Memory;
+    use starling_node::memory::Memory;
 
     fn read_all(body: &str, form: Form) -> Result<Vec<(Bytes, Bytes)>, Failure> {
         let (body, memory) = (Bytes::copy_from_slice(body.as_bytes()), Memory::new(8 << 20));

@@ -11,17 +11,17 @@ use http::header::CONTENT_TYPE;
 use super::MAX_BYTES;
 use super::operation::{EndedOperation, OperationOutcome};
 use super::request::Operation;
-use crate::api::batch::{BatchResults, DoneOperation, FoundSiblings, FoundValue, KeyName};
-use crate::http::answer::{self, Answer};
-use crate::http::app::{App, Call};
-use crate::http::error::{Code, Failure};
-use crate::http::kv;
-use crate::http::late::{LateJson, encoded_bytes};
-use crate::http::preconditions::Both;
-use crate::node::memory::{SMALL_BYTES, Share};
-use crate::node::operation::{GetAnswer, OperationError, WriteAnswer};
-use crate::protocol::causality::{Shown, Version};
-use crate::types::RequestId;
+use crate::answer::{self, Answer};
+use crate::app::{App, Call};
+use crate::error::{Code, Failure};
+use crate::kv;
+use crate::late::{LateJson, encoded_bytes};
+use crate::preconditions::Both;
+use starling_api::batch::{BatchResults, DoneOperation, FoundSiblings, FoundValue, KeyName};
+use starling_node::memory::{SMALL_BYTES, Share};
+use starling_node::operation::{GetAnswer, OperationError, WriteAnswer};
+use starling_protocol::causality::{Shown, Version};
+use starling_types::RequestId;
 
 /// About how long a result is without its value.
 const RESULT_BYTES: usize = 512;

@@ -11,15 +11,15 @@ use tokio::time::Instant;
 
 use super::render;
 use super::watchers::Watcher;
-use crate::http::access::Reader;
-use crate::http::answer::{Answer, Payload};
-use crate::http::app::{App, Call, Observer};
-use crate::http::error::{ErrorContext, Failure};
-use crate::http::parameters::MAX_TIMEOUT;
-use crate::http::usage;
-use crate::node::memory::SMALL_BYTES;
-use crate::node::operation::{ChangesPage, Follower, Service};
-use crate::types::{Bucket, RequestId};
+use crate::access::Reader;
+use crate::answer::{Answer, Payload};
+use crate::app::{App, Call, Observer};
+use crate::error::{ErrorContext, Failure};
+use crate::parameters::MAX_TIMEOUT;
+use crate::usage;
+use starling_node::memory::SMALL_BYTES;
+use starling_node::operation::{ChangesPage, Follower, Service};
+use starling_types::{Bucket, RequestId};
 
 /// After this time without a change the client gets its position. That keeps proxies from closing the connection, and
 /// shows whether the client is still there.

@@ -17,7 +17,7 @@ use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::{accept, usage};
-use crate::node::operation::FollowError;
+use starling_node::operation::FollowError;
 
 /// What changes can be sent as.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("text", "event-stream")];

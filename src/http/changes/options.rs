@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::http::app::{App, Call};
-use crate::http::error::Failure;
-use crate::http::listing::options::{ListOptions, Options};
-use crate::http::parameters::{self, Kind, RawParameters, give};
-use crate::http::{query, target};
-use crate::node::operation::{Follow, Since};
+use crate::app::{App, Call};
+use crate::error::Failure;
+use crate::listing::options::{ListOptions, Options};
+use crate::parameters::{self, Kind, RawParameters, give};
+use crate::{query, target};
+use starling_node::operation::{Follow, Since};
 
 const TAKES: &str =
     "changes take since, prefix, limit, values, wait, timeout, and are always read at quorum";

@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::api::feed::{ChangesView, DeletedKeyView, WrittenKeyView};
-use crate::http::answer::Payload;
-use crate::http::late::LateJson;
-use crate::http::listing::render::put_key_as;
-use crate::node::operation::{ChangesPage, KeyChange};
+use crate::answer::Payload;
+use crate::late::LateJson;
+use crate::listing::render::put_key_as;
+use starling_api::feed::{ChangesView, DeletedKeyView, WrittenKeyView};
+use starling_node::operation::{ChangesPage, KeyChange};
 
 /// A page as one document.
 pub fn page(page: &ChangesPage, with_values: bool) -> Payload {

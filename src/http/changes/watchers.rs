@@ -7,10 +7,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::http::app::{App, Call};
-use crate::http::body::RequestBody;
-use crate::http::error::{Code, Failure};
-use crate::node::operation::Patience;
+use crate::app::{App, Call};
+use crate::body::RequestBody;
+use crate::error::{Code, Failure};
+use starling_node::operation::Patience;
 
 /// The requests that wait on this node.
 #[derive(Debug)]

@@ -9,17 +9,21 @@ use http::{HeaderMap, HeaderValue};
 
 use super::answer::{self, Answer, Payload};
 use super::headers;
-use crate::api::batch::FailedOperation;
-pub use crate::api::codes::{ABOUT, About, Code};
-use crate::api::problem::{Problem, ReplicaView};
-use crate::node::operation::{
+use starling_api::batch::FailedOperation;
+pub use starling_api::codes::{ABOUT, About, Code};
+use starling_api::problem::{Problem, ReplicaView};
+use starling_node::operation::{
     Acks, EtagSet, ExactFailure, InvitationError, ListError, OperationError, Reached,
     ReplicaReport, TopologyError,
 };
-use crate::protocol::cluster::TokenError;
-use crate::types::{Epoch, RequestId};
+use starling_protocol::cluster::TokenError;
+use starling_types::{Epoch, RequestId};
 
 pub use page::error_page;
+
+/// The name of [`ErrorContext`] in release 0.1.0.
+#[doc(hidden)]
+pub use self::ErrorContext as Told;
 
 /// Why a request was not done.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! `/errors/<code>`: what an error's `type` leads to.
 
 use super::{Code, Failure};
-use crate::api::problem::ErrorPage;
-use crate::http::answer::{self, Answer};
+use crate::answer::{self, Answer};
+use starling_api::problem::ErrorPage;
 
 /// The page of a code, as JSON.
 ///

@@ -3,10 +3,10 @@
 //! Such a read decides nothing by itself. The write has the condition that the key still holds the set of versions that was
 //! read, and that is checked where the write is minted, as an `If-Match` is.
 
-use crate::http::app::App;
-use crate::node::operation::{Condition, Get, GetAnswer, OperationError, Seen, Terms, Write};
-use crate::node::view::LevelView;
-use crate::types::Level;
+use crate::app::App;
+use starling_node::operation::{Condition, Get, GetAnswer, OperationError, Seen, Terms, Write};
+use starling_node::view::LevelView;
+use starling_types::Level;
 
 /// What a read is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,17 +8,17 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use tokio::time::Instant;
 
 use super::siblings::{self, Form};
-use crate::http::access::Reader;
-use crate::http::answer::{self, Answer, Payload};
-use crate::http::app::{App, Call};
-use crate::http::body::RequestBody;
-use crate::http::error::{Code, Failure};
-use crate::http::headers;
-use crate::http::parameters::{Kind, RawParameters, give, parse_wait};
-use crate::http::preconditions::{self, Both};
-use crate::http::usage;
-use crate::node::operation::{EtagSet, ExactRead, Get, GetAnswer, OperationError};
-use crate::protocol::causality::{Content, Shown, Text, Value, Version};
+use crate::access::Reader;
+use crate::answer::{self, Answer, Payload};
+use crate::app::{App, Call};
+use crate::body::RequestBody;
+use crate::error::{Code, Failure};
+use crate::headers;
+use crate::parameters::{Kind, RawParameters, give, parse_wait};
+use crate::preconditions::{self, Both};
+use crate::usage;
+use starling_node::operation::{EtagSet, ExactRead, Get, GetAnswer, OperationError};
+use starling_protocol::causality::{Content, Shown, Text, Value, Version};
 
 /// The type of a value that was stored without one.
 pub const DEFAULT_TYPE: &str = "application/octet-stream";

@@ -3,9 +3,9 @@
 use http::{HeaderMap, HeaderName, Method};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
-use crate::http::error::{Code, Failure};
-use crate::protocol::causality::{Content, Intent};
-use crate::types::Lifespan;
+use crate::error::{Code, Failure};
+use starling_protocol::causality::{Content, Intent};
+use starling_types::Lifespan;
 
 /// The header.
 pub static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -75,7 +75,7 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
-    use crate::protocol::causality::Value;
+    use starling_protocol::causality::Value;
 
     fn of(key: &[u8], method: &Method, body: &'static str) -> Option<Intent> {
         let value = HeaderValue::from_bytes(key).expect("a header");

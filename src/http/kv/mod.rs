@@ -7,11 +7,11 @@ mod siblings;
 mod touch;
 mod write;
 
-use crate::http::app::{App, Call};
-use crate::http::error::Failure;
-use crate::http::parameters::{Kind, RawParameters};
-use crate::node::operation::Terms;
-use crate::types::{Bucket, Level};
+use crate::app::{App, Call};
+use crate::error::Failure;
+use crate::parameters::{Kind, RawParameters};
+use starling_node::operation::Terms;
+use starling_types::{Bucket, Level};
 
 pub use get::{get, not_found, said, unmodified};
 pub use idempotency::{IDEMPOTENCY_KEY, intent_of_batch, named};

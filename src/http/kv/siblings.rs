@@ -8,12 +8,12 @@ use memchr::memmem;
 use serde::Serialize;
 
 use super::get::{DEFAULT_TYPE, said};
-use crate::api::siblings::{Sibling, Siblings};
-use crate::http::accept;
-use crate::http::answer::{self, Answer, Payload, Piece};
-use crate::http::late::LateJson;
-use crate::protocol::causality::{Value, Version};
-use crate::types::RequestId;
+use crate::accept;
+use crate::answer::{self, Answer, Payload, Piece};
+use crate::late::LateJson;
+use starling_api::siblings::{Sibling, Siblings};
+use starling_protocol::causality::{Value, Version};
+use starling_types::RequestId;
 
 /// How siblings are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

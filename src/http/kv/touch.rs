@@ -10,20 +10,20 @@ use super::before::{self, Wanted};
 use super::get::not_found;
 use super::idempotency::intent;
 use super::write::{done, heed_date, prepare, seen};
-use crate::http::answer::Answer;
-use crate::http::app::{App, Call};
-use crate::http::body::RequestBody;
-use crate::http::error::{Code, Failure};
-use crate::http::json::MAX_JSON_BYTES;
-use crate::http::parameters::RawParameters;
-use crate::http::preconditions;
-use crate::http::usage::{self, BegunWrite};
-use crate::node::operation::{
+use crate::answer::Answer;
+use crate::app::{App, Call};
+use crate::body::RequestBody;
+use crate::error::{Code, Failure};
+use crate::json::MAX_JSON_BYTES;
+use crate::parameters::RawParameters;
+use crate::preconditions;
+use crate::usage::{self, BegunWrite};
+use starling_node::operation::{
     Atomic, AtomicOperation, AtomicResult, Condition, GetAnswer, OperationError, Seen, Write,
     WriteAnswer,
 };
-use crate::protocol::causality::{Content, Shown, Value};
-use crate::types::KeyPath;
+use starling_protocol::causality::{Content, Shown, Value};
+use starling_types::KeyPath;
 
 /// How long to wait after another write came first, times the number of tries.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -8,17 +8,17 @@ use tokio::time::Instant;
 use super::before::{self, Wanted};
 use super::get::DEFAULT_TYPE;
 use super::idempotency::intent;
-use crate::api::batch::MOST_META_BYTES;
-use crate::http::answer::{self, Answer, Payload};
-use crate::http::app::{App, Call};
-use crate::http::body::RequestBody;
-use crate::http::error::{Code, Failure};
-use crate::http::headers;
-use crate::http::parameters::{Kind, RawParameters, text};
-use crate::http::{preconditions, usage};
-use crate::node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer};
-use crate::protocol::causality::{Content, Text, Value};
-use crate::types::KeyPath;
+use crate::answer::{self, Answer, Payload};
+use crate::app::{App, Call};
+use crate::body::RequestBody;
+use crate::error::{Code, Failure};
+use crate::headers;
+use crate::parameters::{Kind, RawParameters, text};
+use crate::{preconditions, usage};
+use starling_api::batch::MOST_META_BYTES;
+use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer};
+use starling_protocol::causality::{Content, Text, Value};
+use starling_types::KeyPath;
 
 /// The longest context token that is looked at.
 const MAX_CONTEXT_BYTES: usize = 8 * 1024;

@@ -14,14 +14,14 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep};
 
 use super::render;
-use crate::api::keys::EndOfKeys;
-use crate::http::access::Reader;
-use crate::http::admission::Admission;
-use crate::http::answer::{Answer, Payload};
-use crate::http::app::{App, Observer};
-use crate::http::error::{ErrorContext, Failure};
-use crate::http::usage;
-use crate::node::operation::{BoxFuture, List, ListAnswer, Scope, Service};
+use crate::access::Reader;
+use crate::admission::Admission;
+use crate::answer::{Answer, Payload};
+use crate::app::{App, Observer};
+use crate::error::{ErrorContext, Failure};
+use crate::usage;
+use starling_api::keys::EndOfKeys;
+use starling_node::operation::{BoxFuture, List, ListAnswer, Scope, Service};
 
 /// How soon a page is tried again that was not admitted.
 const TRY_AGAIN: Duration = Duration::from_millis(100);

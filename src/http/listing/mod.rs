@@ -15,7 +15,7 @@ use super::app::{App, Call};
 use super::error::Failure;
 use super::parameters::{self, Kind};
 use super::{kv, target, usage};
-use crate::node::operation::List;
+use starling_node::operation::List;
 
 /// What a list can be sent as.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("application", "x-ndjson")];

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::http::error::{Code, Failure};
-use crate::http::parameters::{Given, give, parse_flag};
-use crate::http::query;
-use crate::http::target::percent_decode;
-use crate::node::operation::Selection;
-use crate::types::{Bucket, Order};
+use crate::error::{Code, Failure};
+use crate::parameters::{Given, give, parse_flag};
+use crate::query;
+use crate::target::percent_decode;
+use starling_node::operation::Selection;
+use starling_types::{Bucket, Order};
 
 /// How many keys a page has if the client does not say.
 const DEFAULT_LIMIT: usize = 100;

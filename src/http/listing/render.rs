@@ -6,13 +6,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Serialize;
 
-use crate::api::keys::{KeyView, KeysView};
-use crate::api::siblings::Sibling;
-use crate::http::answer::{self, Payload};
-use crate::http::kv::describe;
-use crate::http::late::LateJson;
-use crate::node::operation::{ListAnswer, ListedKey};
-use crate::protocol::causality::{Shown, Version};
+use crate::answer::{self, Payload};
+use crate::kv::describe;
+use crate::late::LateJson;
+use starling_api::keys::{KeyView, KeysView};
+use starling_api::siblings::Sibling;
+use starling_node::operation::{ListAnswer, ListedKey};
+use starling_protocol::causality::{Shown, Version};
 
 /// A page as one document.
 pub fn page(page: &ListAnswer, with_values: bool) -> Payload {

@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 
 use super::parts::{json_body, one_of, parameters, reply, schema, with_errors};
 use super::{Paths, operation};
-use crate::http::access::Need;
-use crate::http::router::ROUTES;
+use crate::access::Need;
+use crate::router::ROUTES;
 
 /// `/v1/tokens` and below.
 pub fn tokens() -> Paths {

@@ -322,8 +322,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::http::error::ABOUT;
-    use crate::http::router::ROUTES;
+    use crate::error::ABOUT;
+    use crate::router::ROUTES;
 
     #[test]
     fn every_route_is_described_and_nothing_else() {

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::http::error::ABOUT;
-use crate::types::Level;
+use crate::error::ABOUT;
+use starling_types::Level;
 
 /// A reference to a shared parameter.
 pub fn parameter(name: &str) -> Value {

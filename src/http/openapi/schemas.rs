@@ -1,29 +1,31 @@
-//! `components.schemas`: the JSON bodies, as the types of [`crate::api`] say.
+//! `components.schemas`: the JSON bodies, as the types of [`starling_api`] say.
 
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::Value;
 
-use crate::api::batch::{Batch, BatchOperation, BatchResults};
-use crate::api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
-use crate::api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
-use crate::api::checkpoints::{CheckpointView, HoldView};
-use crate::api::cluster::{ClusterView, RingView};
-use crate::api::explain::ExplainView;
-use crate::api::feed::ChangesView;
-use crate::api::health::Status;
-use crate::api::index::Index;
-use crate::api::invitations::{Certified, InvitationView, NewInvitation, Redemption, RevokedView};
-use crate::api::keys::KeysView;
-use crate::api::log::{LogChange, LogView};
-use crate::api::problem::{ErrorPage, Problem};
-use crate::api::repair::{RepairBegun, RepairView};
-use crate::api::siblings::Siblings;
-use crate::api::status::Acknowledged;
-use crate::api::tasks::TasksView;
-use crate::api::tokens::{MadeToken, TokenRequest, TokensView};
-use crate::api::top::TopView;
+use starling_api::batch::{Batch, BatchOperation, BatchResults};
+use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
+use starling_api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
+use starling_api::checkpoints::{CheckpointView, HoldView};
+use starling_api::cluster::{ClusterView, RingView};
+use starling_api::explain::ExplainView;
+use starling_api::feed::ChangesView;
+use starling_api::health::Status;
+use starling_api::index::Index;
+use starling_api::invitations::{
+    Certified, InvitationView, NewInvitation, Redemption, RevokedView,
+};
+use starling_api::keys::KeysView;
+use starling_api::log::{LogChange, LogView};
+use starling_api::problem::{ErrorPage, Problem};
+use starling_api::repair::{RepairBegun, RepairView};
+use starling_api::siblings::Siblings;
+use starling_api::status::Acknowledged;
+use starling_api::tasks::TasksView;
+use starling_api::tokens::{MadeToken, TokenRequest, TokensView};
+use starling_api::top::TopView;
 
 /// Adds the schemas of these types to a generator's.
 macro_rules! define {

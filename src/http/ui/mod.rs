@@ -14,7 +14,7 @@ use super::answer::{self, Answer, Payload};
 use super::app::Call;
 use super::error::{Code, Failure};
 use super::{accept, preconditions, query};
-use crate::api::index::Index;
+use starling_api::index::Index;
 
 /// A file of the page.
 struct File {
@@ -142,7 +142,7 @@ pub async fn index(call: &Call<'_>) -> Result<Answer, Failure> {
         redirect("ui")
     } else {
         answer::json(&Index {
-            name: env!("CARGO_PKG_NAME").into(),
+            name: "starling".into(),
             version: env!("CARGO_PKG_VERSION").into(),
             ui: "/ui".into(),
             openapi: "/openapi.json".into(),
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_page_is_served() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/ui");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("ui");
         let mut there: Vec<String> = fs::read_dir(folder)
             .expect("readable")
             .map(|entry| entry.expect("readable").file_name().into_string().expect("plain"))

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lists::Asking;
-use crate::node::operation::{Follow, FollowError, KeyChange, List, ListError, ListedKey};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::ChangesAsk;
-use crate::protocol::causality::{Shown, Version};
-use crate::protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
+use crate::operation::{Follow, FollowError, KeyChange, List, ListError, ListedKey};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::ChangesAsk;
+use starling_protocol::causality::{Shown, Version};
+use starling_protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
 
 impl Asking<'_> {
     /// The stamps after which a new reader gets changes.

@@ -15,16 +15,16 @@ use super::lists::{Asking, holders_of};
 use super::log::LogRound;
 use super::round::{FinishedRound, RoundPlan};
 use super::{Changes, origin_of};
-use crate::node::layout::{Layout, Peer};
-use crate::node::operation::FollowError;
-use crate::node::peers::calls::CallTerms;
-use crate::node::replica::feed::ANSWER_MARGIN;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::watched::Watched;
-use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
-use crate::protocol::changes::{ChangeStamp, DiskId, Holders, Stamps};
-use crate::protocol::cluster::StateStamp;
-use crate::types::{Bucket, PartitionId};
+use crate::layout::{Layout, Peer};
+use crate::operation::FollowError;
+use crate::peers::calls::CallTerms;
+use crate::replica::feed::ANSWER_MARGIN;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::watched::Watched;
+use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
+use starling_protocol::changes::{ChangeStamp, DiskId, Holders, Stamps};
+use starling_protocol::cluster::StateStamp;
+use starling_types::{Bucket, PartitionId};
 
 /// The least time from one round to the next.
 const APART: Duration = Duration::from_millis(25);

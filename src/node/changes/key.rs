@@ -15,17 +15,17 @@ use tokio::time::{Instant, sleep};
 use super::Changes;
 use super::hub::MOST_KEYS;
 use super::reader::FeedReader;
-use crate::node::layout::{Layout, ReplicaSet};
-use crate::node::operation::{
+use crate::layout::{Layout, ReplicaSet};
+use crate::operation::{
     BoxFuture, EtagSet, Follow, FollowError, Follower, KeyWatch, Patience, Since,
 };
-use crate::node::peers::calls::CallTerms;
-use crate::node::replica::feed::ANSWER_MARGIN;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
-use crate::protocol::changes::DiskId;
-use crate::protocol::quorum::{Places, ReplicaIndex};
-use crate::types::KeyPath;
+use crate::peers::calls::CallTerms;
+use crate::replica::feed::ANSWER_MARGIN;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
+use starling_protocol::changes::DiskId;
+use starling_protocol::quorum::{Places, ReplicaIndex};
+use starling_types::KeyPath;
 
 /// How soon a replica is called again that is down or has refused.
 const CALL_AGAIN: Duration = Duration::from_millis(500);

@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Changes;
-use crate::node::layout::{Layout, Peer, ReplicaSet};
-use crate::node::peers::calls::CallTerms;
-use crate::node::reach::Calls;
-use crate::peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
-use crate::protocol::changes::{Coverage, DiskId, Holders, ListedChanges, RoundKey};
-use crate::protocol::quorum::majority;
-use crate::types::{Bucket, Key, KeyPath};
+use crate::layout::{Layout, Peer, ReplicaSet};
+use crate::peers::calls::CallTerms;
+use crate::reach::Calls;
+use starling_peer::messages::{Answer, ChangesAnswer, ChangesAsk, Request};
+use starling_protocol::changes::{Coverage, DiskId, Holders, ListedChanges, RoundKey};
+use starling_protocol::quorum::majority;
+use starling_types::{Bucket, Key, KeyPath};
 
 /// How long silent nodes are waited for, if the others are a majority in each partition.
 const SILENCE: Duration = Duration::from_millis(250);

@@ -6,12 +6,10 @@ use bytes::Bytes;
 
 use super::lists::Asking;
 use super::round::RoundPlan;
-use crate::node::operation::{
-    ExactChanges, FollowError, KeyChange, List, ListedKey, Selection, Terms,
-};
-use crate::protocol::causality::Shown;
-use crate::protocol::changes::FeedOrigin;
-use crate::types::{Level, Order, RequestId};
+use crate::operation::{ExactChanges, FollowError, KeyChange, List, ListedKey, Selection, Terms};
+use starling_protocol::causality::Shown;
+use starling_protocol::changes::FeedOrigin;
+use starling_types::{Level, Order, RequestId};
 
 /// A round in an exact bucket that has ended.
 pub(super) struct LogRound {

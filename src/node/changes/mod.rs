@@ -26,15 +26,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use self::hub::Hub;
 use self::key::KeyWait;
 use self::reader::FeedReader;
-use crate::node::below::Below;
-use crate::node::coordinator::Coordinator;
-use crate::node::exact::Exact;
-use crate::node::layout::{CurrentLayout, Layout};
-use crate::node::operation::{Follow, FollowError, Follower, KeyWatch};
-use crate::node::peers::Peers;
-use crate::node::runtime::Runtime;
-use crate::protocol::changes::FeedOrigin;
-use crate::types::{Bucket, CHANGES_SINCE, KeyPath, RequestId};
+use crate::below::Below;
+use crate::coordinator::Coordinator;
+use crate::exact::Exact;
+use crate::layout::{CurrentLayout, Layout};
+use crate::operation::{Follow, FollowError, Follower, KeyWatch};
+use crate::peers::Peers;
+use crate::runtime::Runtime;
+use starling_protocol::changes::FeedOrigin;
+use starling_types::{Bucket, CHANGES_SINCE, KeyPath, RequestId};
 
 /// See the module's head.
 pub struct Changes {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::lists::Asking;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::protocol::changes::{ChangeStamp, DiskId, FeedRound, ListedChanges, RoundKey};
-use crate::types::Key;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::changes::{ChangeStamp, DiskId, FeedRound, ListedChanges, RoundKey};
+use starling_types::Key;
 
 impl Asking<'_> {
     pub fn has(&self, bug: PlantedBug) -> bool {

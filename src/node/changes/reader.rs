@@ -8,11 +8,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::hub::{Hub, MOST_KEYS, RoundAsk, SharedRound};
 use super::log::{LogPage, LogRound};
 use super::{Changes, origin_of};
-use crate::node::layout::Layout;
-use crate::node::operation::{
+use crate::layout::Layout;
+use crate::operation::{
     BoxFuture, ChangesPage, Follow, FollowError, Follower, KeyChange, Patience, Since,
 };
-use crate::protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps};
+use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps};
 
 /// How soon a round is made again that could not read all lists.
 const TRY_AGAIN: Duration = Duration::from_millis(250);

@@ -9,17 +9,17 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::lists::Asking;
-use crate::node::coordinator::ChangedRecord;
-use crate::node::operation::{KeyChange, OperationError};
-use crate::node::peers::calls::CallTerms;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::ChangesAsk;
-use crate::protocol::causality::{Summary, decode_summary};
-use crate::protocol::changes::{
+use crate::coordinator::ChangedRecord;
+use crate::operation::{KeyChange, OperationError};
+use crate::peers::calls::CallTerms;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::ChangesAsk;
+use starling_protocol::causality::{Summary, decode_summary};
+use starling_protocol::changes::{
     Expiries, FeedOrigin, FeedRound, HeldKey, KeyRead, KeyState, RoundKey, Stamps,
 };
-use crate::protocol::quorum::{Places, ReplicaIndex};
-use crate::types::Key;
+use starling_protocol::quorum::{Places, ReplicaIndex};
+use starling_types::Key;
 
 /// A round reads no more keys once their records have so many bytes.
 const VALUE_BYTES: usize = 2 << 20;

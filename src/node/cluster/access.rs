@@ -11,19 +11,19 @@ use tokio::time::{Instant, sleep};
 
 use super::Register;
 use super::register::ProposeError;
-use crate::node::below::Below;
-use crate::node::layout::{CurrentLayout, Peer};
-use crate::node::operation::{MadeToken, NewToken, TopologyError};
-use crate::node::peers::Peers;
-use crate::node::peers::calls::Outgoing;
-use crate::node::runtime::Runtime;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::messages::{Answer, Request};
-use crate::protocol::bearer::{AdminToken, BearerToken};
-use crate::protocol::cluster::{
+use crate::below::Below;
+use crate::layout::{CurrentLayout, Peer};
+use crate::operation::{MadeToken, NewToken, TopologyError};
+use crate::peers::Peers;
+use crate::peers::calls::Outgoing;
+use crate::runtime::Runtime;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::{Answer, Request};
+use starling_protocol::bearer::{AdminToken, BearerToken};
+use starling_protocol::cluster::{
     ChangeError, ClusterState, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
 };
-use crate::types::{ACCESS_SINCE, NodeId, TokenId};
+use starling_types::{ACCESS_SINCE, NodeId, TokenId};
 
 /// How long a node that is up may take to adopt a change. One that died is known to be down by then.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);

@@ -17,20 +17,20 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{Epochs, Greetings, Register, StartError};
-use crate::node::below::Below;
-use crate::node::layout::{Layout, Peer};
-use crate::node::peers::Learn;
-use crate::node::peers::calls::Outgoing;
-use crate::node::replica::{Disposal, former_of_this};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::opened::Behind;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::node::transfer::roles::RolesError;
-use crate::peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
-use crate::protocol::cluster::{ChangeError, Standing, StateStamp};
-use crate::storage::schema::{hints_for_vnode, parse_hint_key};
-use crate::storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
-use crate::types::{NodeId, PurgeNumber, VnodeId};
+use crate::below::Below;
+use crate::layout::{Layout, Peer};
+use crate::peers::Learn;
+use crate::peers::calls::Outgoing;
+use crate::replica::{Disposal, former_of_this};
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::opened::Behind;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::transfer::roles::RolesError;
+use starling_peer::messages::{Answer, PurgeNumbers, Refusal, Reply, Request};
+use starling_protocol::cluster::{ChangeError, Standing, StateStamp};
+use starling_storage::schema::{hints_for_vnode, parse_hint_key};
+use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
+use starling_types::{NodeId, PurgeNumber, VnodeId};
 
 /// Why no node serves.
 pub(super) const TOO_MANY_BEHIND: &str = "half of the nodes or more run on older copies of their data directories, so \

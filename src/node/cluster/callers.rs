@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::Access;
-use crate::node::operation::{Caller, CallerError, Proof};
-use crate::node::view::rfc3339;
-use crate::protocol::bearer::BearerToken;
-use crate::protocol::cluster::{Grant, Holder, TokenEntry};
-use crate::types::{ACCESS_SINCE, CallerName, ClientCertificate, TokenId};
+use crate::operation::{Caller, CallerError, Proof};
+use crate::view::rfc3339;
+use starling_protocol::bearer::BearerToken;
+use starling_protocol::cluster::{Grant, Holder, TokenEntry};
+use starling_types::{ACCESS_SINCE, CallerName, ClientCertificate, TokenId};
 
 impl Access {
     /// Who has sent a request that brings this proof.

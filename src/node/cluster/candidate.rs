@@ -11,15 +11,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::cluster::FirstState;
-use crate::node::cluster::StartError;
-use crate::node::disk::directory::Directory;
-use crate::node::peers::calls::Outgoing;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Answer, Candidate, Refusal, Reply, Request};
-use crate::protocol::cluster::renewal::RenewalError;
-use crate::protocol::cluster::{Change, ClusterState, Joiner, Standing};
-use crate::storage::{KeyRange, ScanLimit, Space};
+use crate::cluster::FirstState;
+use crate::cluster::StartError;
+use crate::disk::directory::Directory;
+use crate::peers::calls::Outgoing;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Answer, Candidate, Refusal, Reply, Request};
+use starling_protocol::cluster::renewal::RenewalError;
+use starling_protocol::cluster::{Change, ClusterState, Joiner, Standing};
+use starling_storage::{KeyRange, ScanLimit, Space};
 
 /// Why a candidate does not serve.
 const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";

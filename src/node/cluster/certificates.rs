@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Access;
-use crate::node::operation::TopologyError;
-use crate::protocol::cluster::{INVITED_FOR_MS, Invited};
-use crate::types::{InvitationId, NodeId, Serial};
+use crate::operation::TopologyError;
+use starling_protocol::cluster::{INVITED_FOR_MS, Invited};
+use starling_types::{InvitationId, NodeId, Serial};
 
 /// How long a certificate is remembered whose authority is not known, in ms: ten years.
 const LONG_MS: u64 = 10 * 365 * 24 * 3_600_000;

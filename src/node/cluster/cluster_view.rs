@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::node::cluster::Topology;
-use crate::node::layout::{Layout, Peer};
-use crate::node::view::{
+use crate::cluster::Topology;
+use crate::layout::{Layout, Peer};
+use crate::view::{
     BalanceView, ClusterView, LimitsView, MoveView, NodeRole, NodeState, NodeView, PhaseView,
     PlanView, TransitionView, rfc3339,
 };
-use crate::peer::messages::Candidate;
-use crate::peer::messages::Progress;
-use crate::protocol::cluster::{ClusterNode, ClusterState, Role, TransitionPhase};
-use crate::protocol::operation::OperationError;
-use crate::protocol::ring::{Member, Table};
-use crate::types::{NodeId, PartitionId};
-use crate::types::{ReplicationFactor, VnodeId};
+use starling_peer::messages::Candidate;
+use starling_peer::messages::Progress;
+use starling_protocol::cluster::{ClusterNode, ClusterState, Role, TransitionPhase};
+use starling_protocol::operation::OperationError;
+use starling_protocol::ring::{Member, Table};
+use starling_types::{NodeId, PartitionId};
+use starling_types::{ReplicationFactor, VnodeId};
 
 /// How fast a plan expects data to move where no limit is set, in bytes a second.
 const EXPECTED_RATE: u64 = 64 << 20;
@@ -275,7 +275,7 @@ fn main_table(tables: &[Table], factor: ReplicationFactor) -> Option<&Table> {
 fn holdings(
     tables: &[Table],
     nodes: &[ClusterNode],
-) -> BTreeSet<(NodeId, crate::types::DataIncarnation, VnodeId)> {
+) -> BTreeSet<(NodeId, starling_types::DataIncarnation, VnodeId)> {
     let mut held = BTreeSet::new();
     for table in tables {
         for node in nodes {
@@ -292,7 +292,7 @@ fn holdings(
 fn violations(tables: &[Table], members: &[Member], state: &ClusterState) -> Vec<String> {
     let mut found = Vec::new();
     let n = usize::from(state.replication_factor.get());
-    let holders = members.iter().filter(|m| m.weight != crate::types::Weight::ZERO).count();
+    let holders = members.iter().filter(|m| m.weight != starling_types::Weight::ZERO).count();
     if holders < n {
         found.push(format!(
             "{holders} nodes hold data: every partition has {holders} of {n} replicas; add nodes"

@@ -26,16 +26,16 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
-use crate::node::cluster::Greetings;
-use crate::node::cluster::StartError;
-use crate::node::disk::directory::Directory;
-use crate::node::peers::calls::{Outgoing, deadline_of};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::opened::Behind;
-use crate::node::runtime::watched::Watched;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Answer, Envelope, Hello, HelloAnswer, Refusal, Reply, Request};
-use crate::types::{DataIncarnation, NodeId};
+use crate::cluster::Greetings;
+use crate::cluster::StartError;
+use crate::disk::directory::Directory;
+use crate::peers::calls::{Outgoing, deadline_of};
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::opened::Behind;
+use crate::runtime::watched::Watched;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Answer, Envelope, Hello, HelloAnswer, Refusal, Reply, Request};
+use starling_types::{DataIncarnation, NodeId};
 
 /// How long a node has to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ const NO_DIRECTORY: DataIncarnation = DataIncarnation::new(0);
 
 /// Whether this start of the directory is the only one.
 #[derive(Debug)]
-pub(in crate::node) struct Claim(Watched<Standing>);
+pub(crate) struct Claim(Watched<Standing>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
@@ -95,12 +95,12 @@ enum Found {
 }
 
 impl Claim {
-    pub(in crate::node) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Watched::new(Standing::Open))
     }
 
     /// Whether others may hear of this start.
-    pub(in crate::node) fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         *self.0.borrow() == Standing::Kept
     }
 

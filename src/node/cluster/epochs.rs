@@ -32,24 +32,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::node::below::Below;
-use crate::node::cluster::recovery::Recoveries;
-use crate::node::disk::Disk;
-use crate::node::disk::directory::Directory;
-use crate::node::layout::CurrentLayout;
-use crate::node::layout::{Layout, LayoutError};
-use crate::node::peers::calls::Outgoing;
-use crate::node::peers::{Learn, Peers};
-use crate::node::replica::Replica;
-use crate::node::runtime::Phase;
-use crate::node::runtime::Runtime;
-use crate::node::transfer::Transfer;
-use crate::node::transfer::roles::RolesError;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Answer, Refusal, Reply, Request};
-use crate::protocol::cluster::{ClusterState, Standing, StateStamp};
-use crate::storage::BoxFuture;
-use crate::storage::CommitError;
+use crate::below::Below;
+use crate::cluster::recovery::Recoveries;
+use crate::disk::Disk;
+use crate::disk::directory::Directory;
+use crate::layout::CurrentLayout;
+use crate::layout::{Layout, LayoutError};
+use crate::peers::calls::Outgoing;
+use crate::peers::{Learn, Peers};
+use crate::replica::Replica;
+use crate::runtime::Phase;
+use crate::runtime::Runtime;
+use crate::transfer::Transfer;
+use crate::transfer::roles::RolesError;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Answer, Refusal, Reply, Request};
+use starling_protocol::cluster::{ClusterState, Standing, StateStamp};
+use starling_storage::BoxFuture;
+use starling_storage::CommitError;
 
 /// See the module's head.
 pub struct Epochs {

@@ -1,25 +1,25 @@
 //! Forming epoch 1 with the other founding nodes: the exchange around
-//! [`protocol::cluster::formation`](crate::protocol::cluster::formation).
+//! [`protocol::cluster::formation`](starling_protocol::cluster::formation).
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::InitialNode;
-use crate::node::cluster::FirstState;
-use crate::node::cluster::StartError;
-use crate::node::disk::directory::Directory;
-use crate::node::peers::calls::Outgoing;
-use crate::node::runtime::Phase;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Answer, Refusal, Reply, Request};
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::cluster::formation::{
+use crate::cluster::FirstState;
+use crate::cluster::StartError;
+use crate::disk::directory::Directory;
+use crate::peers::calls::Outgoing;
+use crate::runtime::Phase;
+use starling_config::InitialNode;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Answer, Refusal, Reply, Request};
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::formation::{
     Formation, FormationError, Founder, FoundingTerms, Next, Offer,
 };
-use crate::protocol::cluster::renewal::Folders;
-use crate::types::NodeId;
+use starling_protocol::cluster::renewal::Folders;
+use starling_types::NodeId;
 
 /// How often the other founding nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -122,7 +122,7 @@ impl FirstState {
             }
             return Ok(Answer::Offer(Box::new(formation.offer())));
         };
-        let founder = |node: &crate::protocol::cluster::ClusterNode| Founder {
+        let founder = |node: &starling_protocol::cluster::ClusterNode| Founder {
             id: node.id.clone(),
             peer: node.peer.clone(),
             zone: node.zone.clone(),

@@ -9,14 +9,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::node::cluster::{FirstState, StartError};
-use crate::node::peers::calls::Outgoing;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Answer, Newcomer, Reply, Request};
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::cluster::formation::{FormationError, Founder, FoundingTerms};
-use crate::protocol::cluster::renewal::{Folders, Renewal};
-use crate::types::NodeId;
+use crate::cluster::{FirstState, StartError};
+use crate::peers::calls::Outgoing;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Answer, Newcomer, Reply, Request};
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::formation::{FormationError, Founder, FoundingTerms};
+use starling_protocol::cluster::renewal::{Folders, Renewal};
+use starling_types::NodeId;
 
 /// How long a node listens before it forms a cluster of one.
 const LISTEN_FOR: Duration = Duration::from_secs(2);

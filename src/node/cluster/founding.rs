@@ -8,16 +8,16 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::Register;
-use crate::node::below::Below;
-use crate::node::exact::Exact;
-use crate::node::layout::CurrentLayout;
-use crate::node::runtime::Runtime;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::messages::ExactTrouble;
-use crate::protocol::cluster::ChangeError;
-use crate::protocol::cluster::groups::with_group;
-use crate::protocol::exact::{ExactGroup, GroupHealth};
-use crate::types::Bucket;
+use crate::below::Below;
+use crate::exact::Exact;
+use crate::layout::CurrentLayout;
+use crate::runtime::Runtime;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::ExactTrouble;
+use starling_protocol::cluster::ChangeError;
+use starling_protocol::cluster::groups::with_group;
+use starling_protocol::exact::{ExactGroup, GroupHealth};
+use starling_types::Bucket;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 

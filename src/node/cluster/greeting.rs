@@ -16,26 +16,26 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::below::Below;
-use crate::node::cluster::StartError;
-use crate::node::cluster::duplicate::Claim;
-use crate::node::cluster::own_past::{OwnPast, address_proof};
-use crate::node::disk::Disk;
-use crate::node::layout::{CurrentLayout, Layout, Peer};
-use crate::node::peers::Peers;
-use crate::node::peers::calls::Outgoing;
-use crate::node::peers::starts::Registration;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::opened::PeerNote;
-use crate::node::runtime::{Phase, Runtime};
-use crate::peer::PeerAddress;
-use crate::peer::messages::{
+use crate::below::Below;
+use crate::cluster::StartError;
+use crate::cluster::duplicate::Claim;
+use crate::cluster::own_past::{OwnPast, address_proof};
+use crate::disk::Disk;
+use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::peers::Peers;
+use crate::peers::calls::Outgoing;
+use crate::peers::starts::Registration;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::opened::PeerNote;
+use crate::runtime::{Phase, Runtime};
+use starling_peer::PeerAddress;
+use starling_peer::messages::{
     Answer, Envelope, Greeting, GreetingAnswer, Hello, HelloAnswer, Opinion, PastBoot, Refusal,
     Reply, Request, StartReport,
 };
-use crate::protocol::cluster::Standing;
-use crate::storage::CommitError;
-use crate::types::{ClusterId, DataIncarnation, NodeId, STARTS_SINCE};
+use starling_protocol::cluster::Standing;
+use starling_storage::CommitError;
+use starling_types::{ClusterId, DataIncarnation, NodeId, STARTS_SINCE};
 
 /// How long a peer has to answer a greeting.
 pub const GREET_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::behind::{TOO_MANY_BEHIND, are_too_many_behind};
 use super::greeting::GreetingEnd;
 use super::{Greetings, StartError};
-use crate::node::layout::{Layout, Peer};
-use crate::node::runtime::Phase;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::PeerAddress;
-use crate::types::{ClusterId, NodeId};
+use crate::layout::{Layout, Peer};
+use crate::runtime::Phase;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::PeerAddress;
+use starling_types::{ClusterId, NodeId};
 
 /// How long a start waits for its peers to confirm that the last stop was clean.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);

@@ -32,17 +32,17 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::exact::Exact;
-use crate::node::layout::CurrentLayout;
-use crate::node::peers::{Learn, Peers};
-use crate::node::replica::Replica;
-use crate::node::runtime::Runtime;
-use crate::node::transfer::Transfer;
-use crate::peer::PeerAddress;
-use crate::protocol::cluster::formation::Formation;
-use crate::protocol::cluster::register::Acceptor;
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::exact::Exact;
+use crate::layout::CurrentLayout;
+use crate::peers::{Learn, Peers};
+use crate::replica::Replica;
+use crate::runtime::Runtime;
+use crate::transfer::Transfer;
+use starling_peer::PeerAddress;
+use starling_protocol::cluster::formation::Formation;
+use starling_protocol::cluster::register::Acceptor;
 
 pub use self::access::Access;
 pub use self::behind::Restoration;

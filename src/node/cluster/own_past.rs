@@ -2,17 +2,17 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::node::cluster::StartError;
-use crate::node::disk::Disk;
-use crate::node::disk::directory::DirectoryError;
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::opened::{Behind, Lineage};
-use crate::node::runtime::watched::Watched;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Opinion, StartReport};
-use crate::storage::CommitError;
-use crate::types::{DataIncarnation, NodeId, STARTS_SINCE};
+use crate::cluster::StartError;
+use crate::disk::Disk;
+use crate::disk::directory::DirectoryError;
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::opened::{Behind, Lineage};
+use crate::runtime::watched::Watched;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Opinion, StartReport};
+use starling_storage::CommitError;
+use starling_types::{DataIncarnation, NodeId, STARTS_SINCE};
 
 /// Why this start serves no longer.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,14 +24,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::cluster::ForcedRecovery;
-use crate::node::disk::directory::Directory;
-use crate::node::peers::calls::{Outgoing, PeerFailure};
-use crate::node::runtime::Phase;
-use crate::node::runtime::opened::Opened;
-use crate::peer::messages::{Answer, Recovery, Refusal, Reply, Request};
-use crate::protocol::cluster::{ClusterNode, ClusterState, Role, Standing, StateStamp};
-use crate::types::NodeId;
+use crate::cluster::ForcedRecovery;
+use crate::disk::directory::Directory;
+use crate::peers::calls::{Outgoing, PeerFailure};
+use crate::runtime::Phase;
+use crate::runtime::opened::Opened;
+use starling_peer::messages::{Answer, Recovery, Refusal, Reply, Request};
+use starling_protocol::cluster::{ClusterNode, ClusterState, Role, Standing, StateStamp};
+use starling_types::NodeId;
 
 /// Why a node does not serve meanwhile.
 pub const RECOVERING: &str = "a forced recovery is under way: waiting for all survivors to keep it. If one of them is lost \

@@ -1,5 +1,5 @@
 //! Decides the next state with the other voters: the calls, the disk and the waiting around
-//! [`protocol::cluster::register`](crate::protocol::cluster::register).
+//! [`protocol::cluster::register`](starling_protocol::cluster::register).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use crate::node::cluster::Register;
-use crate::node::cluster::behind::abstains;
-use crate::node::disk::directory::Directory;
-use crate::node::layout::{Layout, Peer};
-use crate::node::peers::calls::{Outgoing, PeerFailure};
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Answer, Refusal, Reply, Request};
-use crate::protocol::cluster::register::{Acceptor, Ask, Ballot, Proposal, Proposed, Vote};
-use crate::protocol::cluster::{ChangeError, ClusterState, StateStamp};
-use crate::types::NodeId;
+use crate::cluster::Register;
+use crate::cluster::behind::abstains;
+use crate::disk::directory::Directory;
+use crate::layout::{Layout, Peer};
+use crate::peers::calls::{Outgoing, PeerFailure};
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Answer, Refusal, Reply, Request};
+use starling_protocol::cluster::register::{Acceptor, Ask, Ballot, Proposal, Proposed, Vote};
+use starling_protocol::cluster::{ChangeError, ClusterState, StateStamp};
+use starling_types::NodeId;
 
 /// How long one question to the voters may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -195,7 +195,7 @@ impl Register {
     /// The peer that votes, if it has the data directory that the state lists.
     fn voting_peer(
         layout: &Layout,
-        node: &crate::protocol::cluster::ClusterNode,
+        node: &starling_protocol::cluster::ClusterNode,
     ) -> Result<Arc<Peer>, PeerFailure> {
         let peer = layout.peer(&node.id).filter(|peer| peer.incarnation == node.incarnation);
         peer.cloned().ok_or(PeerFailure::Refused(Refusal::OtherIncarnation))

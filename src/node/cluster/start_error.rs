@@ -1,13 +1,13 @@
 //! Why a node can't start.
 
-use crate::node::cluster::duplicate::Duplicate;
-use crate::node::disk::directory::DirectoryError;
-use crate::node::exact::ExactStoreError;
-use crate::node::transfer::roles::RolesError;
-use crate::protocol::cluster::formation::FormationError;
-use crate::protocol::cluster::renewal::RenewalError;
-use crate::storage::CommitError;
-use crate::types::{ClusterId, NodeId};
+use crate::cluster::duplicate::Duplicate;
+use crate::disk::directory::DirectoryError;
+use crate::exact::ExactStoreError;
+use crate::transfer::roles::RolesError;
+use starling_protocol::cluster::formation::FormationError;
+use starling_protocol::cluster::renewal::RenewalError;
+use starling_storage::CommitError;
+use starling_types::{ClusterId, NodeId};
 
 /// Why a node can't start. The text says what to do.
 #[derive(Debug, thiserror::Error)]

@@ -7,21 +7,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::cluster::Topology;
-use crate::node::cluster::recovery::RecoverError;
-use crate::node::cluster::register::ProposeError;
-use crate::node::cluster::transitions::Unfit;
-use crate::node::layout::Layout;
-use crate::node::operation::{
-    BucketChange, BucketPatch, ChangeRequest, RecoverRequest, TopologyError,
-};
-use crate::node::view::view_of;
-use crate::node::view::{BucketView, PlanView};
-use crate::peer::messages::Candidate;
-use crate::protocol::cluster::{
+use crate::cluster::Topology;
+use crate::cluster::recovery::RecoverError;
+use crate::cluster::register::ProposeError;
+use crate::cluster::transitions::Unfit;
+use crate::layout::Layout;
+use crate::operation::{BucketChange, BucketPatch, ChangeRequest, RecoverRequest, TopologyError};
+use crate::view::view_of;
+use crate::view::{BucketView, PlanView};
+use starling_peer::messages::Candidate;
+use starling_protocol::cluster::{
     BucketProperties, Change, ChangeError, ClusterState, Joiner, with_changes, with_ttl,
 };
-use crate::types::{Bucket, CHANGES_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl};
+use starling_types::{Bucket, CHANGES_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl};
 
 /// How long a candidate has to say who it is.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,25 +13,25 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::below::Below;
-use crate::node::cluster::Register;
-use crate::node::cluster::register::ProposeError;
-use crate::node::layout::{CurrentLayout, Layout, Peer};
-use crate::node::peers::Peers;
-use crate::node::peers::calls::Outgoing;
-use crate::node::replica::Replica;
-use crate::node::runtime::Runtime;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::PeerAddress;
-use crate::peer::messages::{
+use crate::below::Below;
+use crate::cluster::Register;
+use crate::cluster::register::ProposeError;
+use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::peers::Peers;
+use crate::peers::calls::Outgoing;
+use crate::replica::Replica;
+use crate::runtime::Runtime;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::PeerAddress;
+use starling_peer::messages::{
     Answer, Candidate, Progress, Refusal, Reply, Request, UpgradeAsk, VnodeSet,
 };
-use crate::protocol::bearer::AdminToken;
-use crate::protocol::cluster::{
+use starling_protocol::bearer::AdminToken;
+use starling_protocol::cluster::{
     Change, ChangeError, ClusterNode, ClusterState, Moves, Role, TransitionPhase, refuse_loss,
     with_admins,
 };
-use crate::types::{ACCESS_SINCE, FeatureLevel, NodeId, Weight};
+use starling_types::{ACCESS_SINCE, FeatureLevel, NodeId, Weight};
 
 /// How often nodes are asked for their progress.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -238,7 +238,7 @@ impl Transitions {
     pub(super) async fn begin_change(
         self: &Arc<Self>,
         change: &Change,
-        only_at: Option<crate::types::Epoch>,
+        only_at: Option<starling_types::Epoch>,
     ) -> Result<ClusterState, ProposeError> {
         let (admins, now_ms) = (self.admins_of(change).await, self.runtime.clock.wall_ms());
         self.register

@@ -2,20 +2,20 @@
 
 use std::borrow::Cow;
 
-use crate::node::coordinator::Coordinator;
-use crate::node::coordinator::fetched::ReadRecord;
-use crate::node::coordinator::read::Reading;
-use crate::node::layout::Layout;
-use crate::node::memory::Share;
-use crate::node::operation::{KeyChange, ListedKey};
-use crate::node::peers::calls::CallTerms;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::protocol::causality::{
+use crate::coordinator::Coordinator;
+use crate::coordinator::fetched::ReadRecord;
+use crate::coordinator::read::Reading;
+use crate::layout::Layout;
+use crate::memory::Share;
+use crate::operation::{KeyChange, ListedKey};
+use crate::peers::calls::CallTerms;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::causality::{
     BodyLengths, ContextToken, Liveness, Record, Shown, token_cover_for_get,
 };
-use crate::protocol::operation::{EtagSet, OperationError};
-use crate::protocol::quorum::{Group, Places, RepairMode};
-use crate::types::{KeyPath, Level};
+use starling_protocol::operation::{EtagSet, OperationError};
+use starling_protocol::quorum::{Group, Places, RepairMode};
+use starling_types::{KeyPath, Level};
 
 /// A record that a majority holds.
 pub struct ChangedRecord {

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::node::peers::calls::PeerFailure;
-use crate::peer::messages::{Answer, Carried, Part, Request};
-use crate::protocol::causality::{
+use crate::peers::calls::PeerFailure;
+use starling_peer::messages::{Answer, Carried, Part, Request};
+use starling_protocol::causality::{
     BodyLengths, Entry, Liveness, Record, Summary, Survivors, decode_summary, encode_summary,
 };
-use crate::protocol::quorum::{Mergeable, Want};
-use crate::types::{KeyPath, PurgeNumber, VnodeId};
+use starling_protocol::quorum::{Mergeable, Want};
+use starling_types::{KeyPath, PurgeNumber, VnodeId};
 
 /// What a read fetches from each replica, and merges.
 pub(super) trait Fetched: Mergeable + Default + Send {
@@ -143,21 +143,6 @@ impl Fetched for ReadOutline {
     }
 }
 
-impl Mergeable for Summary {
-    fn merge_in(&mut self, other: &Self) {
-        let _ = self.merge(other);
-    }
-
-    /// Heads are merged, and never compared.
-    fn digest(&self) -> u64 {
-        0
-    }
-
-    fn is_pushed(&self) -> bool {
-        false
-    }
-}
-
 impl Fetched for Summary {
     type Subject = KeyPath;
     const DIGESTS: bool = false;
@@ -178,7 +163,7 @@ impl Fetched for Summary {
 
 /// The digest by which reads compare replicas. A husk counts as an absent record: both show nothing, and neither is
 /// pushed.
-pub(in crate::node) fn comparable_digest<E: Entry>(record: &Survivors<E>) -> u64 {
+pub(crate) fn comparable_digest<E: Entry>(record: &Survivors<E>) -> u64 {
     match record.is_husk() {
         true => Survivors::<E>::absent().digest(),
         false => record.digest(),
@@ -186,7 +171,7 @@ pub(in crate::node) fn comparable_digest<E: Entry>(record: &Survivors<E>) -> u64
 }
 
 /// The heads of a key's versions as they are sent; `None` if nothing is stored.
-pub(in crate::node) fn heads_of(summary: &Summary) -> Option<Bytes> {
+pub(crate) fn heads_of(summary: &Summary) -> Option<Bytes> {
     (!summary.is_absent()).then(|| encode_summary(summary))
 }
 

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
-use crate::node::coordinator::read::{Found, Reading};
-use crate::node::coordinator::{Coordinator, beyond_n};
-use crate::node::layout::Layout;
-use crate::node::memory::{Growing, PATIENCE, SMALL_BYTES};
-use crate::node::operation::{Get, GetAnswer};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::protocol::causality::{
+use crate::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
+use crate::coordinator::read::{Found, Reading};
+use crate::coordinator::{Coordinator, beyond_n};
+use crate::layout::Layout;
+use crate::memory::{Growing, PATIENCE, SMALL_BYTES};
+use crate::operation::{Get, GetAnswer};
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::causality::{
     ContextToken, Liveness, Record, Shown, Value, Version, token_cover_for_get,
     token_cover_for_version,
 };
-use crate::protocol::operation::{EtagSet, OperationError, Reached};
-use crate::protocol::quorum::{Places, RepairMode};
-use crate::types::{KeyPath, Level};
+use starling_protocol::operation::{EtagSet, OperationError, Reached};
+use starling_protocol::quorum::{Places, RepairMode};
+use starling_types::{KeyPath, Level};
 
 impl Coordinator {
     /// Reads a key for a client.

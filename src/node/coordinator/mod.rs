@@ -4,7 +4,7 @@
 //! race slow replicas.
 
 mod changed;
-pub(in crate::node) mod fetched;
+pub(crate) mod fetched;
 mod get;
 mod list;
 mod read;
@@ -17,20 +17,20 @@ use smallvec::SmallVec;
 
 pub use self::changed::ChangedRecord;
 pub use self::write::WriteOutcome;
-use crate::config::ReadRepair;
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::layout::latency::HedgeBudget;
-use crate::node::layout::{CurrentLayout, Peer, ReplicaSet};
-use crate::node::peers::Peers;
-use crate::node::reach::Reach;
-use crate::node::replica::{HintStore, Replica};
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::Condition;
-use crate::protocol::operation::{Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport};
-use crate::protocol::quorum::{Group, RepairMode, ReplicaIndex};
-use crate::types::{Level, LevelError};
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::layout::latency::HedgeBudget;
+use crate::layout::{CurrentLayout, Peer, ReplicaSet};
+use crate::peers::Peers;
+use crate::reach::Reach;
+use crate::replica::{HintStore, Replica};
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use starling_config::ReadRepair;
+use starling_peer::Condition;
+use starling_protocol::operation::{Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport};
+use starling_protocol::quorum::{Group, RepairMode, ReplicaIndex};
+use starling_types::{Level, LevelError};
 
 /// A read that has waited this long for a replica asks another one, even if the hedging budget is
 /// spent: the replica is not slow but silent.

@@ -9,17 +9,15 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::node::coordinator::fetched::Fetched;
-use crate::node::coordinator::{
-    Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailable, required_of,
-};
-use crate::node::layout::ReplicaSet;
-use crate::node::memory::Growing;
-use crate::node::peers::calls::{CallTerms, PeerFailure};
-use crate::node::reach::{Answered, Calls};
-use crate::peer::messages::{Answer, Refusal};
-use crate::protocol::operation::{OperationError, Reached, ReplicaOutcome};
-use crate::protocol::quorum::{
+use crate::coordinator::fetched::Fetched;
+use crate::coordinator::{Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailable, required_of};
+use crate::layout::ReplicaSet;
+use crate::memory::Growing;
+use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::reach::{Answered, Calls};
+use starling_peer::messages::{Answer, Refusal};
+use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
+use starling_protocol::quorum::{
     Finished, Get, GetCommand, GetPlan, Group, Places, RepairMode, ReplicaAnswer, ReplicaIndex,
     Want,
 };

@@ -1,6 +1,6 @@
 //! Runs of deleted records that this node remembers, so that lists skip them without reading them again.
 //!
-//! A run is all that lies between two border keys ([`crate::protocol::listing`]), if all of its records are deleted
+//! A run is all that lies between two border keys ([`starling_protocol::listing`]), if all of its records are deleted
 //! ones. What is remembered never differs from what the store shows (correctness, section 10, rule 6):
 //! - A run is forgotten before a write in it is queued.
 //! - It is remembered only if no write in it was under way at any time since its records were read.
@@ -13,8 +13,8 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use smallvec::SmallVec;
 
-use crate::storage::{Batch, BatchEntry, Space};
-use crate::types::{KeyRange, Order};
+use starling_storage::{Batch, BatchEntry, Space};
+use starling_types::{KeyRange, Order};
 
 /// How much memory runs take at most, about: enough for two million deleted keys of usual length.
 const MOST_BYTES: usize = 8 << 20;

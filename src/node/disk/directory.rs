@@ -10,17 +10,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::runtime::opened::{Behind, Boot, Identity, Opened};
-use crate::node::runtime::seams::Randomness;
-use crate::peer::messages::{PastBoot, Recovery};
-use crate::protocol::cluster::register::{Acceptor, Ballot};
-use crate::protocol::cluster::{ClusterNode, ClusterState, Features, StateStamp};
-use crate::protocol::ring::Table;
-use crate::storage::schema::{FORMAT, MetaKey};
-use crate::storage::{
+use crate::runtime::opened::{Behind, Boot, Identity, Opened};
+use crate::runtime::seams::Randomness;
+use starling_peer::messages::{PastBoot, Recovery};
+use starling_protocol::cluster::register::{Acceptor, Ballot};
+use starling_protocol::cluster::{ClusterNode, ClusterState, Features, StateStamp};
+use starling_protocol::ring::Table;
+use starling_storage::schema::{FORMAT, MetaKey};
+use starling_storage::{
     Batch, CommitError, Durability, ReadError, ScanLimit, Space, Store, Syncing, frame,
 };
-use crate::types::{
+use starling_types::{
     BootNumber, ClusterId, DataIncarnation, Epoch, FeatureLevel, LayoutVersion, NodeId,
     PartitionCount, RecoveryNumber, Release, ReplicationFactor,
 };
@@ -180,17 +180,17 @@ impl DirectoryError {
 
 /// Typed access to the metadata of one directory.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Directory<'a> {
+pub(crate) struct Directory<'a> {
     pub(super) store: &'a dyn Store,
 }
 
 impl<'a> Directory<'a> {
-    pub(in crate::node) fn new(store: &'a dyn Store) -> Self {
+    pub(crate) fn new(store: &'a dyn Store) -> Self {
         Self { store }
     }
 
     /// Checks whose directory it is, and works out which start this is. Changes nothing.
-    pub(in crate::node) async fn open(
+    pub(crate) async fn open(
         self,
         node: &NodeId,
         durability: Durability,
@@ -237,7 +237,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Counts the start and takes the clean-stop marker away; fsynced. Nothing may be written before.
-    pub(in crate::node) async fn count_start(self, opened: &Opened) -> Result<(), CommitError> {
+    pub(crate) async fn count_start(self, opened: &Opened) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         batch.delete(Space::Meta, MetaKey::CleanStop);
         put(&mut batch, MetaKey::Boot, &opened.boot);
@@ -266,40 +266,37 @@ impl<'a> Directory<'a> {
     }
 
     /// Records that every vnode which may lack acknowledged data is marked now; fsynced.
-    pub(in crate::node) async fn note_marked(self, boot: &Boot) -> Result<(), CommitError> {
+    pub(crate) async fn note_marked(self, boot: &Boot) -> Result<(), CommitError> {
         self.write(MetaKey::Boot, &Boot { may_lack_writes: false, ..boot.clone() }).await
     }
 
     /// Retires all actors drawn before `era`; fsynced.
-    pub(in crate::node) async fn retire_actors_before(
-        self,
-        era: BootNumber,
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn retire_actors_before(self, era: BootNumber) -> Result<(), CommitError> {
         self.write(MetaKey::ActorEra, &era).await
     }
 
     /// Whether the digests of all records are stored.
-    pub(in crate::node) async fn has_trees(self) -> Result<bool, DirectoryError> {
+    pub(crate) async fn has_trees(self) -> Result<bool, DirectoryError> {
         Ok(self.read::<u8>(&MetaKey::Trees).await?.is_some())
     }
 
     /// Records that the digests of all records are stored; fsynced.
-    pub(in crate::node) async fn note_trees(self) -> Result<(), CommitError> {
+    pub(crate) async fn note_trees(self) -> Result<(), CommitError> {
         self.write(MetaKey::Trees, &0_u8).await
     }
 
     /// The node that it belongs to; `None` if nothing was ever written to it.
-    pub(in crate::node) async fn owner(self) -> Result<Option<NodeId>, DirectoryError> {
+    pub(crate) async fn owner(self) -> Result<Option<NodeId>, DirectoryError> {
         Ok(self.read::<Identity>(&MetaKey::Identity).await?.map(|identity| identity.node))
     }
 
     /// Stores the promise of a formation; fsynced.
-    pub(in crate::node) async fn promise(self, cluster: ClusterId) -> Result<(), CommitError> {
+    pub(crate) async fn promise(self, cluster: ClusterId) -> Result<(), CommitError> {
         self.write(MetaKey::Formation, &cluster).await
     }
 
     /// Stores the cluster state; fsynced.
-    pub(in crate::node) async fn adopt(self, state: &ClusterState) -> Result<(), CommitError> {
+    pub(crate) async fn adopt(self, state: &ClusterState) -> Result<(), CommitError> {
         self.promise_level(state.features.level()).await?;
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::ClusterState, frame::encode(STATE_FORMAT, state));
@@ -318,10 +315,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Stores what this node has promised and accepted for the next epoch; fsynced.
-    pub(in crate::node) async fn keep_register(
-        self,
-        acceptor: &Acceptor,
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn keep_register(self, acceptor: &Acceptor) -> Result<(), CommitError> {
         if let Some(state) = acceptor.accepted() {
             self.promise_level(state.features.level()).await?;
         }
@@ -331,7 +325,7 @@ impl<'a> Directory<'a> {
     }
 
     /// What this node has promised and accepted.
-    pub(in crate::node) async fn register(self) -> Result<Option<Acceptor>, DirectoryError> {
+    pub(crate) async fn register(self) -> Result<Option<Acceptor>, DirectoryError> {
         let Some(stored) = self.store.get(Space::Meta, MetaKey::Register.to_bytes()).await? else {
             return Ok(None);
         };
@@ -342,10 +336,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Stores a forced recovery, and its state as the cluster state; fsynced.
-    pub(in crate::node) async fn keep_recovery(
-        self,
-        recovery: &Recovery,
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn keep_recovery(self, recovery: &Recovery) -> Result<(), CommitError> {
         self.promise_level(recovery.state.features.level()).await?;
         let mut batch = Batch::default();
         let state = frame::encode(STATE_FORMAT, &recovery.state);
@@ -355,10 +346,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Records that all survivors have confirmed the recovery with this state; fsynced.
-    pub(in crate::node) async fn confirm_recovery(
-        self,
-        stamp: &StateStamp,
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn confirm_recovery(self, stamp: &StateStamp) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         batch.delete(Space::Meta, MetaKey::Recovery);
         put(&mut batch, MetaKey::Recovered, stamp);
@@ -366,22 +354,19 @@ impl<'a> Directory<'a> {
     }
 
     /// Marks the stop as clean. Nothing may be written after this.
-    pub(in crate::node) async fn mark_clean_stop(
-        self,
-        boot: BootNumber,
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn mark_clean_stop(self, boot: BootNumber) -> Result<(), CommitError> {
         self.store.sync().await?;
         let marker = CleanStop { sequence: self.store.last_sequence(), boot };
         self.write(MetaKey::CleanStop, &marker).await
     }
 
     /// Every entry of a space, page by page.
-    pub(in crate::node) async fn all(
+    pub(crate) async fn all(
         self,
         space: Space,
     ) -> Result<Vec<(bytes::Bytes, bytes::Bytes)>, ReadError> {
         let limit = ScanLimit { entries: 1_024, bytes: 1 << 20 };
-        let mut range = crate::storage::KeyRange::all();
+        let mut range = starling_storage::KeyRange::all();
         let mut entries = Vec::new();
         loop {
             let page = self.store.scan(space, range.clone(), limit).await?;
@@ -435,8 +420,8 @@ pub(super) fn put<T: Serialize>(batch: &mut Batch, key: MetaKey, value: &T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::cluster::register::{Ask, Vote};
-    use crate::storage::MemoryStore;
+    use starling_protocol::cluster::register::{Ask, Vote};
+    use starling_storage::MemoryStore;
 
     #[tokio::test]
     async fn a_part_of_a_newer_release_is_not_called_damaged() {

@@ -13,15 +13,15 @@ mod starts;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::node::runtime::{Phase, Runtime};
+use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::{Phase, Runtime};
 
 use self::deleted_runs::{DeletedRuns, Written};
 use self::directory::Directory;
 use self::skipping::{Skipped, Skipping};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::Refusal;
-use crate::storage::{
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Refusal;
+use starling_storage::{
     Batch, BoxFuture, CommitError, Health, Space, Store, Syncing, least_free_bytes,
 };
 

@@ -6,10 +6,10 @@
 //! after that may anything be stored that older releases don't know.
 
 use super::directory::{Directory, DirectoryError};
-use crate::node::runtime::opened::{Boot, Upgraded};
-use crate::storage::CommitError;
-use crate::storage::schema::{FORMAT, MetaKey};
-use crate::types::{BootNumber, ClusterId, FeatureLevel, Release};
+use crate::runtime::opened::{Boot, Upgraded};
+use starling_storage::CommitError;
+use starling_storage::schema::{FORMAT, MetaKey};
+use starling_types::{BootNumber, ClusterId, FeatureLevel, Release};
 
 /// The format of a directory that has promised this level.
 const fn format_of(level: FeatureLevel) -> u32 {
@@ -39,17 +39,14 @@ impl Directory<'_> {
     }
 
     /// The highest feature level that was promised.
-    pub(in crate::node) async fn promised_level(self) -> Result<FeatureLevel, DirectoryError> {
+    pub(crate) async fn promised_level(self) -> Result<FeatureLevel, DirectoryError> {
         let format = self.read::<u32>(&MetaKey::Format).await?.unwrap_or(FORMAT);
         Ok(FeatureLevel::new(u8::try_from(format.saturating_sub(FORMAT)).unwrap_or(u8::MAX)))
     }
 
     /// Promises that no release will open the directory that does not support this level; fsynced. Has to
     /// come before anything of that level is stored.
-    pub(in crate::node) async fn promise_level(
-        self,
-        level: FeatureLevel,
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn promise_level(self, level: FeatureLevel) -> Result<(), CommitError> {
         if level == FeatureLevel::default() || self.promised_level().await.is_ok_and(|l| l >= level)
         {
             return Ok(());
@@ -59,10 +56,7 @@ impl Directory<'_> {
     }
 
     /// Whether this node was among the founders of a cluster.
-    pub(in crate::node) async fn has_founded(
-        self,
-        cluster: ClusterId,
-    ) -> Result<bool, DirectoryError> {
+    pub(crate) async fn has_founded(self, cluster: ClusterId) -> Result<bool, DirectoryError> {
         Ok(self.read::<ClusterId>(&MetaKey::Formation).await? == Some(cluster))
     }
 }
@@ -70,9 +64,9 @@ impl Directory<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::runtime::seams::Randomness;
-    use crate::storage::{Durability, MemoryStore};
-    use crate::types::NodeId;
+    use crate::runtime::seams::Randomness;
+    use starling_storage::{Durability, MemoryStore};
+    use starling_types::NodeId;
 
     async fn start(store: &MemoryStore, release: Release, now_ms: u64) -> Option<Upgraded> {
         let (id, random) = (NodeId::new("a").expect("valid"), Randomness::from_seed(7));

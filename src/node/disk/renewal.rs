@@ -2,18 +2,18 @@
 
 use super::directory::{Directory, DirectoryError, put};
 use super::starts::PeerNotes;
-use crate::node::runtime::opened::{Boot, Identity};
-use crate::node::runtime::seams::Randomness;
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::cluster::renewal::{CopiedFolder, NewCluster, Renewal};
-use crate::storage::schema::{MetaKey, parse_record_key, vnode_range};
-use crate::storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing};
-use crate::types::{DataIncarnation, NodeId, Release, STARTS_SINCE, VnodeId};
+use crate::runtime::opened::{Boot, Identity};
+use crate::runtime::seams::Randomness;
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::renewal::{CopiedFolder, NewCluster, Renewal};
+use starling_storage::schema::{MetaKey, parse_record_key, vnode_range};
+use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Syncing};
+use starling_types::{DataIncarnation, NodeId, Release, STARTS_SINCE, VnodeId};
 
 impl Directory<'_> {
     /// Prepares the directory for a new cluster, in one fsynced batch. If it was prepared for this name before, only
     /// the operator's other choices are updated, and only until the folders are merged.
-    pub(in crate::node) async fn renew(
+    pub(crate) async fn renew(
         self,
         node: &NodeId,
         asked: &NewCluster,
@@ -56,7 +56,7 @@ impl Directory<'_> {
     }
 
     /// Records that the folders of the new cluster are merged; fsynced.
-    pub(in crate::node) async fn note_merged(self, renewal: &Renewal) -> Result<(), CommitError> {
+    pub(crate) async fn note_merged(self, renewal: &Renewal) -> Result<(), CommitError> {
         self.write(MetaKey::Renewal, &Renewal { folder: None, ..renewal.clone() }).await
     }
 

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 
 use super::deleted_runs::{DeletedRuns, Moment, Run};
-use crate::protocol::causality::{Liveness, Resolve, decode_with_digest};
-use crate::protocol::listing::ListSteps;
-use crate::protocol::merkle::entry_hash;
-use crate::storage::schema::path_of_record_key;
-use crate::storage::{BoxFuture, Page, ReadError, ScanLimit};
-use crate::types::{KeyRange, Order};
+use starling_protocol::causality::{Liveness, Resolve, decode_with_digest};
+use starling_protocol::listing::ListSteps;
+use starling_protocol::merkle::entry_hash;
+use starling_storage::schema::path_of_record_key;
+use starling_storage::{BoxFuture, Page, ReadError, ScanLimit};
+use starling_types::{KeyRange, Order};
 
 #[cfg(test)]
 mod tests;

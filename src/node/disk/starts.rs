@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, DirectoryError, HISTORY, put};
-use crate::node::runtime::opened::{Boot, Lineage, PeerNote};
-use crate::node::runtime::seams::Randomness;
-use crate::peer::messages::{Mark, PastBoot};
-use crate::storage::schema::MetaKey;
-use crate::storage::{Batch, CommitError, Space, Syncing};
-use crate::types::BootNumber;
+use crate::runtime::opened::{Boot, Lineage, PeerNote};
+use crate::runtime::seams::Randomness;
+use starling_peer::messages::{Mark, PastBoot};
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, CommitError, Space, Syncing};
+use starling_types::BootNumber;
 
 /// What release 0.2.0 keeps of a peer's starts.
 #[derive(Serialize, Deserialize)]
@@ -54,7 +54,7 @@ impl Directory<'_> {
     }
 
     /// Stores the lineage; fsynced.
-    pub(in crate::node) async fn keep_lineage(self, lineage: &Lineage) -> Result<(), CommitError> {
+    pub(crate) async fn keep_lineage(self, lineage: &Lineage) -> Result<(), CommitError> {
         self.write(MetaKey::Lineage, lineage).await
     }
 
@@ -82,7 +82,7 @@ impl Directory<'_> {
     }
 
     /// Stores what is known of the peers, as one change; fsynced.
-    pub(in crate::node) async fn keep_peer_notes(
+    pub(crate) async fn keep_peer_notes(
         self,
         notes: &[PeerNote],
         now_ms: u64,
@@ -92,10 +92,7 @@ impl Directory<'_> {
     }
 
     /// Stores the starts of the peers as release 0.2.0 reads them; fsynced.
-    pub(in crate::node) async fn keep_peer_boots(
-        self,
-        notes: &[PeerNote],
-    ) -> Result<(), CommitError> {
+    pub(crate) async fn keep_peer_boots(self, notes: &[PeerNote]) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         for note in notes {
             let boot = PeerBoot { last: note.mark.start, before: note.before };

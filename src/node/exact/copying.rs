@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep};
 
 use super::driver::RunningMember;
 use super::{Exact, lock, peer_with};
-use crate::peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
-use crate::protocol::exact::{MemberId, StateHead};
-use crate::storage::schema::CopyKeys;
-use crate::storage::{Batch, Snapshot, Space, Syncing};
+use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
+use starling_protocol::exact::{MemberId, StateHead};
+use starling_storage::schema::CopyKeys;
+use starling_storage::{Batch, Snapshot, Space, Syncing};
 
 /// A receiver that makes no progress for this long no longer holds a snapshot or the log.
 const PATIENCE: Duration = Duration::from_secs(10);

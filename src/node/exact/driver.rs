@@ -20,18 +20,18 @@ use super::copying::CopySources;
 use super::seats::Seat;
 use super::stored::{ExactStoreError, command_of, log_batch, state_batch};
 use super::{Exact, lock, peer_with, wanted_members};
-use crate::node::layout::Layout;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::watched::Watched;
-use crate::peer::messages::{ExactAnswer, ExactAsk, Refusal};
-use crate::protocol::exact::{
+use crate::layout::Layout;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::watched::Watched;
+use starling_peer::messages::{ExactAnswer, ExactAsk, Refusal};
+use starling_protocol::exact::{
     GroupMember, HeldState, Holding, KeyAction, LogCommand, LogEntry, LogPayload, LogPosition,
     MemberEffect, MemberId, MemberLog, Packet, RowName, SeatReport, StateHead, StateMachine,
     StateRow, TICK_MS, TransactionEnd, Work,
 };
-use crate::storage::schema::CopyKeys;
-use crate::storage::{Batch, BoxFuture, Syncing};
-use crate::types::{Bucket, GroupId};
+use starling_storage::schema::CopyKeys;
+use starling_storage::{Batch, BoxFuture, Syncing};
+use starling_types::{Bucket, GroupId};
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 

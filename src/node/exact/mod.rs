@@ -26,16 +26,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use self::driver::RunningMember;
 use self::routing::GroupRoute;
 pub use self::stored::{ExactStoreError, StoredBucket};
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::layout::{CurrentLayout, Layout, Peer, ReplicaSet};
-use crate::node::peers::Peers;
-use crate::node::replica::Replica;
-use crate::node::runtime::Runtime;
-use crate::protocol::cluster::groups::partition_of_exact;
-use crate::protocol::exact::{DiskTag, MemberId, WantedMembers, WantedVoter};
-use crate::storage::ReadError;
-use crate::types::{Bucket, GroupId};
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::layout::{CurrentLayout, Layout, Peer, ReplicaSet};
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::runtime::Runtime;
+use starling_protocol::cluster::groups::partition_of_exact;
+use starling_protocol::exact::{DiskTag, MemberId, WantedMembers, WantedVoter};
+use starling_storage::ReadError;
+use starling_types::{Bucket, GroupId};
 
 /// See the module's head.
 pub struct Exact {

@@ -12,29 +12,29 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::routing::reached;
 use super::{Exact, disk_of, holders, peer_with};
-use crate::node::layout::{Layout, Peer};
-use crate::node::memory::{SMALL_BYTES, Share};
-use crate::node::operation::{
+use crate::layout::{Layout, Peer};
+use crate::memory::{SMALL_BYTES, Share};
+use crate::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, Get, GetAnswer,
     List, ListAnswer, ListError, ListedKey, Terms, Write,
 };
-use crate::node::view::{
+use crate::view::{
     ExplainReplica, ExplainVersion, ExplainView, GroupMemberView, GroupView, MemberRole, rfc3339,
 };
-use crate::peer::messages::{ExactAnswer, ExactAsk, ExactPage, ExactQuery, QueriedKeys};
-use crate::protocol::causality::{
+use starling_peer::messages::{ExactAnswer, ExactAsk, ExactPage, ExactQuery, QueriedKeys};
+use starling_protocol::causality::{
     BodyLengths, Content, ContextToken, Intent, New, Shown, Version, VersionHead,
 };
-use crate::protocol::cluster::groups::token_of;
-use crate::protocol::exact::{
+use starling_protocol::cluster::groups::token_of;
+use starling_protocol::exact::{
     KeyAction, KeyHead, KeyOperation, KeyState, MemberId, Transaction, TransactionEnd,
     TransactionOutcome,
 };
-use crate::protocol::listing::Cursor;
-use crate::protocol::operation::{
+use starling_protocol::listing::Cursor;
+use starling_protocol::operation::{
     ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
-use crate::types::{Bucket, GroupId, Key, KeyPath, Level, PartitionId};
+use starling_types::{Bucket, GroupId, Key, KeyPath, Level, PartitionId};
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
 const WAIT_AGAIN: Duration = Duration::from_millis(500);

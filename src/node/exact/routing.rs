@@ -12,16 +12,16 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Exact, disk_of, holders, lock, peer_with};
-use crate::node::layout::{Layout, Peer};
-use crate::node::operation::Terms;
-use crate::node::peers::calls::PeerFailure;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Answer, ExactAnswer, ExactAsk, ExactRequest, Request};
-use crate::protocol::exact::{DiskTag, RequestNumber};
-use crate::protocol::operation::{
+use crate::layout::{Layout, Peer};
+use crate::operation::Terms;
+use crate::peers::calls::PeerFailure;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, ExactAnswer, ExactAsk, ExactRequest, Request};
+use starling_protocol::exact::{DiskTag, RequestNumber};
+use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, ReplicaReport,
 };
-use crate::types::{Bucket, GroupId, RequestId};
+use starling_types::{Bucket, GroupId, RequestId};
 
 /// How long a member may be silent before the next one is asked.
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(150);

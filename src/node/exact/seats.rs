@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 use super::driver::{MemberEnd, RunningMember};
 use super::stored::{ExactStoreError, StateCopy, decode, encode, state_batch};
 use super::{Exact, lock, wanted_members};
-use crate::node::layout::Layout;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::protocol::exact::{
+use crate::layout::Layout;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::exact::{
     ExactGroup, GroupFounding, HeldState, Holding, LogHead, MemberId, MemberLog, SeatReport,
     StateHead, StateMachine,
 };
-use crate::storage::schema::{CopyKeys, MetaKey};
-use crate::storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
-use crate::types::{Bucket, GroupId};
+use starling_storage::schema::{CopyKeys, MetaKey};
+use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
+use starling_types::{Bucket, GroupId};
 
 /// See the module's head. It is kept among the node's own metadata, which no damage goes unnoticed in.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

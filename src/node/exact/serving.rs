@@ -9,14 +9,14 @@ use tokio::time::timeout_at;
 use super::Exact;
 use super::driver::{MemberEnd, MemberEvent, RunningMember};
 use super::stored::{ExactStoreError, StateCopy};
-use crate::node::peers::calls::CallTerms;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{
+use crate::peers::calls::CallTerms;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{
     ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, QueriedKeys, Refusal,
 };
-use crate::protocol::exact::{Dated, KeyState, Work};
-use crate::storage::ScanLimit;
-use crate::types::Key;
+use starling_protocol::exact::{Dated, KeyState, Work};
+use starling_storage::ScanLimit;
+use starling_types::Key;
 
 /// A page ends once its values have this many bytes.
 const PAGE_BYTES: usize = 2 << 20;

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::protocol::causality::Value;
-use crate::protocol::exact::{
+use starling_protocol::causality::Value;
+use starling_protocol::exact::{
     Dated, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition, LogWrite,
     MemberId, MemberLog, RowName, StateHead, StateMachine, StateRow, TransactionOutcome,
 };
-use crate::storage::schema::CopyKeys;
-use crate::storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Store, frame};
-use crate::types::{GroupId, Key, Order};
+use starling_storage::schema::CopyKeys;
+use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Store, frame};
+use starling_types::{GroupId, Key, Order};
 
 /// The format of all values of exact buckets.
 const FORMAT: u8 = 1;

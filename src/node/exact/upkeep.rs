@@ -11,14 +11,14 @@ use tokio::time::{Instant, timeout};
 
 use super::driver::{MemberEvent, RunningMember};
 use super::{Exact, disk_of, lock, wanted_members};
-use crate::node::layout::{Layout, Peer};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::messages::{ExactAnswer, ExactAsk, ExactTrouble, Progress};
-use crate::protocol::causality::REMEMBERED_MS;
-use crate::protocol::cluster::{StateStamp, TransitionId};
-use crate::protocol::exact::{Dated, DatedRow, GroupHealth, GroupSurvey, MemberId, Work};
-use crate::types::{Bucket, GroupId, LayoutVersion, RecoveryNumber};
+use crate::layout::{Layout, Peer};
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::{ExactAnswer, ExactAsk, ExactTrouble, Progress};
+use starling_protocol::causality::REMEMBERED_MS;
+use starling_protocol::cluster::{StateStamp, TransitionId};
+use starling_protocol::exact::{Dated, DatedRow, GroupHealth, GroupSurvey, MemberId, Work};
+use starling_types::{Bucket, GroupId, LayoutVersion, RecoveryNumber};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 

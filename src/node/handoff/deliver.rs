@@ -11,16 +11,16 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use tokio::time::Instant;
 
-use crate::node::handoff::Handoff;
-use crate::node::layout::{Layout, ReplicaSet};
-use crate::node::reach::RecordSource;
-use crate::node::replica::hints::Hint;
-use crate::node::replica::reading::warm;
-use crate::node::replica::{KeptHint, Unchanged};
-use crate::peer::messages::{Answer, Carried, Refusal, Request};
-use crate::protocol::quorum::ReplicaIndex;
-use crate::storage::schema::parse_hint_key;
-use crate::types::{NodeId, PurgeNumber};
+use crate::handoff::Handoff;
+use crate::layout::{Layout, ReplicaSet};
+use crate::reach::RecordSource;
+use crate::replica::hints::Hint;
+use crate::replica::reading::warm;
+use crate::replica::{KeptHint, Unchanged};
+use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use starling_protocol::quorum::ReplicaIndex;
+use starling_storage::schema::parse_hint_key;
+use starling_types::{NodeId, PurgeNumber};
 
 /// How many messages are on their way at once.
 const CONCURRENT: usize = 64;

@@ -11,22 +11,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::layout::{CurrentLayout, ReplicaSet};
-use crate::node::peers::Peers;
-use crate::node::reach::Reach;
-use crate::node::replica::HintStore;
-use crate::node::replica::Replica;
-use crate::node::replica::hints::{PAGE, Target};
-use crate::node::replica::{KeptHint, Unchanged};
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::storage::schema::{hints_for, hints_for_vnode, parse_hint_key};
-use crate::storage::{KeyRange, ReadError, ScanLimit, Space};
-use crate::types::NodeId;
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::layout::{CurrentLayout, ReplicaSet};
+use crate::peers::Peers;
+use crate::reach::Reach;
+use crate::replica::HintStore;
+use crate::replica::Replica;
+use crate::replica::hints::{PAGE, Target};
+use crate::replica::{KeptHint, Unchanged};
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_storage::schema::{hints_for, hints_for_vnode, parse_hint_key};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
+use starling_types::NodeId;
 
 /// How many hints are delivered between two pauses while clients are being served.
 const BESIDE_CLIENTS: usize = 8;

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 
-use crate::config::{BucketSettings, Secret};
-use crate::node::layout::{Layout, Place};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::watched::Watched;
-use crate::node::runtime::{Phase, Runtime};
-use crate::peer::messages::Refusal;
-use crate::protocol::causality::TokenKey;
-use crate::protocol::cluster::{BucketProperties, StateStamp};
-use crate::protocol::merkle::Shape;
-use crate::protocol::operation::OperationError;
-use crate::types::{Bucket, KeyPath, ReplicationFactor, Ttl, VnodeId};
+use crate::layout::{Layout, Place};
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::watched::Watched;
+use crate::runtime::{Phase, Runtime};
+use starling_config::{BucketSettings, Secret};
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::TokenKey;
+use starling_protocol::cluster::{BucketProperties, StateStamp};
+use starling_protocol::merkle::Shape;
+use starling_protocol::operation::OperationError;
+use starling_types::{Bucket, KeyPath, ReplicationFactor, Ttl, VnodeId};
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
 const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);

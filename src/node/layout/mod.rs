@@ -19,13 +19,13 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use smallvec::{SmallVec, smallvec};
 
-use crate::node::layout::latency::Latency;
-use crate::node::view::NodeState;
-use crate::peer::PeerAddress;
-use crate::protocol::cluster::{ClusterNode, ClusterState, Role, StateStamp, TransitionPhase};
-use crate::protocol::quorum::{Group, Places, ReplicaIndex};
-use crate::protocol::ring::Table;
-use crate::types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId, VnodeId};
+use crate::layout::latency::Latency;
+use crate::view::NodeState;
+use starling_peer::PeerAddress;
+use starling_protocol::cluster::{ClusterNode, ClusterState, Role, StateStamp, TransitionPhase};
+use starling_protocol::quorum::{Group, Places, ReplicaIndex};
+use starling_protocol::ring::Table;
+use starling_types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId, VnodeId};
 
 /// One node of the cluster, as this one sees it.
 #[derive(Debug)]

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::protocol::merkle::{LeafIndex, Shape};
-use crate::protocol::ring::token_of_bytes;
-use crate::storage::schema::{path_of_record_key, record_key, tree_key_of};
-use crate::types::{KeyPath, VnodeId};
+use starling_protocol::merkle::{LeafIndex, Shape};
+use starling_protocol::ring::token_of_bytes;
+use starling_storage::schema::{path_of_record_key, record_key, tree_key_of};
+use starling_types::{KeyPath, VnodeId};
 
 /// A key on this node.
 #[derive(Clone, Debug)]

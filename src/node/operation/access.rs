@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::protocol::bearer::BearerToken;
-pub use crate::protocol::cluster::{Grant, GrantError, TokenEntry, TokenError};
-use crate::types::{CallerName, ClientCertificate, TokenId};
+use starling_protocol::bearer::BearerToken;
+pub use starling_protocol::cluster::{Grant, GrantError, TokenEntry, TokenError};
+use starling_types::{CallerName, ClientCertificate, TokenId};
 
 /// What a request brings to prove who sends it.
 #[derive(Clone, Copy, Debug)]

@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{BoxFuture, EtagSet, ListedKey, OperationError};
-use crate::protocol::changes::PositionError;
-use crate::types::{Bucket, Key, RequestId};
+use starling_protocol::changes::PositionError;
+use starling_types::{Bucket, Key, RequestId};
 
 /// Where a reader begins.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! What only exact buckets offer.
 
 use super::{Condition, GetAnswer, ListedKey, OperationError, Terms, Write, WriteAnswer};
-use crate::protocol::causality::Intent;
-use crate::types::{Bucket, GroupId, Key};
+use starling_protocol::causality::Intent;
+use starling_types::{Bucket, GroupId, Key};
 
 /// Operations in one exact bucket that take effect at one moment, or not at all.
 #[derive(Clone, Debug)]

@@ -1,10 +1,10 @@
 //! Listing the keys of a bucket.
 
 use super::{EtagSet, OperationError, Terms};
-use crate::node::memory::Share;
-use crate::protocol::causality::{BodyLengths, Shown};
-pub use crate::protocol::listing::{CursorError, Selection};
-use crate::types::Key;
+use crate::memory::Share;
+use starling_protocol::causality::{BodyLengths, Shown};
+pub use starling_protocol::listing::{CursorError, Selection};
+use starling_types::Key;
 
 /// A page of a bucket's keys.
 #[derive(Clone, Debug)]

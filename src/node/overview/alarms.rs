@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::telemetry::Metrics;
+use starling_telemetry::Metrics;
 
 /// Every kind of alarm.
 const KINDS: [&str; 13] = [
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn all_kinds_are_known() {
         let mut found = Vec::new();
-        raised(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/node"), &mut found);
+        raised(Path::new(env!("CARGO_MANIFEST_DIR")), &mut found);
         found.sort();
         found.dedup();
         assert_eq!(found, KINDS);

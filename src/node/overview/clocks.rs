@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// A clock may differ from the median by this much, in ms.
 const TOLERANCE_MS: u64 = 500;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::verdict::CopiesLeft;
-use crate::node::layout::{Layout, ReplicaSet};
-use crate::node::view::CopiesView;
-use crate::peer::messages::VnodeSet;
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::quorum::{Group, ReplicaIndex};
-use crate::types::{Level, NodeId, ReplicationFactor, VnodeId};
+use crate::layout::{Layout, ReplicaSet};
+use crate::view::CopiesView;
+use starling_peer::messages::VnodeSet;
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::quorum::{Group, ReplicaIndex};
+use starling_types::{Level, NodeId, ReplicationFactor, VnodeId};
 
 /// The vnodes of each node that may lack acknowledged data.
 pub type Incomplete = BTreeMap<NodeId, VnodeSet>;

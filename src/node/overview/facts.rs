@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::copies::Copies;
 use super::verdict::{Away, Change, ExpiringToken, Facts};
 use super::{Overview, Said, clocks};
-use crate::node::layout::{Layout, Peer};
-use crate::node::view::{ClusterView, NodeRole, NodeState, PhaseView};
-use crate::peer::messages::{Refusal, StartStage, Status};
-use crate::protocol::cluster::{ClusterNode, Moves, Role};
-use crate::types::{NodeId, Weight};
+use crate::layout::{Layout, Peer};
+use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
+use starling_peer::messages::{Refusal, StartStage, Status};
+use starling_protocol::cluster::{ClusterNode, Moves, Role};
+use starling_types::{NodeId, Weight};
 
 /// Replicas that were not compared for so long are told of, unless comparing is set to be rare.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);

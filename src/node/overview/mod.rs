@@ -20,18 +20,18 @@ use tokio::time::Instant;
 
 use self::alarms::Alarms;
 use self::copies::{Counted, Lacking};
-use crate::node::below::Below;
-use crate::node::cluster::Topology;
-use crate::node::disk::Disk;
-use crate::node::exact::Exact;
-use crate::node::layout::{CurrentLayout, Layout, Peer};
-use crate::node::peers::Peers;
-use crate::node::repair::Repair;
-use crate::node::replica::Replica;
-use crate::node::runtime::Runtime;
-use crate::node::transfer::Transfer;
-use crate::peer::messages::{Answer, Request, StartStage, Status};
-use crate::types::{DataIncarnation, NodeId};
+use crate::below::Below;
+use crate::cluster::Topology;
+use crate::disk::Disk;
+use crate::exact::Exact;
+use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::peers::Peers;
+use crate::repair::Repair;
+use crate::replica::Replica;
+use crate::runtime::Runtime;
+use crate::transfer::Transfer;
+use starling_peer::messages::{Answer, Request, StartStage, Status};
+use starling_types::{DataIncarnation, NodeId};
 
 /// For how long an answer is good enough.
 const MEMORY: Duration = Duration::from_secs(1);

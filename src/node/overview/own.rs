@@ -4,10 +4,10 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{MEMORY, Overview};
-use crate::node::layout::Layout;
-use crate::node::runtime::Phase;
-use crate::node::view::{HintsView, PairView, TaskView};
-use crate::peer::messages::{
+use crate::layout::Layout;
+use crate::runtime::Phase;
+use crate::view::{HintsView, PairView, TaskView};
+use starling_peer::messages::{
     Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task, VnodeSet,
 };
 

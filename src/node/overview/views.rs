@@ -4,14 +4,14 @@ use super::copies::Lacking;
 use super::facts::Look;
 use super::verdict::verdict;
 use super::{Overview, Said};
-use crate::node::layout::Layout;
-use crate::node::view::{
+use crate::layout::Layout;
+use crate::view::{
     ClusterView, HintsView, LatencyView, NodeRepairView, NodeRole, NodeView, PairView, RepairView,
     RequestsView, StatusView, TaskState, TaskView, TasksView, rfc3339,
 };
-use crate::peer::messages::{Comparison, KeptHints, Requests, Task};
-use crate::protocol::operation::OperationError;
-use crate::types::NodeId;
+use starling_peer::messages::{Comparison, KeptHints, Requests, Task};
+use starling_protocol::operation::OperationError;
+use starling_types::NodeId;
 
 impl Overview {
     /// The cluster with all that its nodes say of themselves, and what that means. `unready` says why this node can't

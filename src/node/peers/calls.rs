@@ -8,17 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::node::layout::Peer;
-use crate::node::peers::Peers;
-use crate::peer::messages::{
+use crate::layout::Peer;
+use crate::peers::Peers;
+use starling_peer::messages::{
     Answer, Aside, Envelope, EnvelopeRef, Refusal, Reply, Request, Unsayable, decode_with,
     encode_with,
 };
-use crate::peer::{CallError, LONGEST_LOOK_UP, Lane, NotSentReason, PeerAddress, Written};
-use crate::protocol::cluster::{ClusterState, StateStamp};
-use crate::protocol::operation::ReplicaOutcome;
-use crate::telemetry::{Scope, Span};
-use crate::types::{DataIncarnation, RequestId, TraceParent};
+use starling_peer::{CallError, LONGEST_LOOK_UP, Lane, NotSentReason, PeerAddress, Written};
+use starling_protocol::cluster::{ClusterState, StateStamp};
+use starling_protocol::operation::ReplicaOutcome;
+use starling_telemetry::{Scope, Span};
+use starling_types::{DataIncarnation, RequestId, TraceParent};
 
 /// How much of a forwarded write's time is kept for the way back.
 const FORWARD_MARGIN: Duration = Duration::from_millis(50);
@@ -139,58 +139,6 @@ impl PeerFailure {
             Self::Transport(CallError::Broken(_)) => "broken",
             Self::Refused(_) => "refused",
             Self::WrongAnswer => "wrong-answer",
-        }
-    }
-}
-
-impl Request {
-    /// The metric's label, and which lane it takes.
-    pub fn kind(&self) -> (&'static str, Lane) {
-        match self {
-            Self::Read { .. } => ("read", Lane::Data),
-            Self::Merge { .. } => ("merge", Lane::Data),
-            Self::Write(_) | Self::Mint(_) => ("write", Lane::Data),
-            Self::Inspect { .. } => ("inspect", Lane::Data),
-            Self::Page { .. } => ("page", Lane::Background),
-            Self::Hint { .. } => ("hint", Lane::Data),
-            Self::Take { .. } => ("take", Lane::Data),
-            Self::Roots(_) => ("roots", Lane::Background),
-            Self::Branches(_) => ("branches", Lane::Background),
-            Self::Leaves(_) => ("leaves", Lane::Background),
-            Self::Keys(_) => ("keys", Lane::Background),
-            Self::Deliver(_) => ("deliver", Lane::Background),
-            Self::Push { .. } => ("push", Lane::Background),
-            Self::Purge { .. } => ("purge", Lane::Data),
-            Self::AcceptLoss => ("accept-loss", Lane::Data),
-            Self::Digests { .. } => ("digests", Lane::Background),
-            Self::Husks { .. } => ("husks", Lane::Background),
-            Self::Fetch { .. } => ("fetch", Lane::Background),
-            Self::Lacks { .. } => ("lacks", Lane::Background),
-            Self::Adopt { .. } => ("adopt", Lane::Background),
-            Self::Census(_) => ("census", Lane::Background),
-            Self::SameRoots(_) => ("same-roots", Lane::Background),
-            Self::State => ("state", Lane::Control),
-            Self::Learn(_) => ("learn", Lane::Control),
-            Self::Vote(_) => ("vote", Lane::Control),
-            Self::Progress => ("progress", Lane::Control),
-            Self::Join(_) => ("join", Lane::Control),
-            Self::Describe => ("describe", Lane::Control),
-            Self::Apply(_) => ("apply", Lane::Control),
-            Self::Recover(_) => ("recover", Lane::Control),
-            Self::Found(_) => ("found", Lane::Control),
-            Self::Hello(_) => ("hello", Lane::Control),
-            Self::Keep(_) => ("keep", Lane::Control),
-            Self::Upgrade(_) => ("upgrade", Lane::Control),
-            Self::Batch(_) => ("batch", Lane::Data),
-            Self::List(_) => ("list", Lane::Data),
-            Self::Changes(ask) => (ask.name(), Lane::Data),
-            Self::Holdings { .. } => ("holdings", Lane::Data),
-            Self::Turn { .. } => ("turn", Lane::Data),
-            Self::Status => ("status", Lane::Control),
-            Self::Greet(_) => ("hello", Lane::Control),
-            Self::PurgeNumbers => ("purge-numbers", Lane::Control),
-            Self::Survey(_) => ("survey", Lane::Control),
-            Self::Exact(request) => request.ask.kind(),
         }
     }
 }

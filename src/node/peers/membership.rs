@@ -20,14 +20,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
-use crate::node::layout::{Layout, Peer};
-use crate::node::peers::Peers;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::node::view::NodeState;
-use crate::peer::messages::{Aside, Gossip, encode_with};
-use crate::peer::{Condition, Lane, PeerAddress, Transport, Written};
-use crate::telemetry::Metrics;
-use crate::types::{BootNumber, DataIncarnation, NodeId};
+use crate::layout::{Layout, Peer};
+use crate::peers::Peers;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::view::NodeState;
+use starling_peer::messages::{Aside, Gossip, encode_with};
+use starling_peer::{Condition, Lane, PeerAddress, Transport, Written};
+use starling_telemetry::Metrics;
+use starling_types::{BootNumber, DataIncarnation, NodeId};
 
 /// How often peers that are not known as active hear of this node.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);

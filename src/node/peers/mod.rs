@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use self::calls::{CallTerms, Outgoing};
 use self::membership::Membership;
 use self::starts::Starts;
-use crate::node::layout::{CurrentLayout, Layout, Peer};
-use crate::node::runtime::Runtime;
-use crate::peer::messages::{Asker, Hello, Mark, Refusal, Reply, Request};
-use crate::peer::{Condition, PeerAddress, Transport};
-use crate::storage::{BoxFuture, Store};
-use crate::types::NodeId;
+use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::runtime::Runtime;
+use starling_peer::messages::{Asker, Hello, Mark, Refusal, Reply, Request};
+use starling_peer::{Condition, PeerAddress, Transport};
+use starling_storage::{BoxFuture, Store};
+use starling_types::NodeId;
 
 /// Adopts later cluster states that calls learn of.
 pub trait Learn: Send + Sync {

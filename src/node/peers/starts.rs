@@ -11,15 +11,15 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::node::layout::{Layout, Peer};
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::opened::PeerNote;
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Hello, Mark, Opinion, PastBoot, StartReport};
-use crate::protocol::cluster::ClusterNode;
-use crate::storage::Store;
-use crate::types::{DataIncarnation, STARTS_SINCE};
+use crate::layout::{Layout, Peer};
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::opened::PeerNote;
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Hello, Mark, Opinion, PastBoot, StartReport};
+use starling_protocol::cluster::ClusterNode;
+use starling_storage::Store;
+use starling_types::{DataIncarnation, STARTS_SINCE};
 
 /// A message is refused if its position is below the one that was known so long ago.
 const OVERTAKEN_FOR: Duration = Duration::from_secs(10);

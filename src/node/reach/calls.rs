@@ -9,14 +9,14 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
-use crate::node::layout::{Peer, ReplicaSet};
-use crate::node::peers::Peers;
-use crate::node::peers::calls::{CallTerms, PeerFailure};
-use crate::node::runtime::Phase;
-use crate::peer::messages::{Answer, Carried, Packed, Part, Refusal, Reply, Request, Versioned};
-use crate::protocol::quorum::ReplicaIndex;
-use crate::storage::BoxFuture;
-use crate::types::{KeyPath, ReplicationFactor};
+use crate::layout::{Peer, ReplicaSet};
+use crate::peers::Peers;
+use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::runtime::Phase;
+use starling_peer::messages::{Answer, Carried, Packed, Part, Refusal, Reply, Request, Versioned};
+use starling_protocol::quorum::ReplicaIndex;
+use starling_storage::BoxFuture;
+use starling_types::{KeyPath, ReplicationFactor};
 
 /// The most bytes of one message, so that it holds up no other message for long.
 const MOST_BYTES: usize = 1 << 20;

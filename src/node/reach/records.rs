@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::below::Below;
-use crate::node::layout::{Layout, Peer, Place};
-use crate::node::peers::Peers;
-use crate::node::peers::calls::PeerFailure;
-use crate::node::reach::Answered;
-use crate::node::replica::merge::Records;
-use crate::node::replica::{HintStore, Replica};
-use crate::peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
-use crate::protocol::cluster::StateStamp;
-use crate::types::{PurgeNumber, VnodeId};
+use crate::below::Below;
+use crate::layout::{Layout, Peer, Place};
+use crate::peers::Peers;
+use crate::peers::calls::PeerFailure;
+use crate::reach::Answered;
+use crate::replica::merge::Records;
+use crate::replica::{HintStore, Replica};
+use starling_peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
+use starling_protocol::cluster::StateStamp;
+use starling_types::{PurgeNumber, VnodeId};
 
 /// How often records are sent in all, if purges overtake them.
 const TRIES: u32 = 3;

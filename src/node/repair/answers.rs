@@ -6,17 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::node::layout::Place;
-use crate::node::repair::Repair;
-use crate::node::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, unpacked};
-use crate::node::repair::parcel::Leaf;
-use crate::node::replica::merge::{Merged, Records};
-use crate::node::replica::reading::warm;
-use crate::peer::messages::{Answer, KeysAnswer, KeysOfVnode, Refusal, Reply, Request};
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::merkle::{Comparison, compare, differing};
-use crate::storage::Syncing;
-use crate::types::{KeyPath, NodeId, VnodeId};
+use crate::layout::Place;
+use crate::repair::Repair;
+use crate::repair::exchange::{KEYS_AT_ONCE, RECORD_BYTES, unpacked};
+use crate::repair::parcel::Leaf;
+use crate::replica::merge::{Merged, Records};
+use crate::replica::reading::warm;
+use starling_peer::messages::{Answer, KeysAnswer, KeysOfVnode, Refusal, Reply, Request};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::merkle::{Comparison, compare, differing};
+use starling_storage::Syncing;
+use starling_types::{KeyPath, NodeId, VnodeId};
 
 /// How many records of a vnode are loaded before the first is sent. Then twice as many each time: many small ones are loaded
 /// together, and few large ones in vain.

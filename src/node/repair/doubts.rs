@@ -10,20 +10,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::disk::directory::DirectoryError;
-use crate::node::layout::{CurrentLayout, Place};
-use crate::node::repair::indexed::read_page;
-use crate::node::replica::Replica;
-use crate::node::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
-use crate::node::replica::imprint::Imprint;
-use crate::node::replica::trees::PAGE;
-use crate::node::runtime::Runtime;
-use crate::peer::messages::Refusal;
-use crate::storage::schema::{MetaKey, parse_record_key, parse_tree_key, vnode_key, vnode_range};
-use crate::storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
-use crate::types::{KeyPath, VnodeId};
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::disk::directory::DirectoryError;
+use crate::layout::{CurrentLayout, Place};
+use crate::repair::indexed::read_page;
+use crate::replica::Replica;
+use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
+use crate::replica::imprint::Imprint;
+use crate::replica::trees::PAGE;
+use crate::runtime::Runtime;
+use starling_peer::messages::Refusal;
+use starling_storage::schema::{MetaKey, parse_record_key, parse_tree_key, vnode_key, vnode_range};
+use starling_storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
+use starling_types::{KeyPath, VnodeId};
 
 /// Whether a range may hold keys of a vnode: in the spaces of vnodes and their records, each key begins with
 /// the vnode's.

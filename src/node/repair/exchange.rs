@@ -21,17 +21,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::layout::{Layout, Peer};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::repair::Repair;
-use crate::node::repair::parcel::Parcel;
-use crate::node::runtime::Phase;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::messages::{Answer, Refusal, Request};
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::merkle::LeafIndex;
-use crate::types::{KeyPath, NodeId, VnodeId};
+use crate::layout::{Layout, Peer};
+use crate::peers::calls::PeerFailure;
+use crate::repair::Repair;
+use crate::repair::parcel::Parcel;
+use crate::runtime::Phase;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::{Answer, Refusal, Request};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::merkle::LeafIndex;
+use starling_types::{KeyPath, NodeId, VnodeId};
 
 /// How long one message may take.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use crate::node::disk::Disk;
-use crate::node::layout::Place;
-use crate::node::replica::imprint::Imprint;
-use crate::node::replica::trees::{PAGE, Trees};
-use crate::protocol::causality::Summary;
-use crate::storage::schema::parse_record_key;
-use crate::storage::{KeyRange, ReadError, Space};
-use crate::types::VnodeId;
+use crate::disk::Disk;
+use crate::layout::Place;
+use crate::replica::imprint::Imprint;
+use crate::replica::trees::{PAGE, Trees};
+use starling_protocol::causality::Summary;
+use starling_storage::schema::parse_record_key;
+use starling_storage::{KeyRange, ReadError, Space};
+use starling_types::VnodeId;
 
 /// A record, and its digest in the indexes.
 pub(super) struct Indexed {

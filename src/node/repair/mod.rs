@@ -14,14 +14,14 @@ mod single_keys;
 
 use std::sync::Arc;
 
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::layout::CurrentLayout;
-use crate::node::peers::Peers;
-use crate::node::reach::Reach;
-use crate::node::replica::Disposal;
-use crate::node::replica::Replica;
-use crate::node::runtime::Runtime;
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::layout::CurrentLayout;
+use crate::peers::Peers;
+use crate::reach::Reach;
+use crate::replica::Disposal;
+use crate::replica::Replica;
+use crate::runtime::Runtime;
 
 pub use self::doubts::Doubts;
 use self::exchange::Comparing;

@@ -9,20 +9,20 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::node::layout::{Peer, Place};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::reach::RecordSource;
-use crate::node::repair::Repair;
-use crate::node::repair::exchange::{
+use crate::layout::{Peer, Place};
+use crate::peers::calls::PeerFailure;
+use crate::reach::RecordSource;
+use crate::repair::Repair;
+use crate::repair::exchange::{
     CALL_TIMEOUT, Failure, KEYS_AT_ONCE, LEAVES_AT_ONCE, Moved, RECORD_BYTES, call, path_bytes,
 };
-use crate::node::replica::merge::Records;
-use crate::node::replica::reading::warm;
-use crate::peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, Request};
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::merkle::LeafIndex;
-use crate::storage::Syncing;
-use crate::types::{KeyPath, VnodeId};
+use crate::replica::merge::Records;
+use crate::replica::reading::warm;
+use starling_peer::messages::{Answer, Carried, KeysAnswer, KeysOfVnode, Refusal, Request};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::merkle::LeafIndex;
+use starling_storage::Syncing;
+use starling_types::{KeyPath, VnodeId};
 
 /// How many more messages one comparison may send about the leaves of a vnode, beyond the first
 /// ones. The next comparison does the rest. This bounds what a faulty peer can ask for.

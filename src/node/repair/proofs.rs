@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::layout::{CurrentLayout, Layout, Peer};
-use crate::node::replica::uncompared::Uncompared;
-use crate::node::runtime::Runtime;
-use crate::node::view::PairView;
-use crate::types::{NodeId, VnodeId};
+use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::replica::uncompared::Uncompared;
+use crate::runtime::Runtime;
+use crate::view::PairView;
+use starling_types::{NodeId, VnodeId};
 
 /// See the module's head.
 pub struct Proofs {

@@ -27,18 +27,18 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::node::layout::{Layout, Peer, Place, ReplicaSet};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::repair::Repair;
-use crate::node::replica::imprint::{Deleted, DeletedKind, Imprint};
-use crate::node::runtime::Phase;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Request};
-use crate::storage::schema::{Noted, dated, dated_until, parse_noted_key, undated};
-use crate::storage::{KeyRange, ReadError, ScanLimit, Space};
-use crate::types::{KeyPath, PurgeNumber, VnodeId};
+use crate::layout::{Layout, Peer, Place, ReplicaSet};
+use crate::peers::calls::PeerFailure;
+use crate::repair::Repair;
+use crate::replica::imprint::{Deleted, DeletedKind, Imprint};
+use crate::runtime::Phase;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Request};
+use starling_storage::schema::{Noted, dated, dated_until, parse_noted_key, undated};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
+use starling_types::{KeyPath, PurgeNumber, VnodeId};
 
 /// How long one order may take.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 
-use crate::node::layout::Place;
-use crate::node::repair::Repair;
-use crate::node::repair::purge::CHANGES_AT_ONCE;
-use crate::node::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored};
-use crate::node::replica::imprint::{Deleted, Imprint};
-use crate::node::replica::reading::warm;
-use crate::node::replica::sending::Sending;
-use crate::peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Reply};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::Space;
-use crate::types::{KeyPath, VnodeId};
+use crate::layout::Place;
+use crate::repair::Repair;
+use crate::repair::purge::CHANGES_AT_ONCE;
+use crate::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored};
+use crate::replica::imprint::{Deleted, Imprint};
+use crate::replica::reading::warm;
+use crate::replica::sending::Sending;
+use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Reply};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::Space;
+use starling_types::{KeyPath, VnodeId};
 
 /// Changes nothing, and is refused while the key's record is being sent to other replicas.
 struct LookIfIdle<'a> {

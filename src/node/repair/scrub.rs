@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::layout::Place;
-use crate::node::repair::Repair;
-use crate::node::repair::indexed::{Indexed, read_page};
-use crate::node::replica::edit::{ChangeTerms, Health, Look};
-use crate::node::replica::trees::PAGE;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::storage::schema::{parse_tree_key, vnode_range};
-use crate::storage::{KeyRange, ReadError, ScanLimit, Space};
-use crate::types::VnodeId;
+use crate::layout::Place;
+use crate::repair::Repair;
+use crate::repair::indexed::{Indexed, read_page};
+use crate::replica::edit::{ChangeTerms, Health, Look};
+use crate::replica::trees::PAGE;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_storage::schema::{parse_tree_key, vnode_range};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
+use starling_types::VnodeId;
 
 /// How often a node without vnodes checks whether it has some.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

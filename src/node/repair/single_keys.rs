@@ -5,12 +5,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::layout::{Peer, Place};
-use crate::node::repair::Repair;
-use crate::node::replica::uncompared::FetchKey;
-use crate::peer::Condition;
-use crate::peer::messages::{Answer, Request};
-use crate::storage::BoxFuture;
+use crate::layout::{Peer, Place};
+use crate::repair::Repair;
+use crate::replica::uncompared::FetchKey;
+use starling_peer::Condition;
+use starling_peer::messages::{Answer, Request};
+use starling_storage::BoxFuture;
 
 impl FetchKey for Repair {
     fn fetch_key(

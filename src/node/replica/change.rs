@@ -16,26 +16,26 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::time::timeout_at;
 
-use crate::node::disk::Disk;
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::edit::{
+use crate::disk::Disk;
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::edit::{
     ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, WhenFull,
 };
-use crate::node::replica::feed::moves::{EntryMove, EntryMoves};
-use crate::node::replica::hints::HintsOfBatch;
-use crate::node::replica::imprint::{Imprint, ImprintChange};
-use crate::node::replica::locks::KeyGuard;
-use crate::node::replica::reading::Unreadable;
-use crate::node::replica::staged::{Act, Staged};
-use crate::node::replica::vnodes::Retirement;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::Refusal;
-use crate::protocol::causality::{Record, decode_with_digest};
-use crate::protocol::changes::Expiries;
-use crate::storage::{Batch, CommitError, Space, Syncing};
-use crate::telemetry::Scope;
-use crate::types::NodeId;
+use crate::replica::feed::moves::{EntryMove, EntryMoves};
+use crate::replica::hints::HintsOfBatch;
+use crate::replica::imprint::{Imprint, ImprintChange};
+use crate::replica::locks::KeyGuard;
+use crate::replica::reading::Unreadable;
+use crate::replica::staged::{Act, Staged};
+use crate::replica::vnodes::Retirement;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::{Record, decode_with_digest};
+use starling_protocol::changes::Expiries;
+use starling_storage::{Batch, CommitError, Space, Syncing};
+use starling_telemetry::Scope;
+use starling_types::NodeId;
 
 /// A change whose batch is on its way.
 #[derive(Debug)]

@@ -1,14 +1,14 @@
 //! Puts the keys of damaged records into quarantine, and releases them again.
 
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::change::Queued;
-use crate::node::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
-use crate::node::replica::imprint::{Imprint, ImprintChange};
-use crate::node::replica::locks::KeyGuard;
-use crate::node::replica::quarantine::Quarantine;
-use crate::peer::messages::Refusal;
-use crate::storage::{Batch, Space, Syncing};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::change::Queued;
+use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
+use crate::replica::imprint::{Imprint, ImprintChange};
+use crate::replica::locks::KeyGuard;
+use crate::replica::quarantine::Quarantine;
+use starling_peer::messages::Refusal;
+use starling_storage::{Batch, Space, Syncing};
 use std::sync::Arc;
 
 impl Replica {

@@ -4,23 +4,23 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use crate::node::layout::{Layout, Place};
-use crate::node::replica::Replica;
-use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
-use crate::node::replica::holds::HELD;
-use crate::node::replica::imprint::leaf_of;
-use crate::node::replica::vnodes::Retirement;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::Refusal;
-use crate::protocol::causality::{Liveness, Summary};
-use crate::protocol::merkle::Shape;
-use crate::storage::ScanLimit;
-use crate::storage::schema::{
+use crate::layout::{Layout, Place};
+use crate::replica::Replica;
+use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::replica::holds::HELD;
+use crate::replica::imprint::leaf_of;
+use crate::replica::vnodes::Retirement;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::{Liveness, Summary};
+use starling_protocol::merkle::Shape;
+use starling_storage::ScanLimit;
+use starling_storage::schema::{
     MetaKey, bucket_range, dated_key, dated_of, dated_prefix, parse_noted_key, parse_record_key,
     tree_key, vnode_key, vnode_range,
 };
-use crate::storage::{Batch, CommitError, ReadError, Space, Syncing};
-use crate::types::{Bucket, PartitionCount, VnodeId};
+use starling_storage::{Batch, CommitError, ReadError, Space, Syncing};
+use starling_types::{Bucket, PartitionCount, VnodeId};
 
 /// How much is read at once of what an earlier layout may have left.
 const LEFT_OVER: ScanLimit = ScanLimit { entries: 4_096, bytes: 4 << 20 };

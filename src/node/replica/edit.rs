@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::replica::imprint::Imprint;
-use crate::node::replica::merge::Received;
-use crate::node::runtime::Runtime;
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::{Context, Dot, New, Record};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::{BoxFuture, CommitError, Syncing};
-use crate::types::NodeId;
+use crate::replica::imprint::Imprint;
+use crate::replica::merge::Received;
+use crate::runtime::Runtime;
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::{Context, Dot, New, Record};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::{BoxFuture, CommitError, Syncing};
+use starling_types::NodeId;
 
 /// One kind of change. It only computes: it reads no clock and no disk, and never waits.
 pub trait Edit: Send {

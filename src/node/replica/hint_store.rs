@@ -8,15 +8,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::hints::{Hint, HintsOfBatch, PAGE, Target, is_damaged};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Answer, Carried, Refusal, Reply};
-use crate::protocol::causality::{Liveness, Record};
-use crate::storage::schema::{hint_key, parse_hint_key};
-use crate::storage::{Batch, CommitError, KeyRange, Space, Syncing};
-use crate::types::{KeyPath, NodeId, PurgeNumber, VnodeId};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::hints::{Hint, HintsOfBatch, PAGE, Target, is_damaged};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, Carried, Refusal, Reply};
+use starling_protocol::causality::{Liveness, Record};
+use starling_storage::schema::{hint_key, parse_hint_key};
+use starling_storage::{Batch, CommitError, KeyRange, Space, Syncing};
+use starling_types::{KeyPath, NodeId, PurgeNumber, VnodeId};
 
 /// A hint as it was read.
 pub struct KeptHint {

@@ -18,16 +18,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use crate::node::disk::Disk;
-use crate::node::layout::{CurrentLayout, Place, ReplicaSet};
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::view::HintsView;
-use crate::peer::messages::Refusal;
-use crate::protocol::causality::{Dot, Record};
-use crate::storage::schema::{hint_key, hints_for_vnode, parse_hint_key};
-use crate::storage::{Batch, EngineError, KeyRange, ReadError, ScanLimit, Space, frame};
-use crate::types::{KeyPath, NodeId, PurgeNumber, ReplicationFactor, VnodeId};
+use crate::disk::Disk;
+use crate::layout::{CurrentLayout, Place, ReplicaSet};
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use crate::view::HintsView;
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::{Dot, Record};
+use starling_storage::schema::{hint_key, hints_for_vnode, parse_hint_key};
+use starling_storage::{Batch, EngineError, KeyRange, ReadError, ScanLimit, Space, frame};
+use starling_types::{KeyPath, NodeId, PurgeNumber, ReplicationFactor, VnodeId};
 
 /// The format of [`Hint`].
 const HINT_FORMAT: u8 = 1;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::node::replica::Replica;
-use crate::node::replica::imprint::{Deleted, Imprint};
-use crate::peer::messages::{Holdings, Refusal};
-use crate::protocol::causality::{Liveness, Summary};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::schema::{bucket_range, dated_key, hints_for, parse_record_key, vnode_key};
-use crate::storage::{KeyRange, Page, ScanLimit, Space, Store};
-use crate::types::{Bucket, Order, PartitionId, ReplicationFactor, VnodeId};
+use crate::replica::Replica;
+use crate::replica::imprint::{Deleted, Imprint};
+use starling_peer::messages::{Holdings, Refusal};
+use starling_protocol::causality::{Liveness, Summary};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::schema::{bucket_range, dated_key, hints_for, parse_record_key, vnode_key};
+use starling_storage::{KeyRange, Page, ScanLimit, Space, Store};
+use starling_types::{Bucket, Order, PartitionId, ReplicationFactor, VnodeId};
 
 /// How much is read at once. A page is dropped before the next one is read.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
@@ -22,7 +22,7 @@ const MOST_LOOKED_AT: usize = 50_000;
 impl Replica {
     /// What this node holds of a bucket in this cluster state; `None`: nothing. Looks at all that is on the disk,
     /// also at what an earlier layout has left.
-    pub(in crate::node) async fn holdings(
+    pub(crate) async fn holdings(
         self: &Arc<Self>,
         at: &StateStamp,
         bucket: &Bucket,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
-use crate::protocol::cluster::StateStamp;
-use crate::types::BackupId;
+use starling_protocol::cluster::StateStamp;
+use starling_types::BackupId;
 
 /// A hold ends by itself after this time, because the command that began it may have died.
 const LONGEST: Duration = Duration::from_secs(60);

@@ -7,21 +7,17 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::node::layout::Place;
-use crate::node::runtime::local_time::LocalTime;
-use crate::protocol::causality::{Entry, Liveness, Survivors};
-use crate::protocol::merkle::{LeafIndex, Shape, change_hash};
-use crate::protocol::ring::token_of;
-use crate::storage::schema::dated_key;
-use crate::storage::{Batch, Space, frame};
-use crate::types::KeyPath;
+use crate::layout::Place;
+use crate::runtime::local_time::LocalTime;
+use starling_protocol::causality::{Entry, Liveness, Survivors};
+use starling_protocol::merkle::{LeafIndex, Shape, change_hash};
+use starling_protocol::ring::token_of;
+use starling_storage::schema::dated_key;
+use starling_storage::{Batch, Space, frame};
+use starling_types::KeyPath;
 
 /// The format of [`Deleted`].
 const DELETED_FORMAT: u8 = 1;
-
-/// Whether hash trees are kept at all. False only in builds that measure what they cost: see
-/// `benches/trees.sh`.
-const KEEPS_TREES: bool = option_env!("STARLING_BENCH_WITHOUT_TREES").is_none();
 
 /// What kind of record a key has, and its digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,7 +75,7 @@ impl Imprint {
 
     /// The imprint of a record whose digest is known.
     pub fn with_digest<E: Entry>(record: &Survivors<E>, digest: u64) -> Self {
-        if record.is_absent() || !KEEPS_TREES {
+        if record.is_absent() {
             Self::Absent
         } else if record.is_husk() {
             Self::Husk(digest)

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::node::disk::skipping::{Skipped, Skipping};
-use crate::node::layout::{Layout, Place};
-use crate::node::replica::Replica;
-use crate::node::replica::reading::Unreadable;
-use crate::peer::messages::{ListAsk, Part, Refusal};
-use crate::protocol::causality::{BodyLengths, DecodeError, Summary, decode_with_digest};
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::listing::{Checkpoint, FoundRecord, ListedPage, ListedRecord};
-use crate::storage::schema::{bucket_range, keys_range};
-use crate::storage::{Page, ScanLimit, Space};
-use crate::types::{Key, KeyPath, KeyRange, Order, VnodeId};
+use crate::disk::skipping::{Skipped, Skipping};
+use crate::layout::{Layout, Place};
+use crate::replica::Replica;
+use crate::replica::reading::Unreadable;
+use starling_peer::messages::{ListAsk, Part, Refusal};
+use starling_protocol::causality::{BodyLengths, DecodeError, Summary, decode_with_digest};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::listing::{Checkpoint, FoundRecord, ListedPage, ListedRecord};
+use starling_storage::schema::{bucket_range, keys_range};
+use starling_storage::{Page, ScanLimit, Space};
+use starling_types::{Key, KeyPath, KeyRange, Order, VnodeId};
 
 /// Larger records are not sent with others. Whoever needs them reads them one by one, once there is memory for
 /// them.
@@ -41,7 +41,7 @@ struct Read {
 impl Replica {
     /// This node's records of a bucket in some vnodes, for a read that counts towards R. Answers for the first
     /// of the vnodes, as far as records and bytes allow.
-    pub(in crate::node) async fn list(
+    pub(crate) async fn list(
         self: &Arc<Self>,
         at: &StateStamp,
         ask: &ListAsk,

@@ -7,16 +7,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::edit::{ChangeTerms, Edit, Next, Stored};
-use crate::node::replica::reading::warm;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Answer, Carried, Refusal, Reply};
-use crate::protocol::causality::{Liveness, Record, decode_with_digest};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::Syncing;
-use crate::types::{KeyPath, NodeId, VnodeId};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
+use crate::replica::reading::warm;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, Carried, Refusal, Reply};
+use starling_protocol::causality::{Liveness, Record, decode_with_digest};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::Syncing;
+use starling_types::{KeyPath, NodeId, VnodeId};
 
 /// How many records of a vnode are merged at once, in the background. Their keys are locked until they are on the disk:
 /// many more, and clients' writes of other keys would wait too.

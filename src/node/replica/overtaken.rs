@@ -1,13 +1,13 @@
 //! Checks another replica's record before it is merged: is it older than a purge (correctness, section 6,
 //! "Fence"), or does it hold another value under the same dot (correctness, section 2, "One dot, one value")?
 
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::vnodes::{PurgeStanding, Retirement};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::Refusal;
-use crate::protocol::causality::{Merge, Record};
-use crate::types::{PurgeNumber, VnodeId};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::vnodes::{PurgeStanding, Retirement};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::{Merge, Record};
+use starling_types::{PurgeNumber, VnodeId};
 use std::sync::Arc;
 
 impl Replica {

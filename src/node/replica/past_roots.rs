@@ -12,10 +12,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use smallvec::SmallVec;
 
-use crate::node::layout::Layout;
-use crate::node::replica::trees::Trees;
-use crate::node::replica::vnodes::Vnodes;
-use crate::types::VnodeId;
+use crate::layout::Layout;
+use crate::replica::trees::Trees;
+use crate::replica::vnodes::Vnodes;
+use starling_types::VnodeId;
 
 /// How many epochs back roots are kept. A former holder that was down for longer lists what it holds.
 const MOST: usize = 4;

@@ -7,12 +7,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::node::disk::directory::{Directory, DirectoryError};
-use crate::node::layout::Place;
-use crate::storage::Space;
-use crate::storage::frame;
-use crate::storage::schema::{parse_record_key, vnode_range};
-use crate::types::{KeyRange, Order, VnodeId};
+use crate::disk::directory::{Directory, DirectoryError};
+use crate::layout::Place;
+use starling_storage::Space;
+use starling_storage::frame;
+use starling_storage::schema::{parse_record_key, vnode_range};
+use starling_types::{KeyRange, Order, VnodeId};
 
 /// The format of an entry, which holds nothing.
 const FORMAT: u8 = 1;

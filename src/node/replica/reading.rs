@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::edit::{ChangeTerms, Look};
-use crate::node::replica::imprint::Imprint;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::{DecodeError, Record, Summary};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::{Cached, ReadError, Space};
-use crate::types::{PurgeNumber, VnodeId};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::edit::{ChangeTerms, Look};
+use crate::replica::imprint::Imprint;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::{DecodeError, Record, Summary};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::{Cached, ReadError, Space};
+use starling_types::{PurgeNumber, VnodeId};
 
 /// How many bytes of records are held at once while only a part of each is wanted.
 const READ_AT_ONCE: usize = 1 << 20;

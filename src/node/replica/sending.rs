@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use foldhash::HashMap;
 
-use crate::node::layout::Place;
-use crate::types::KeyPath;
+use crate::layout::Place;
+use starling_types::KeyPath;
 
 /// See the module's head.
 #[derive(Debug, Default)]

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
-use crate::node::replica::imprint::{Imprint, ImprintChange};
-use crate::node::replica::locks::KeyGuard;
-use crate::node::replica::merge::Received;
-use crate::node::replica::vnodes::{Minter, PurgeStanding};
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
+use crate::replica::imprint::{Imprint, ImprintChange};
+use crate::replica::locks::KeyGuard;
+use crate::replica::merge::Received;
+use crate::replica::vnodes::{Minter, PurgeStanding};
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
 
 /// What a change does to the stored record.
 pub(super) enum Act {

@@ -12,22 +12,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use foldhash::HashMap;
 
-use crate::node::disk::Disk;
-use crate::node::disk::directory::{Directory, DirectoryError};
-use crate::node::layout::{CurrentLayout, Place};
-use crate::node::replica::Replica;
-use crate::node::replica::imprint::{Deleted, DeletedKind, Imprint, ImprintChange, decode_digest};
-use crate::node::replica::locks::KeyGuard;
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::protocol::causality::Summary;
-use crate::protocol::merkle::{LeafIndex, Shape, Tree, entry_hash};
-use crate::storage::schema::{
+use crate::disk::Disk;
+use crate::disk::directory::{Directory, DirectoryError};
+use crate::layout::{CurrentLayout, Place};
+use crate::replica::Replica;
+use crate::replica::imprint::{Deleted, DeletedKind, Imprint, ImprintChange, decode_digest};
+use crate::replica::locks::KeyGuard;
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::causality::Summary;
+use starling_protocol::merkle::{LeafIndex, Shape, Tree, entry_hash};
+use starling_storage::schema::{
     dated_key, dated_of, leaf_range, parse_noted_key, parse_record_key, parse_tree_key, undated,
     vnode_range,
 };
-use crate::storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
-use crate::types::{KeyPath, VnodeId};
+use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Store, Syncing};
+use starling_types::{KeyPath, VnodeId};
 
 /// How much is read at once.
 pub const PAGE: ScanLimit = ScanLimit { entries: 16_384, bytes: 4 << 20 };

@@ -12,7 +12,7 @@ use foldhash::{HashMap, HashMapExt};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use crate::types::{KeyPath, RequestId};
+use starling_types::{KeyPath, RequestId};
 
 /// How long a turn lasts at most while others wait.
 const LONGEST: Duration = Duration::from_secs(1);
@@ -163,7 +163,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::types::{Bucket, Key};
+    use starling_types::{Bucket, Key};
 
     fn key(name: &str) -> KeyPath {
         let bucket = Bucket::new("b").expect("a valid name");

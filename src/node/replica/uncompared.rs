@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::node::layout::{Layout, Peer, Place};
-use crate::node::replica::Replica;
-use crate::node::runtime::watched::Watched;
-use crate::peer::messages::ListAsk;
-use crate::storage::BoxFuture;
-use crate::types::{NodeId, VnodeId};
+use crate::layout::{Layout, Peer, Place};
+use crate::replica::Replica;
+use crate::runtime::watched::Watched;
+use starling_peer::messages::ListAsk;
+use starling_storage::BoxFuture;
+use starling_types::{NodeId, VnodeId};
 
 /// How long a read waits for other replicas.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -12,12 +12,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 
-use crate::node::disk::Disk;
-use crate::node::disk::directory::DirectoryError;
-use crate::node::runtime::seams::Randomness;
-use crate::storage::schema::{parse_vnode_key, vnode_key};
-use crate::storage::{Batch, CommitError, Space, Syncing, frame};
-use crate::types::{ActorId, BootNumber, PurgeNumber, VnodeId};
+use crate::disk::Disk;
+use crate::disk::directory::DirectoryError;
+use crate::runtime::seams::Randomness;
+use starling_storage::schema::{parse_vnode_key, vnode_key};
+use starling_storage::{Batch, CommitError, Space, Syncing, frame};
+use starling_types::{ActorId, BootNumber, PurgeNumber, VnodeId};
 
 /// The format of [`Meta`]. Format 1 had no purge numbers.
 const VNODE_FORMAT: u8 = 2;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// See the module's head.
 #[derive(Debug, Default)]

@@ -1,16 +1,18 @@
 //! What a simulation puts into a node: witnesses of what the node does, and a bug to be found.
 //!
-//! Compiled to nothing unless the `sim` feature (or a test) asks for it.
+//! Instruments have an effect only in tests, and with the feature `sim`.
 
-#[cfg(any(test, feature = "sim"))]
 use std::sync::Arc;
 
-use crate::protocol::causality::{Context, Dot, TokenRoom};
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::exact::LogLimit;
-use crate::protocol::listing::ListSteps;
-use crate::storage::ScanLimit;
-use crate::types::{KeyPath, NodeId, RequestId};
+use starling_protocol::causality::{Context, Dot, TokenRoom};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::exact::LogLimit;
+use starling_protocol::listing::ListSteps;
+use starling_storage::ScanLimit;
+use starling_types::{KeyPath, NodeId, RequestId};
+
+/// A constant, so that a build for users has no code of planted bugs.
+const IS_ON: bool = cfg!(any(test, feature = "sim"));
 
 /// A mistake that the simulator must find; each breaks a rule of the design in one place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -226,188 +228,116 @@ pub struct MintedWrite {
 }
 
 /// Told of every mint, once its batch is queued.
-#[cfg(any(test, feature = "sim"))]
 pub type MintWitness = Arc<dyn Fn(&MintedWrite) + Send + Sync>;
 
 /// Told of every version that was minted, but refused before it was stored anywhere.
-#[cfg(any(test, feature = "sim"))]
 pub type DiscardWitness = Arc<dyn Fn(Dot) + Send + Sync>;
 
 /// Told of every replica that did not take a write of this key and dot, once the write is kept for
 /// it.
-#[cfg(any(test, feature = "sim"))]
 pub type UntakenWitness = Arc<dyn Fn(&NodeId, &KeyPath, Dot) + Send + Sync>;
 
 /// Told of every cluster state that the node adopts.
-#[cfg(any(test, feature = "sim"))]
 pub type AdoptedWitness = Arc<dyn Fn(&StateStamp) + Send + Sync>;
 
 /// Told of every read that is answered: all that the record shown has seen. Its token may name less.
-#[cfg(any(test, feature = "sim"))]
 pub type ShowWitness = Arc<dyn Fn(&RequestId, &KeyPath, &Context) + Send + Sync>;
 
 /// See the module's head.
 #[derive(Clone, Default)]
 pub struct Instruments {
     /// The bug that is planted.
-    #[cfg(any(test, feature = "sim"))]
     pub bug: Option<PlantedBug>,
     /// Called for every mint.
-    #[cfg(any(test, feature = "sim"))]
     pub on_mint: Option<MintWitness>,
     /// Called for every version that was never stored.
-    #[cfg(any(test, feature = "sim"))]
     pub on_discard: Option<DiscardWitness>,
     /// Called for every write that a replica did not take.
-    #[cfg(any(test, feature = "sim"))]
     pub on_untaken: Option<UntakenWitness>,
     /// Called for every state that is adopted.
-    #[cfg(any(test, feature = "sim"))]
     pub on_adopted: Option<AdoptedWitness>,
     /// Called for every read.
-    #[cfg(any(test, feature = "sim"))]
     pub on_show: Option<ShowWitness>,
     /// Context tokens name what they must, and no other superseded version.
-    #[cfg(any(test, feature = "sim"))]
     pub has_least_tokens: bool,
     /// Lists read few records at once, and skip short runs of deleted keys. Exact buckets keep short logs, and are copied
     /// in small pages.
-    #[cfg(any(test, feature = "sim"))]
     pub has_short_lists: bool,
     /// Buckets that list their changes keep deletions only for `gc_grace`.
-    #[cfg(any(test, feature = "sim"))]
     pub purges_early: bool,
 }
 
 impl Instruments {
     /// Whether this bug is planted. False in every build for users.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn has(&self, bug: PlantedBug) -> bool {
-        self.bug == Some(bug)
+    #[inline(always)]
+    pub(crate) fn has(&self, bug: PlantedBug) -> bool {
+        IS_ON && self.bug == Some(bug)
     }
 
-    /// Whether this bug is planted. False in every build for users.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) const fn has(&self, _bug: PlantedBug) -> bool {
-        false
-    }
-
-    /// A write was minted.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn minted(&self, write: impl FnOnce() -> MintedWrite) {
-        if let Some(witness) = &self.on_mint {
+    /// Reports a write that was minted.
+    pub(crate) fn minted(&self, write: impl FnOnce() -> MintedWrite) {
+        if IS_ON && let Some(witness) = &self.on_mint {
             witness(&write());
         }
     }
 
-    /// A version was minted, and refused before it was stored.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn discarded(&self, dot: Dot) {
-        if let Some(witness) = &self.on_discard {
+    /// Reports a version that was minted, and refused before it was stored.
+    pub(crate) fn discarded(&self, dot: Dot) {
+        if IS_ON && let Some(witness) = &self.on_discard {
             witness(dot);
         }
     }
 
-    /// A version was minted, and refused before it was stored.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn discarded(&self, _dot: Dot) {}
-
-    /// A write is kept for a replica that did not take it.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn untaken(&self, target: &NodeId, path: &KeyPath, dot: Dot) {
-        if let Some(witness) = &self.on_untaken {
+    /// Reports a write that is kept for a replica that did not take it.
+    pub(crate) fn untaken(&self, target: &NodeId, path: &KeyPath, dot: Dot) {
+        if IS_ON && let Some(witness) = &self.on_untaken {
             witness(target, path, dot);
         }
     }
 
-    /// A write is kept for a replica that did not take it.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn untaken(&self, _target: &NodeId, _path: &KeyPath, _dot: Dot) {}
-
-    /// This node works with another state.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn adopted(&self, stamp: &StateStamp) {
-        if let Some(witness) = &self.on_adopted {
+    /// Reports a cluster state that this node has adopted.
+    pub(crate) fn adopted(&self, stamp: &StateStamp) {
+        if IS_ON && let Some(witness) = &self.on_adopted {
             witness(stamp);
         }
     }
 
-    /// This node works with another state.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn adopted(&self, _stamp: &StateStamp) {}
-
-    /// A read is answered.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn showed(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
-        if let Some(witness) = &self.on_show {
+    /// Reports the response to a read.
+    pub(crate) fn showed(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
+        if IS_ON && let Some(witness) = &self.on_show {
             witness(request_id, path, seen);
         }
     }
 
-    /// A read is answered.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn showed(&self, _id: &RequestId, _path: &KeyPath, _seen: &Context) {}
-
     /// How much context tokens may name.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn token_room(&self) -> TokenRoom {
+    pub(crate) fn token_room(&self) -> TokenRoom {
         let is_least = self.has_least_tokens || self.has(PlantedBug::HistoryLeftOutOfToken);
-        if is_least { TokenRoom::of(0) } else { TokenRoom::default() }
-    }
-
-    /// How much context tokens may name.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn token_room(&self) -> TokenRoom {
-        TokenRoom::default()
+        if IS_ON && is_least { TokenRoom::of(0) } else { TokenRoom::default() }
     }
 
     /// Whether buckets that list their changes keep deletions only for `gc_grace`.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn purges_early(&self) -> bool {
-        self.purges_early
+    pub(crate) const fn purges_early(&self) -> bool {
+        IS_ON && self.purges_early
     }
 
-    /// Whether buckets that list their changes keep deletions only for `gc_grace`.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) const fn purges_early(&self) -> bool {
-        false
+    /// The steps in which lists read.
+    pub(crate) fn list_steps(&self) -> ListSteps {
+        if self.is_short() { ListSteps::SHORT } else { ListSteps::default() }
     }
 
-    /// In which steps lists read.
-    #[cfg(any(test, feature = "sim"))]
-    pub(in crate::node) fn list_steps(&self) -> ListSteps {
-        if self.has_short_lists { ListSteps::SHORT } else { ListSteps::default() }
-    }
-
-    /// In which steps lists read.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn list_steps(&self) -> ListSteps {
-        ListSteps::default()
-    }
-
-    #[cfg(any(test, feature = "sim"))]
     const fn is_short(&self) -> bool {
-        self.has_short_lists
-    }
-
-    #[cfg(not(any(test, feature = "sim")))]
-    const fn is_short(&self) -> bool {
-        false
+        IS_ON && self.has_short_lists
     }
 
     /// How much of its applied log a member of a group keeps.
-    pub(in crate::node) const fn log_limit(&self) -> LogLimit {
+    pub(crate) const fn log_limit(&self) -> LogLimit {
         LogLimit { entries: if self.is_short() { 8 } else { 200_000 }, bytes: 64 << 20 }
     }
 
     /// How much of an exact bucket is copied at once.
-    pub(in crate::node) const fn copy_page(&self) -> ScanLimit {
+    pub(crate) const fn copy_page(&self) -> ScanLimit {
         ScanLimit { entries: if self.is_short() { 4 } else { 8_192 }, bytes: 1 << 20 }
     }
-
-    /// A write was minted.
-    #[cfg(not(any(test, feature = "sim")))]
-    pub(in crate::node) fn minted(&self, _write: impl FnOnce() -> MintedWrite) {}
 }
 
 impl std::fmt::Debug for Instruments {

@@ -13,8 +13,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::node::runtime::Runtime;
-use crate::node::runtime::seams::Clock;
+use crate::runtime::Runtime;
+use crate::runtime::seams::Clock;
 
 /// How far this time may be behind the wall clock, in ms. That is nothing to waits of minutes.
 /// Without it, a clock that is put forward a little again and again would restart the waits each

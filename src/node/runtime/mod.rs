@@ -19,12 +19,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::config::Settings;
-use crate::node::memory::Memory;
-use crate::node::runtime::opened::Opened;
-use crate::protocol::causality::{Hlc, Record};
-use crate::telemetry::{Metrics, Tracer};
-use crate::types::{HlcStamp, NodeId, Release};
+use crate::memory::Memory;
+use crate::runtime::opened::Opened;
+use starling_config::Settings;
+use starling_protocol::causality::{Hlc, Record};
+use starling_telemetry::{Metrics, Tracer};
+use starling_types::{HlcStamp, NodeId, Release};
 
 use self::due::Due;
 use self::instruments::Instruments;
@@ -58,7 +58,7 @@ pub enum Phase {
 
 impl Phase {
     /// Whether the node serves no more.
-    pub(in crate::node) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         matches!(self, Self::Refusing(_) | Self::Stopping)
     }
 }

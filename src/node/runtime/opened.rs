@@ -1,12 +1,12 @@
 //! What a data directory contained when it was opened.
 
-use crate::peer::PeerAddress;
-use crate::peer::messages::{Mark, PastBoot, Recovery};
-use crate::protocol::cluster::renewal::{CopiedFolder, Renewal};
-use crate::protocol::cluster::{ClusterState, StateStamp};
-use crate::storage::Durability;
-use crate::types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId};
 use serde::{Deserialize, Serialize};
+use starling_peer::PeerAddress;
+use starling_peer::messages::{Mark, PastBoot, Recovery};
+use starling_protocol::cluster::renewal::{CopiedFolder, Renewal};
+use starling_protocol::cluster::{ClusterState, StateStamp};
+use starling_storage::Durability;
+use starling_types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeId};
 
 /// The directory's owner; written once, with the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub struct Lineage {
     pub secret: u128,
     /// Where the earlier starts ended, the latest first.
     pub ends: Vec<Mark>,
-    /// See [`StartReport::restored`](crate::peer::messages::StartReport::restored).
+    /// See [`StartReport::restored`](starling_peer::messages::StartReport::restored).
     pub restored: BootNumber,
     pub behind: Option<Behind>,
     /// The last start stopped before it had compared all vnodes.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::runtime::Runtime;
+use crate::runtime::Runtime;
 
 /// While clients are served, a rest lasts up to this many times the work before it, unless set
 /// otherwise.

@@ -24,11 +24,11 @@ pub struct Process {
 
 /// What tasks run on.
 #[derive(Clone, Debug)]
-pub(in crate::node) struct Threads {
+pub(crate) struct Threads {
     /// For work that clients wait for.
-    pub(in crate::node) foreground: Handle,
+    pub(crate) foreground: Handle,
     /// For repair and streams.
-    pub(in crate::node) background: Handle,
+    pub(crate) background: Handle,
 }
 
 #[derive(Debug)]
@@ -94,12 +94,12 @@ impl Process {
     }
 
     /// What tasks run on; `None`: all of them on the present runtime.
-    pub(in crate::node) const fn threads(&self) -> Option<&Threads> {
+    pub(crate) const fn threads(&self) -> Option<&Threads> {
         self.threads.as_ref()
     }
 
     /// Whether tasks have to pass a gate.
-    pub(in crate::node) fn is_simulated(&self) -> bool {
+    pub(crate) fn is_simulated(&self) -> bool {
         self.gate.is_some()
     }
 

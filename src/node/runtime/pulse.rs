@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::node::runtime::Runtime;
-use crate::node::runtime::local_time::LastReading;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::Runtime;
+use crate::runtime::local_time::LastReading;
+use crate::runtime::runner::{Recurring, Report, Stand};
 
 /// How often the process shows that it runs.
 const BEAT: Duration = Duration::from_millis(100);

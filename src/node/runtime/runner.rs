@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 
-use crate::node::runtime::Runtime;
-use crate::node::view::{TaskState, TaskView};
+use crate::runtime::Runtime;
+use crate::view::{TaskState, TaskView};
 
 /// How long work rests after one of its rounds has panicked.
 const AFTER_PANIC: Duration = Duration::from_secs(10);

@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::protocol::bearer::AdminToken;
-use crate::storage::BoxFuture;
+use starling_protocol::bearer::AdminToken;
+use starling_storage::BoxFuture;
 
 /// The clocks of a machine. Timers are tokio's.
 pub trait Clock: Send + Sync + 'static {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-use crate::api::codes::Code;
-use crate::peer::messages::Requests;
+use starling_api::codes::Code;
+use starling_peer::messages::Requests;
 
 /// What is shown covers this long at least, and twice as much at most.
 const PERIOD: Duration = Duration::from_secs(30);

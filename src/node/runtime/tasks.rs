@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::node::runtime::process::{Process, Threads};
-use crate::telemetry::Scope;
+use crate::runtime::process::{Process, Threads};
+use starling_telemetry::Scope;
 
 /// Larger futures than this are moved to the heap before they become tasks: else each step on that way copies them.
 const MOST_BYTES_MOVED: usize = 512;

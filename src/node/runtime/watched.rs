@@ -27,7 +27,7 @@ impl<T> Clone for Watched<T> {
 
 impl<T> Watched<T> {
     /// A new one with this value.
-    pub(in crate::node) fn new(value: T) -> Self {
+    pub(crate) fn new(value: T) -> Self {
         Self {
             shared: Arc::new(WatchedValue { value: RwLock::new(value), changed: Notify::new() }),
         }
@@ -39,7 +39,7 @@ impl<T> Watched<T> {
     }
 
     /// Changes the value. Wakes the waiting tasks if `change` returns true.
-    pub(in crate::node) fn change(&self, change: impl FnOnce(&mut T) -> bool) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut T) -> bool) {
         let mut value = self.shared.value.write().unwrap_or_else(PoisonError::into_inner);
         let is_changed = change(&mut value);
         drop(value);

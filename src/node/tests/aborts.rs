@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::topology::{join, three_and_a_candidate};
 use super::world::{World, address, id, keys};
-use crate::node::Phase;
-use crate::node::operation::ChangeRequest;
-use crate::types::Level;
+use crate::Phase;
+use crate::operation::ChangeRequest;
+use starling_types::Level;
 
 /// Cuts node 4 off from some nodes, so that it can't receive what it is to hold.
 fn keep_from_receiving(world: &World, nodes: &[usize]) {

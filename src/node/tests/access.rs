@@ -5,15 +5,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::world::{World, address, id};
-use crate::node::AdminFile;
-use crate::node::operation::{
+use crate::AdminFile;
+use crate::operation::{
     CallerError, ChangeRequest, Grant, JoinRequest, MadeToken, NewToken, Proof, Service,
     TopologyError,
 };
-use crate::protocol::bearer::{AdminToken, BearerToken, SECRET_BYTES};
-use crate::protocol::cluster::TokenError;
-use crate::storage::BoxFuture;
-use crate::types::{AuthMode, CallerName, ClientCertificate, Release, Serial, TokenId};
+use starling_protocol::bearer::{AdminToken, BearerToken, SECRET_BYTES};
+use starling_protocol::cluster::TokenError;
+use starling_storage::BoxFuture;
+use starling_types::{AuthMode, CallerName, ClientCertificate, Release, Serial, TokenId};
 
 /// The file of node `i`, which outlives its process: the first token is always the same.
 struct File {

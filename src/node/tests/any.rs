@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use super::handoff::key_outside_of;
 use super::world::{World, address, id, keys, path, values_of};
-use crate::node::layout::Place;
-use crate::peer::messages::Carried;
-use crate::protocol::causality::Intent;
-use crate::storage::Space;
-use crate::types::{KeyPath, Level, ReplicationFactor};
+use crate::layout::Place;
+use starling_peer::messages::Carried;
+use starling_protocol::causality::Intent;
+use starling_storage::Space;
+use starling_types::{KeyPath, Level, ReplicationFactor};
 
 #[tokio::test(start_paused = true)]
 async fn any_is_kept_by_the_accepting_node_alone_and_comes_to_the_replicas() {

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use tokio::time::{Duration, Instant};
 
 use super::world::{World, address, id, keys, reading, terms, values_of};
-use crate::node::operation::{Service, Write};
-use crate::protocol::causality::{Content, Intent, Value};
-use crate::protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
-use crate::storage::schema::record_key;
-use crate::storage::{CommitFault, Space};
-use crate::types::{KeyPath, Level, Lifespan, Release, RequestId};
+use crate::operation::{Service, Write};
+use starling_protocol::causality::{Content, Intent, Value};
+use starling_protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
+use starling_storage::schema::record_key;
+use starling_storage::{CommitFault, Space};
+use starling_types::{KeyPath, Level, Lifespan, Release, RequestId};
 
 type Outcomes = Vec<Result<WriteAnswer, OperationError>>;
 

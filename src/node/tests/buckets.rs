@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::topology::{assert_converged, assert_read_everywhere, write_all};
 use super::world::{World, path};
-use crate::node::layout::Place;
-use crate::node::operation::{BucketChange, BucketPatch, TopologyError};
-use crate::node::replica::edit::{ChangeTerms, Look};
-use crate::node::view::BucketView;
-use crate::storage::Space;
-use crate::storage::schema::record_key;
-use crate::types::{Bucket, KeyPath};
+use crate::layout::Place;
+use crate::operation::{BucketChange, BucketPatch, TopologyError};
+use crate::replica::edit::{ChangeTerms, Look};
+use crate::view::BucketView;
+use starling_storage::Space;
+use starling_storage::schema::record_key;
+use starling_types::{Bucket, KeyPath};
 
 #[tokio::test(start_paused = true)]
 async fn a_bucket_gets_an_n_of_its_own_and_loses_it_again() {

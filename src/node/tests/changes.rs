@@ -5,12 +5,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::world::{World, id, path};
-use crate::node::layout::Place;
-use crate::node::replica::edit::{ChangeTerms, Edit, Look, Next, Stored};
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::{Content, Context, Record, Value};
-use crate::storage::{CommitFault, Space, Syncing};
-use crate::types::{ActorId, HlcStamp, PurgeNumber};
+use crate::layout::Place;
+use crate::replica::edit::{ChangeTerms, Edit, Look, Next, Stored};
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::{Content, Context, Record, Value};
+use starling_storage::{CommitFault, Space, Syncing};
+use starling_types::{ActorId, HlcStamp, PurgeNumber};
 
 struct Drop;
 

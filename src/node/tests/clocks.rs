@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::world::{World, keys, path};
-use crate::config::BucketSettings;
-use crate::node::Clock;
-use crate::node::layout::Place;
-use crate::protocol::causality::Resolve;
-use crate::protocol::operation::OperationError;
-use crate::storage::Space;
-use crate::types::{Bucket, Level};
+use crate::Clock;
+use crate::layout::Place;
+use starling_config::BucketSettings;
+use starling_protocol::causality::Resolve;
+use starling_protocol::operation::OperationError;
+use starling_storage::Space;
+use starling_types::{Bucket, Level};
 
 /// The clocks of a machine. They follow tokio's paused clock.
 pub(super) struct TestClock {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::world::{World, id, keys};
-use crate::peer::messages::{Answer, KeysOfVnode, Request};
-use crate::types::{KeyPath, Level};
+use starling_peer::messages::{Answer, KeysOfVnode, Request};
+use starling_types::{KeyPath, Level};
 
 /// The peer was away. It has small old records of keys that have large ones now, all in a few leaves.
 #[tokio::test(start_paused = true)]

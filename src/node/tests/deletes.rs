@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::topology::join;
 use super::world::{World, address, id, keys, path, values_of};
-use crate::node::layout::Place;
-use crate::peer::messages::{Answer, Carried, PurgeAnswer, PurgeOrder, Refusal};
-use crate::protocol::causality::Liveness;
-use crate::storage::Space;
-use crate::storage::schema::record_key;
-use crate::types::{KeyPath, Level, PurgeNumber, VnodeId};
+use crate::layout::Place;
+use starling_peer::messages::{Answer, Carried, PurgeAnswer, PurgeOrder, Refusal};
+use starling_protocol::causality::Liveness;
+use starling_storage::Space;
+use starling_storage::schema::record_key;
+use starling_types::{KeyPath, Level, PurgeNumber, VnodeId};
 
 const GRACE: Duration = Duration::from_secs(120);
 

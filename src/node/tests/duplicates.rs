@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::world::{Member, World, address, id, path};
-use crate::node::{Duplicate, StartError};
-use crate::storage::{MemoryStore, Space};
-use crate::types::Level;
+use crate::{Duplicate, StartError};
+use starling_storage::{MemoryStore, Space};
+use starling_types::Level;
 
 /// The place where copies run.
 const ASIDE: usize = 8;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::world::{World, address, path, values_of};
-use crate::node::disk::directory::DirectoryError;
-use crate::node::view::TaskState;
-use crate::node::{Phase, StartError};
-use crate::protocol::causality::MAX_NEW_TOKEN_CHARS;
-use crate::protocol::operation::OperationError;
-use crate::storage::{CommitFault, Durability, MemoryStore};
-use crate::types::{Level, PartitionCount, Release};
+use crate::disk::directory::DirectoryError;
+use crate::view::TaskState;
+use crate::{Phase, StartError};
+use starling_protocol::causality::MAX_NEW_TOKEN_CHARS;
+use starling_protocol::operation::OperationError;
+use starling_storage::{CommitFault, Durability, MemoryStore};
+use starling_types::{Level, PartitionCount, Release};
 
 const ALL: [usize; 3] = [1, 2, 3];
 
@@ -115,7 +115,7 @@ async fn a_stranger_at_a_peers_address_stops_nobody_else() {
         world.stop(i).await;
         world.start(&[i]).await;
     }
-    let alone = |s: &mut crate::config::Settings| s.initial_nodes.clear();
+    let alone = |s: &mut starling_config::Settings| s.initial_nodes.clear();
     world.put_disk(3, MemoryStore::new(Durability::Sync));
     world = world.configure(alone);
     world.network.isolate(&address(3));

@@ -5,15 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::world::{Request, World, id, keys, path, values_of};
-use crate::config::BucketSettings;
-use crate::node::Clock;
-use crate::node::operation::{BucketChange, TopologyError};
-use crate::node::replica::Disposal;
-use crate::protocol::causality::{Intent, Resolve, Shown};
-use crate::protocol::operation::{Condition, OperationError};
-use crate::storage::schema::record_key;
-use crate::storage::{Batch, Space, Store, Syncing};
-use crate::types::{Bucket, KeyPath, Level, Release};
+use crate::Clock;
+use crate::operation::{BucketChange, TopologyError};
+use crate::replica::Disposal;
+use starling_config::BucketSettings;
+use starling_protocol::causality::{Intent, Resolve, Shown};
+use starling_protocol::operation::{Condition, OperationError};
+use starling_storage::schema::record_key;
+use starling_storage::{Batch, Space, Store, Syncing};
+use starling_types::{Bucket, KeyPath, Level, Release};
 
 const GRACE: Duration = Duration::from_secs(120);
 

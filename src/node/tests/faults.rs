@@ -5,14 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::world::{World, address, id, keys, path, values_of};
-use crate::node::layout::Place;
-use crate::node::view::{NodeState, Readiness};
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::Liveness;
-use crate::protocol::operation::{Condition, OperationError, ReplicaOutcome};
-use crate::storage::schema::record_key;
-use crate::storage::{Batch, Space, Store, Syncing};
-use crate::types::{KeyPath, Level};
+use crate::layout::Place;
+use crate::view::{NodeState, Readiness};
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::Liveness;
+use starling_protocol::operation::{Condition, OperationError, ReplicaOutcome};
+use starling_storage::schema::record_key;
+use starling_storage::{Batch, Space, Store, Syncing};
+use starling_types::{KeyPath, Level};
 
 fn state_of(world: &World, seen_by: usize, node: usize) -> NodeState {
     let view = world.member(seen_by).node.cluster.topology.cluster_view().expect("it serves");

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::world::{World, address, id, path};
-use crate::node::operation::{ChangeRequest, JoinRequest};
-use crate::peer::loopback::Link;
-use crate::storage::{Durability, MemoryStore};
-use crate::types::Level;
+use crate::operation::{ChangeRequest, JoinRequest};
+use starling_peer::loopback::Link;
+use starling_storage::{Durability, MemoryStore};
+use starling_types::Level;
 
 /// Nodes with equal settings, which name the addresses of the first five.
 fn pods(expected: usize) -> World {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::lists::{all_of, listed, page};
 use super::topology::{assert_converged, join, write_all};
 use super::world::{World, path, values_of};
-use crate::node::operation::{BucketChange, List, ListError, TopologyError};
-use crate::protocol::cluster::groups::closed;
-use crate::storage::Space;
-use crate::types::{Bucket, KeyPath, Order, PartitionCount, Release, Separator, Ttl};
+use crate::operation::{BucketChange, List, ListError, TopologyError};
+use starling_protocol::cluster::groups::closed;
+use starling_storage::Space;
+use starling_types::{Bucket, KeyPath, Order, PartitionCount, Release, Separator, Ttl};
 
 const GRACE: Duration = Duration::from_secs(120);
 

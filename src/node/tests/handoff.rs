@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::world::{World, address, id, keys, path, reading, values_of};
-use crate::node::layout::Place;
-use crate::node::operation::{ChangeRequest, Get, RecoverRequest};
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::operation::OperationError;
-use crate::storage::{Batch, MemoryStore, Space, Store, Syncing};
-use crate::types::{KeyPath, Level, ReplicationFactor};
+use crate::layout::Place;
+use crate::operation::{ChangeRequest, Get, RecoverRequest};
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::operation::OperationError;
+use starling_storage::{Batch, MemoryStore, Space, Store, Syncing};
+use starling_types::{KeyPath, Level, ReplicationFactor};
 
 /// A key of which this node is no replica.
 pub(super) async fn key_outside_of(world: &World, node: usize) -> KeyPath {

@@ -7,8 +7,8 @@ use tokio::time::sleep;
 use super::handoff::key_outside_of;
 use super::topology::{join, three_and_a_candidate};
 use super::world::{World, keys, path};
-use crate::storage::Space;
-use crate::types::{BackupId, Level};
+use starling_storage::Space;
+use starling_types::{BackupId, Level};
 
 const ID: BackupId = BackupId::new(7);
 

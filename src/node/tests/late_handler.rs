@@ -1,9 +1,9 @@
 //! A handler for a transport that is made before its node.
 
-use crate::node::Node;
-use crate::peer::{Caller, Handler};
-use crate::storage::BoxFuture;
+use crate::Node;
 use bytes::Bytes;
+use starling_peer::{Caller, Handler};
+use starling_storage::BoxFuture;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Hands messages to a node that is made after its transport.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::topology::{join, three_and_a_candidate, write_all};
 use super::world::{World, keys, path, terms};
-use crate::node::operation::{List, ListAnswer, ListError, Selection, Service};
-use crate::protocol::causality::{Shown, Version};
-use crate::types::{Bucket, KeyPath, Level, Order};
+use crate::operation::{List, ListAnswer, ListError, Selection, Service};
+use starling_protocol::causality::{Shown, Version};
+use starling_types::{Bucket, KeyPath, Level, Order};
 
 /// All keys of a bucket, in pages of so many.
 pub(super) fn all_of(bucket: &str, limit: usize) -> List {

@@ -7,13 +7,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::world::{World, address, id, path, terms, values_of};
-use crate::node::operation::{Service, Write};
-use crate::protocol::causality::{Content, Intent, Value};
-use crate::protocol::operation::{
+use crate::operation::{Service, Write};
+use starling_protocol::causality::{Content, Intent, Value};
+use starling_protocol::operation::{
     Condition, Mutation, OperationError, ReplicaOutcome, Seen, WriteAnswer,
 };
-use crate::storage::CommitFault;
-use crate::types::{KeyPath, Level, Lifespan, NodeId};
+use starling_storage::CommitFault;
+use starling_types::{KeyPath, Level, Lifespan, NodeId};
 
 fn intent(key: u128) -> Option<Intent> {
     Some(Intent { key, request: 1 })

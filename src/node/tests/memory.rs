@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use super::lists::{all_of, listed};
 use super::world::{World, address, keys, path, values_of};
-use crate::node::memory::PATIENCE;
-use crate::node::operation::{List, Service};
-use crate::protocol::causality::{Content, Intent};
-use crate::protocol::operation::OperationError;
-use crate::types::Level;
+use crate::memory::PATIENCE;
+use crate::operation::{List, Service};
+use starling_protocol::causality::{Content, Intent};
+use starling_protocol::operation::OperationError;
+use starling_types::Level;
 
 const LARGE: usize = 200 << 10;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::world::{World, address, path};
-use crate::node::operation::Service;
-use crate::types::{Level, Release};
+use crate::operation::Service;
+use starling_types::{Level, Release};
 
 const ALL: [usize; 3] = [1, 2, 3];
 

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::world::{World, address, id, keys, path, reading, values_of};
-use crate::node::operation::{ChangeRequest, JoinRequest, Service};
-use crate::node::{Node, Randomness};
-use crate::protocol::cluster::renewal::NewCluster;
-use crate::storage::MemoryStore;
-use crate::types::Level;
+use crate::operation::{ChangeRequest, JoinRequest, Service};
+use crate::{Node, Randomness};
+use starling_protocol::cluster::renewal::NewCluster;
+use starling_storage::MemoryStore;
+use starling_types::Level;
 
 fn named(missing: &[usize], accepts_differences: bool) -> NewCluster {
     let missing = missing.iter().map(|i| id(*i)).collect();

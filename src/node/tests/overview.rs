@@ -6,13 +6,11 @@ use bytes::Bytes;
 
 use super::topology::{join, three_and_a_candidate, write_all};
 use super::world::{World, id, keys, path};
-use crate::node::operation::{BucketChange, ChangeRequest, OperationError, Service};
-use crate::node::view::{
-    ClusterView, CopiesView, NodeState, NodeView, PhaseView, Readiness, Severity,
-};
-use crate::storage::Space;
-use crate::storage::schema::record_key;
-use crate::types::{Bucket, KeyPath, Level, Release, Weight};
+use crate::operation::{BucketChange, ChangeRequest, OperationError, Service};
+use crate::view::{ClusterView, CopiesView, NodeState, NodeView, PhaseView, Readiness, Severity};
+use starling_storage::Space;
+use starling_storage::schema::record_key;
+use starling_types::{Bucket, KeyPath, Level, Release, Weight};
 
 const WELL: &str = "All data is safe. Nothing to do.";
 
@@ -152,7 +150,7 @@ async fn a_change_is_told_from_the_candidate_to_its_end() {
     assert_eq!(sentence(&world, 1).await, "All data is safe. node-4 is joining, nothing to do.");
     let next = ring(true).expect("it leads somewhere");
     assert_eq!(next.layout_version, before.layout_version + 1);
-    let holds = |replicas: &[crate::types::NodeId]| replicas.contains(&id(4));
+    let holds = |replicas: &[starling_types::NodeId]| replicas.contains(&id(4));
     assert!(next.partitions.iter().any(|partition| holds(&partition.replicas)));
     // Where a key comes to the new node, that may lack it until it has taken all in.
     let mut lacking = 0;

@@ -2,9 +2,9 @@
 
 use super::topology::{assert_converged, join, three_and_a_candidate, write_all};
 use super::world::{World, id, keys};
-use crate::node::Node;
-use crate::peer::messages::{Answer, Request};
-use crate::types::{KeyPath, VnodeId};
+use crate::Node;
+use starling_peer::messages::{Answer, Request};
+use starling_types::{KeyPath, VnodeId};
 use std::sync::Arc;
 
 /// If nothing differs, neither new nor former replicas list their records.

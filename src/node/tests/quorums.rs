@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::world::{World, id, path, values_of};
-use crate::config::BucketSettings;
-use crate::protocol::causality::{Resolve, Shown};
-use crate::protocol::operation::{Condition, OperationError};
-use crate::types::{Bucket, Level};
+use starling_config::BucketSettings;
+use starling_protocol::causality::{Resolve, Shown};
+use starling_protocol::operation::{Condition, OperationError};
+use starling_types::{Bucket, Level};
 
 #[tokio::test(start_paused = true)]
 async fn a_write_is_read_through_every_node_of_five() {

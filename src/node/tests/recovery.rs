@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::world::{World, address, id, keys, path};
-use crate::node::Phase;
-use crate::node::operation::{ChangeRequest, RecoverRequest, TopologyError};
-use crate::peer::messages::{Answer, Recovery};
-use crate::types::{KeyPath, Level};
+use crate::Phase;
+use crate::operation::{ChangeRequest, RecoverRequest, TopologyError};
+use starling_peer::messages::{Answer, Recovery};
+use starling_types::{KeyPath, Level};
 
 #[tokio::test(start_paused = true)]
 async fn a_cluster_goes_on_without_a_majority_that_is_lost() {

@@ -8,15 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::world::{World, address, id, keys, path, values_of};
-use crate::node::Phase;
-use crate::node::layout::Place;
-use crate::node::operation::{BucketChange, Service};
-use crate::node::replica::Disposal;
-use crate::node::replica::imprint::{Imprint, ImprintChange};
-use crate::protocol::operation::OperationError;
-use crate::storage::schema::{MetaKey, parse_record_key, record_key, vnode_range};
-use crate::storage::{Batch, CommitFault, Space, Store, Syncing};
-use crate::types::{Bucket, KeyPath, Level, PartitionCount, VnodeId};
+use crate::Phase;
+use crate::layout::Place;
+use crate::operation::{BucketChange, Service};
+use crate::replica::Disposal;
+use crate::replica::imprint::{Imprint, ImprintChange};
+use starling_protocol::operation::OperationError;
+use starling_storage::schema::{MetaKey, parse_record_key, record_key, vnode_range};
+use starling_storage::{Batch, CommitFault, Space, Store, Syncing};
+use starling_types::{Bucket, KeyPath, Level, PartitionCount, VnodeId};
 
 /// Three nodes that keep no hints.
 async fn without_hints() -> World {
@@ -118,7 +118,7 @@ async fn a_lost_partition_is_brought_back() {
     let disk = world.take_disk(3);
     let lost: VnodeId = parse_record_key(&disk.entries(Space::Records)[0].0).expect("a record").0;
     let mut batch = Batch::default();
-    let prefix = crate::storage::schema::vnode_key(lost);
+    let prefix = starling_storage::schema::vnode_key(lost);
     for space in [Space::Records, Space::Trees, Space::Deletes] {
         batch.delete_prefix(space, prefix.clone());
     }
@@ -403,7 +403,7 @@ async fn what_a_damaged_file_took_along_or_brought_back_is_replaced() {
     let (lost, old) = (path("b", "lost"), path("b", "old"));
     let place = |world: &World, key| {
         let (vnode, _) = world.member(3).node.place_of(key).expect("it serves");
-        crate::storage::schema::record_key(vnode, key)
+        starling_storage::schema::record_key(vnode, key)
     };
     let (lost_at, old_at) = (place(&world, &lost), place(&world, &old));
     write_all(&world, &[lost.clone(), old.clone()], "before").await;
@@ -419,7 +419,7 @@ async fn what_a_damaged_file_took_along_or_brought_back_is_replaced() {
     disk.commit(batch, Syncing::Always).await.expect("a store in memory");
     world.put_disk(3, disk);
     let (first, last) = (vec![0].into(), vec![0xff].into());
-    let doubt = crate::storage::Doubtful { space: Space::Records, first, last };
+    let doubt = starling_storage::Doubtful { space: Space::Records, first, last };
     world.doubts.insert(3, vec![doubt]);
     world.start(&[3]).await;
     assert!(world.member(3).node.has_settled_doubts());

@@ -4,9 +4,9 @@ use super::topology::{
     assert_converged, assert_read_everywhere, join, three_and_a_candidate, write_all,
 };
 use super::world::{World, id, keys};
-use crate::node::operation::{ChangeRequest, TopologyError};
-use crate::storage::MemoryStore;
-use crate::types::{Level, Weight};
+use crate::operation::{ChangeRequest, TopologyError};
+use starling_storage::MemoryStore;
+use starling_types::{Level, Weight};
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_node_is_replaced_by_another_and_a_wiped_one_by_itself() {

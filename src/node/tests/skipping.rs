@@ -7,9 +7,9 @@ use super::groups::{grouped, of_group};
 use super::lists::{listed, page};
 use super::topology::write_all;
 use super::world::{World, address, path};
-use crate::peer::loopback::Happening;
-use crate::protocol::causality::Liveness;
-use crate::types::{KeyPath, Level, Order};
+use starling_peer::loopback::Happening;
+use starling_protocol::causality::Liveness;
+use starling_types::{KeyPath, Level, Order};
 
 /// So many deleted keys of a group, all on all replicas, and one behind them with a value.
 async fn with_deleted(count: usize) -> (World, Vec<KeyPath>) {

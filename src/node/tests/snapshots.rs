@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::world::{World, address, keys, path, values_of};
-use crate::node::disk::directory::DirectoryError;
-use crate::node::{Phase, StartError};
-use crate::storage::{MemoryStore, Space};
-use crate::types::Level;
+use crate::disk::directory::DirectoryError;
+use crate::{Phase, StartError};
+use starling_storage::{MemoryStore, Space};
+use starling_types::Level;
 
 const ALL: [usize; 3] = [1, 2, 3];
 

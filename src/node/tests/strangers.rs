@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::world::{World, id, path};
-use crate::node::Node;
-use crate::peer::messages::{
+use crate::Node;
+use starling_peer::messages::{
     Asker, Carried, Envelope, ForwardedWrite, ListAsk, Mint, Packed, Part, Recovery, Refusal,
     Reply, Request, UpgradeAsk, decode, encode,
 };
-use crate::peer::{Caller, Handler};
-use crate::protocol::cluster::{Change, ClusterState};
-use crate::types::{
+use starling_peer::{Caller, Handler};
+use starling_protocol::cluster::{Change, ClusterState};
+use starling_types::{
     Bucket, DataIncarnation, KeyRange, Lifespan, NodeId, Order, PartitionId, PurgeNumber, Release,
     ReplicationFactor, VnodeId,
 };

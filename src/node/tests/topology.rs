@@ -6,16 +6,16 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::world::{World, address, id, keys, path};
-use crate::node::Phase;
-use crate::node::layout::Place;
-use crate::node::operation::{BucketChange, ChangeRequest, JoinRequest, TopologyError};
-use crate::node::replica::imprint::encode_digest;
-use crate::node::replica::trees::Trees;
-use crate::peer::messages::{Answer, Carried, Recovery, Refusal};
-use crate::protocol::cluster::{Change, ClusterState, TransitionPhase};
-use crate::storage::schema::{parse_tree_key, record_key};
-use crate::storage::{Cached, Space, Store, Syncing};
-use crate::types::{Bucket, KeyPath, Level, PurgeNumber, ReplicationFactor, Weight};
+use crate::Phase;
+use crate::layout::Place;
+use crate::operation::{BucketChange, ChangeRequest, JoinRequest, TopologyError};
+use crate::replica::imprint::encode_digest;
+use crate::replica::trees::Trees;
+use starling_peer::messages::{Answer, Carried, Recovery, Refusal};
+use starling_protocol::cluster::{Change, ClusterState, TransitionPhase};
+use starling_storage::schema::{parse_tree_key, record_key};
+use starling_storage::{Cached, Space, Store, Syncing};
+use starling_types::{Bucket, KeyPath, Level, PurgeNumber, ReplicationFactor, Weight};
 
 pub(super) fn join(i: usize) -> ChangeRequest {
     let peer = Some(address(i).to_string());
@@ -211,7 +211,7 @@ async fn a_fourth_node_joins_under_load_and_leaves_again() {
     assert!(!world.serves(4), "a candidate until applied");
     let shown = world.member(2).node.cluster.topology.cluster_view().expect("it serves");
     let roles: Vec<_> = shown.nodes.iter().map(|node| (node.id.clone(), node.role)).collect();
-    assert_eq!(roles[3], (id(4), crate::node::view::NodeRole::Candidate), "{roles:?}");
+    assert_eq!(roles[3], (id(4), crate::view::NodeRole::Candidate), "{roles:?}");
     world.change(1, join(4)).await.expect("it fits");
     let mut round = 0;
     while world.state(1).layout_version.get() == 1 {
@@ -265,7 +265,7 @@ async fn of_two_changes_at_once_one_is_decided_and_its_asker_is_told_so() {
     let world = World::new(5).started().await;
     world.settle().await;
     let weigh = |i: usize| ChangeRequest {
-        weight: [(id(i), crate::types::Weight::new(2.0).expect("in range"))].into(),
+        weight: [(id(i), starling_types::Weight::new(2.0).expect("in range"))].into(),
         ..ChangeRequest::default()
     };
     for round in 0..60 {
@@ -280,7 +280,7 @@ async fn of_two_changes_at_once_one_is_decided_and_its_asker_is_told_so() {
         // The same epoch is the same state everywhere.
         world.settled(60).await;
         let back = ChangeRequest {
-            weight: [2, 3].map(|i| (id(i), crate::types::Weight::default())).into(),
+            weight: [2, 3].map(|i| (id(i), starling_types::Weight::default())).into(),
             ..ChangeRequest::default()
         };
         world.change(1, back).await.expect("nothing else runs");

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::world::{World, address, id, path};
-use crate::node::cluster::upgrades::Obstacle;
-use crate::node::operation::{
+use crate::cluster::upgrades::Obstacle;
+use crate::operation::{
     BucketPatch, ChangeRequest, JoinRequest, OperationError, Service, TopologyError,
 };
-use crate::types::{FeatureLevel, Level, Release};
+use starling_types::{FeatureLevel, Level, Release};
 
 const HOLD: Duration = Duration::from_secs(600);
 

@@ -10,19 +10,19 @@ use tokio::time::Instant;
 
 use super::clocks::TestClock;
 use super::late_handler::LateHandler;
-use crate::config::{InitialNode, Overrides, Settings};
-use crate::node::operation::{ChangeRequest, Get, GetAnswer, Service, Terms, TopologyError, Write};
-use crate::node::view::PlanView;
-use crate::node::{Instruments, Node, Process, Randomness, Seams, StartError};
-use crate::peer::PeerAddress;
-use crate::peer::loopback::LoopbackNetwork;
-use crate::protocol::causality::{Content, Record, Shown, Value};
-use crate::protocol::cluster::{ClusterState, Role};
-use crate::protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
-use crate::storage::schema::record_key;
-use crate::storage::{Cached, Durability, MemoryStore, Space, Store};
-use crate::telemetry::Metrics;
-use crate::types::{
+use crate::operation::{ChangeRequest, Get, GetAnswer, Service, Terms, TopologyError, Write};
+use crate::view::PlanView;
+use crate::{Instruments, Node, Process, Randomness, Seams, StartError};
+use starling_config::{InitialNode, Overrides, Settings};
+use starling_peer::PeerAddress;
+use starling_peer::loopback::LoopbackNetwork;
+use starling_protocol::causality::{Content, Record, Shown, Value};
+use starling_protocol::cluster::{ClusterState, Role};
+use starling_protocol::operation::{Condition, Mutation, OperationError, Seen, WriteAnswer};
+use starling_storage::schema::record_key;
+use starling_storage::{Cached, Durability, MemoryStore, Space, Store};
+use starling_telemetry::Metrics;
+use starling_types::{
     Bucket, Key, KeyPath, Level, Lifespan, NodeId, PartitionCount, Release, RequestId, Weight, Zone,
 };
 
@@ -51,7 +51,7 @@ pub(super) struct World {
     /// What nodes run that start from now on.
     release: Release,
     /// Where a node's store has replaced damaged files.
-    pub(super) doubts: BTreeMap<usize, Vec<crate::storage::Doubtful>>,
+    pub(super) doubts: BTreeMap<usize, Vec<starling_storage::Doubtful>>,
     /// Nodes that are no founders, and whether they apply for themselves.
     joiners: BTreeMap<usize, bool>,
     /// Nodes that start at the address of another number.

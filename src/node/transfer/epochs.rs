@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::layout::CurrentLayout;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::node::runtime::watched::Watched;
-use crate::protocol::cluster::StateStamp;
+use crate::layout::CurrentLayout;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::watched::Watched;
+use starling_protocol::cluster::StateStamp;
 
 /// How soon work that could not be finished is tried again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);

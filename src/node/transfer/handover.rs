@@ -14,22 +14,22 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use crate::node::layout::{Layout, Peer, Place};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::reach::RecordSource;
-use crate::node::replica::former_of_this;
-use crate::node::replica::holds::HELD;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::Report;
-use crate::node::transfer::Handover;
-use crate::node::transfer::epochs::{EpochRounds, EpochWork};
-use crate::node::transfer::source::RECORD_BYTES;
-use crate::peer::messages::{Answer, Carried, Refusal, Request};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::schema::{bucket_range, parse_record_key, vnode_range};
-use crate::storage::{KeyRange, ReadError, ScanLimit, Space};
-use crate::types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
+use crate::layout::{Layout, Peer, Place};
+use crate::peers::calls::PeerFailure;
+use crate::reach::RecordSource;
+use crate::replica::former_of_this;
+use crate::replica::holds::HELD;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::Report;
+use crate::transfer::Handover;
+use crate::transfer::epochs::{EpochRounds, EpochWork};
+use crate::transfer::source::RECORD_BYTES;
+use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::schema::{bucket_range, parse_record_key, vnode_range};
+use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
+use starling_types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
 
 /// How many vnodes are dropped in one batch. If another epoch comes before the drop, these are compared once
 /// more.

@@ -8,12 +8,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::node::disk::directory::DirectoryError;
-use crate::node::layout::Peer;
-use crate::protocol::cluster::TransitionId;
-use crate::storage::schema::MetaKey;
-use crate::storage::{Batch, KeyRange, ScanLimit, Space, Store, frame};
-use crate::types::{DataIncarnation, NodeId, ReplicationFactor, VnodeId};
+use crate::disk::directory::DirectoryError;
+use crate::layout::Peer;
+use starling_protocol::cluster::TransitionId;
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, KeyRange, ScanLimit, Space, Store, frame};
+use starling_types::{DataIncarnation, NodeId, ReplicationFactor, VnodeId};
 
 /// The format of a [`TakenIn`].
 const FORMAT: u8 = 2;
@@ -187,8 +187,8 @@ impl Incoming {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::{Durability, MemoryStore, Syncing};
-    use crate::types::{Epoch, PartitionId, RecoveryNumber};
+    use starling_storage::{Durability, MemoryStore, Syncing};
+    use starling_types::{Epoch, PartitionId, RecoveryNumber};
 
     fn id(recovery: u64) -> TransitionId {
         TransitionId { recovery: RecoveryNumber::new(recovery), begun: Epoch::new(14) }

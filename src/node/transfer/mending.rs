@@ -12,15 +12,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::node::layout::{Layout, Peer, Place};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::runtime::Phase;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::node::transfer::{Mending, Unmended};
-use crate::peer::messages::{Answer, Carried, Refusal, Request};
-use crate::protocol::cluster::{Role, StateStamp};
-use crate::storage::Syncing;
-use crate::types::{DataIncarnation, KeyPath, NodeId, VnodeId};
+use crate::layout::{Layout, Peer, Place};
+use crate::peers::calls::PeerFailure;
+use crate::runtime::Phase;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::transfer::{Mending, Unmended};
+use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use starling_protocol::cluster::{Role, StateStamp};
+use starling_storage::Syncing;
+use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
 
 /// How long to wait before trying again what could not be mended.
 const RETRY_EVERY: Duration = Duration::from_secs(2);

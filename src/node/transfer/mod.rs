@@ -15,14 +15,14 @@ mod source;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::node::below::Below;
-use crate::node::disk::Disk;
-use crate::node::disk::directory::DirectoryError;
-use crate::node::layout::{CurrentLayout, Place};
-use crate::node::reach::Reach;
-use crate::node::replica::{Disposal, Replica};
-use crate::node::runtime::Runtime;
-use crate::protocol::cluster::StateStamp;
+use crate::below::Below;
+use crate::disk::Disk;
+use crate::disk::directory::DirectoryError;
+use crate::layout::{CurrentLayout, Place};
+use crate::reach::Reach;
+use crate::replica::{Disposal, Replica};
+use crate::runtime::Runtime;
+use starling_protocol::cluster::StateStamp;
 
 use self::incoming::Incoming;
 

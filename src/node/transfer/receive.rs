@@ -17,19 +17,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::layout::{Layout, Peer};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::Report;
-use crate::node::transfer::epochs::{EpochRounds, EpochWork};
-use crate::node::transfer::incoming::TakenIn;
-use crate::node::transfer::{Transfer, incoming};
-use crate::peer::messages::{Answer, Carried, Progress, Refusal, Request};
-use crate::protocol::cluster::Moves;
-use crate::protocol::cluster::{TransitionId, TransitionPhase};
-use crate::storage::{Batch, Syncing};
-use crate::types::{KeyPath, ReplicationFactor, VnodeId};
+use crate::layout::{Layout, Peer};
+use crate::peers::calls::PeerFailure;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::Report;
+use crate::transfer::epochs::{EpochRounds, EpochWork};
+use crate::transfer::incoming::TakenIn;
+use crate::transfer::{Transfer, incoming};
+use starling_peer::messages::{Answer, Carried, Progress, Refusal, Request};
+use starling_protocol::cluster::Moves;
+use starling_protocol::cluster::{TransitionId, TransitionPhase};
+use starling_storage::{Batch, Syncing};
+use starling_types::{KeyPath, ReplicationFactor, VnodeId};
 
 /// How long one request may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -122,11 +122,11 @@ impl Transfer {
         let Some(transition) = &layout.state.transition else { return Vec::new() };
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
         let moved = Moves::of(&layout.state).buckets(transition);
-        let to = |bucket: &crate::types::Bucket| layout.state.next_factor_of(bucket);
+        let to = |bucket: &starling_types::Bucket| layout.state.next_factor_of(bucket);
         let job = |vnode: VnodeId| {
             let is_retained = own.contains(&vnode);
             let before = layout.present_holders(vnode).len();
-            let size = |tables: &[crate::protocol::ring::Table]| {
+            let size = |tables: &[starling_protocol::ring::Table]| {
                 let table = tables.iter().find(|table| table.factor() == vnode.table);
                 table.map_or(0, |table| table.replica_count(vnode.partition))
             };

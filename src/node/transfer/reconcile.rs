@@ -11,16 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::layout::{Layout, Peer};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::pace::Pace;
-use crate::node::transfer::Transfer;
-use crate::node::transfer::incoming::{Passed, TakenIn};
-use crate::node::transfer::receive::Job;
-use crate::peer::messages::{Answer, Carried, Request};
-use crate::protocol::cluster::{TransitionId, TransitionPhase};
-use crate::types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
+use crate::layout::{Layout, Peer};
+use crate::peers::calls::PeerFailure;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
+use crate::transfer::Transfer;
+use crate::transfer::incoming::{Passed, TakenIn};
+use crate::transfer::receive::Job;
+use starling_peer::messages::{Answer, Carried, Request};
+use starling_protocol::cluster::{TransitionId, TransitionPhase};
+use starling_types::{KeyPath, NodeId, ReplicationFactor, VnodeId};
 
 /// How many vnodes' roots are compared in one message.
 const ROOTS_AT_ONCE: usize = 64;

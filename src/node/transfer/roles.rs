@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::node::layout::Layout;
-use crate::node::transfer::incoming::TakenIn;
-use crate::node::transfer::{Transfer, incoming};
-use crate::protocol::cluster::Former;
-use crate::protocol::cluster::Moves;
-use crate::storage::CommitError;
-use crate::storage::ReadError;
-use crate::storage::schema::{MetaKey, parse_record_key, vnode_range};
-use crate::storage::{Batch, KeyRange, ScanLimit, Space, Syncing};
-use crate::types::{Bucket, VnodeId};
+use crate::layout::Layout;
+use crate::transfer::incoming::TakenIn;
+use crate::transfer::{Transfer, incoming};
+use starling_protocol::cluster::Former;
+use starling_protocol::cluster::Moves;
+use starling_storage::CommitError;
+use starling_storage::ReadError;
+use starling_storage::schema::{MetaKey, parse_record_key, vnode_range};
+use starling_storage::{Batch, KeyRange, ScanLimit, Space, Syncing};
+use starling_types::{Bucket, VnodeId};
 
 /// Why a node could not take up its roles in a layout.
 #[derive(Debug, thiserror::Error)]
@@ -178,7 +178,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::end_of_run;
-    use crate::types::{PartitionId, ReplicationFactor, VnodeId};
+    use starling_types::{PartitionId, ReplicationFactor, VnodeId};
 
     fn vnode(n: u8, partition: u32) -> VnodeId {
         let table = ReplicationFactor::new(n).expect("a factor");

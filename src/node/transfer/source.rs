@@ -3,18 +3,20 @@
 
 use std::sync::Arc;
 
-use crate::node::layout::{Layout, Place};
-use crate::node::replica::edit::{ChangeTerms, Look};
-use crate::node::replica::imprint::{Deleted, DeletedKind, decode_digest, leaf_of};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::transfer::Source;
-use crate::peer::messages::{
+use crate::layout::{Layout, Place};
+use crate::replica::edit::{ChangeTerms, Look};
+use crate::replica::imprint::{Deleted, DeletedKind, decode_digest, leaf_of};
+use crate::runtime::instruments::PlantedBug;
+use crate::transfer::Source;
+use starling_peer::messages::{
     Answer, DigestPage, Page, PurgeAnswer, Refusal, Reply, Request, SameRoot,
 };
-use crate::protocol::causality::{DecodeError, Summary};
-use crate::storage::schema::{parse_record_key, parse_tree_key, record_key, tree_key, vnode_range};
-use crate::storage::{ReadError, ScanLimit, Space};
-use crate::types::{KeyPath, ReplicationFactor, VnodeId};
+use starling_protocol::causality::{DecodeError, Summary};
+use starling_storage::schema::{
+    parse_record_key, parse_tree_key, record_key, tree_key, vnode_range,
+};
+use starling_storage::{ReadError, ScanLimit, Space};
+use starling_types::{KeyPath, ReplicationFactor, VnodeId};
 
 /// How many digests one message has.
 const DIGESTS: ScanLimit = ScanLimit { entries: 8_192, bytes: 1 << 20 };
@@ -246,7 +248,7 @@ impl Source {
         self: &Arc<Self>,
         vnode: VnodeId,
         entries: Vec<(KeyPath, u64)>,
-    ) -> Result<Vec<KeyPath>, crate::storage::ReadError> {
+    ) -> Result<Vec<KeyPath>, starling_storage::ReadError> {
         let places: Vec<Place> =
             entries.iter().map(|(path, _)| Place::new(vnode, path.clone())).collect();
         let held = self.replica.trees.stored_digests(&places).await?;

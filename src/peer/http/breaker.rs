@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use crate::peer::http::options::HttpOptions;
+use crate::http::options::HttpOptions;
 
 /// Shared by the lanes of a peer.
 #[derive(Debug)]
@@ -140,7 +140,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::Breaker;
-    use crate::peer::http::options::HttpOptions;
+    use crate::http::options::HttpOptions;
 
     fn breaker() -> Breaker {
         Breaker::new(&HttpOptions::default(), StdRng::seed_from_u64(1))

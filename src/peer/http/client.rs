@@ -15,20 +15,20 @@ use rand::rngs::StdRng;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::peer::address::PeerAddress;
-use crate::peer::http::listener::PeerListener;
-use crate::peer::http::names::{FoundAddresses, Names};
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::peer::Peer;
-use crate::peer::transport::{
+use crate::address::PeerAddress;
+use crate::http::listener::PeerListener;
+use crate::http::names::{FoundAddresses, Names};
+use crate::http::options::HttpOptions;
+use crate::http::peer::Peer;
+use crate::transport::{
     CallError, Condition, Lane, NotSentReason, PeerStatistics, Transport, Written,
 };
-use crate::types::Serial;
+use starling_types::Serial;
 
 /// How long [`Transport::places_of`] waits for a name. A slower look-up goes on, and a later call uses its result.
 const LOOK_UP_WITHIN: Duration = Duration::from_secs(1);
 
-/// The real transport: see [`crate::peer::http`]. Dropping it closes its connections.
+/// The real transport: see [`crate::http`]. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct HttpTransport {
     options: Arc<HttpOptions>,

@@ -8,12 +8,12 @@ use foldhash::{HashMap, HashMapExt as _};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::peer::http::frame::{Frame, FrameError, FrameKind};
-use crate::peer::http::line::{Line, Volume};
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::outbox::bare;
-use crate::peer::http::wire::{Gate, Wire};
-use crate::peer::transport::{BreakReason, CallError, NotSentReason, Written};
+use crate::http::frame::{Frame, FrameError, FrameKind};
+use crate::http::line::{Line, Volume};
+use crate::http::options::HttpOptions;
+use crate::http::outbox::bare;
+use crate::http::wire::{Gate, Wire};
+use crate::transport::{BreakReason, CallError, NotSentReason, Written};
 
 type Answer = oneshot::Sender<Result<Bytes, CallError>>;
 
@@ -52,7 +52,7 @@ impl Connection {
 
     /// One request, one answer, by the deadline. See [`Transport::call`].
     ///
-    /// [`Transport::call`]: crate::peer::Transport::call
+    /// [`Transport::call`]: crate::Transport::call
     pub(super) async fn call(
         &self,
         request: Written,

@@ -12,13 +12,13 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::peer::address::PeerAddress;
-use crate::peer::http::names::{FoundAddresses, Lookup, Names};
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::upgrade::Agreed;
-use crate::peer::http::{socket, upgrade};
-use crate::peer::transport::{LONGEST_LOOK_UP, Lane};
-use crate::tls::{Credentials, Standing, Stream, speaks_no_tls};
+use crate::address::PeerAddress;
+use crate::http::names::{FoundAddresses, Lookup, Names};
+use crate::http::options::HttpOptions;
+use crate::http::upgrade::Agreed;
+use crate::http::{socket, upgrade};
+use crate::transport::{LONGEST_LOOK_UP, Lane};
+use starling_tls::{Credentials, Standing, Stream, speaks_no_tls};
 
 /// How long an address may be silent before the next one of the same name is tried, too.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);

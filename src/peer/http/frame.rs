@@ -11,13 +11,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Bytes of a frame before its payload.
-pub(crate) const HEAD_BYTES: usize = 17;
+pub const HEAD_BYTES: usize = 17;
 /// Bytes of the head that the checksum covers: all but itself.
 const CHECKED_HEAD_BYTES: usize = 13;
 
 /// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FrameKind {
+pub enum FrameKind {
     /// Wants an answer with the same correlation number.
     Request,
     Answer,
@@ -54,7 +54,7 @@ impl FrameKind {
 /// Why bytes are no frame. The connection is of no use after it: where the next frame begins is
 /// unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FrameError {
+pub enum FrameError {
     #[error("a frame of {0} bytes is larger than allowed")]
     TooLarge(u32),
     #[error("no frame has the kind {0}")]
@@ -67,27 +67,27 @@ pub(crate) enum FrameError {
 
 /// One message on its way, with its payload's share of the checksum.
 #[derive(Clone, Debug)]
-pub(crate) struct Frame {
-    pub(crate) kind: FrameKind,
-    pub(crate) correlation: u64,
-    pub(crate) payload: Bytes,
+pub struct Frame {
+    pub kind: FrameKind,
+    pub correlation: u64,
+    pub payload: Bytes,
     payload_hash: u64,
 }
 
 impl Frame {
     /// A frame to send. Hashes the payload, so call it outside of any lock.
-    pub(crate) fn new(kind: FrameKind, correlation: u64, payload: Bytes) -> Self {
+    pub fn new(kind: FrameKind, correlation: u64, payload: Bytes) -> Self {
         let payload_hash = xxh3_64(&payload);
         Self { kind, correlation, payload, payload_hash }
     }
 
     /// Bytes on the wire.
-    pub(crate) fn wire_bytes(&self) -> usize {
+    pub fn wire_bytes(&self) -> usize {
         HEAD_BYTES + self.payload.len()
     }
 
     /// Appends the head.
-    pub(crate) fn put_head(&self, buffer: &mut BytesMut) {
+    pub fn put_head(&self, buffer: &mut BytesMut) {
         let start = buffer.len();
         let length = u32::try_from(self.payload.len()).expect("queues refuse larger payloads");
         buffer.put_u32(length);
@@ -105,7 +105,7 @@ fn checksum(head_hash: u64, payload_hash: u64) -> u32 {
 
 /// What the front of a buffer holds.
 #[derive(Debug)]
-pub(crate) enum Parsed {
+pub enum Parsed {
     Frame(Frame),
     /// Not a whole frame yet; its size on the wire, as far as it is known.
     Partial(usize),
@@ -115,7 +115,7 @@ pub(crate) enum Parsed {
 ///
 /// # Errors
 /// [`FrameError`] as soon as the head shows it, so that no memory is set aside for a wrong length.
-pub(crate) fn parse(buffer: &mut BytesMut, max_payload: usize) -> Result<Parsed, FrameError> {
+pub fn parse(buffer: &mut BytesMut, max_payload: usize) -> Result<Parsed, FrameError> {
     if buffer.len() < HEAD_BYTES {
         return Ok(Parsed::Partial(HEAD_BYTES));
     }

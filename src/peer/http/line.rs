@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::outbox::Outbox;
+use crate::http::options::HttpOptions;
+use crate::http::outbox::Outbox;
 
 /// One connection, seen from outside of its task.
 #[derive(Debug)]

@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 
-use crate::peer::http::connection::{Connection, ConnectionEnd};
-use crate::peer::http::dial::{DialError, Dialled, Doubt, dial};
-use crate::peer::http::names::FoundAddresses;
-use crate::peer::http::peer::Peer;
-use crate::peer::http::wire::Wire;
-use crate::peer::transport::{BreakReason, Lane, NotSentReason, Written};
-use crate::tls::Standing;
+use crate::http::connection::{Connection, ConnectionEnd};
+use crate::http::dial::{DialError, Dialled, Doubt, dial};
+use crate::http::names::FoundAddresses;
+use crate::http::peer::Peer;
+use crate::http::wire::Wire;
+use crate::transport::{BreakReason, Lane, NotSentReason, Written};
+use starling_tls::Standing;
 
 /// One-way messages kept while the first connection is made.
 const EARLY_MESSAGES: usize = 64;

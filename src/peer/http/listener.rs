@@ -18,14 +18,14 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::peer::http::line::{Line, Volume};
-use crate::peer::http::notice::Notice;
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::session::{Session, SessionEnd};
-use crate::peer::http::wire::Wire;
-use crate::peer::http::{socket, upgrade};
-use crate::peer::transport::{Caller, Handler};
-use crate::tls::{Credentials, Newcomer, Newcomers, Opening, Standing, Stream, opening};
+use crate::http::line::{Line, Volume};
+use crate::http::notice::Notice;
+use crate::http::options::HttpOptions;
+use crate::http::session::{Session, SessionEnd};
+use crate::http::wire::Wire;
+use crate::http::{socket, upgrade};
+use crate::transport::{Caller, Handler};
+use starling_tls::{Credentials, Newcomer, Newcomers, Opening, Standing, Stream, opening};
 
 /// The pause after a failed accept: file descriptors or memory have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

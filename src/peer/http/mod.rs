@@ -14,7 +14,7 @@
 //!   to 64 KiB, and cancelled streams that are counted until they end the connection.
 //!
 //! What holds:
-//! - A call is reported as [not sent](crate::peer::CallError::NotSent) only if its frame never left
+//! - A call is reported as [not sent](crate::CallError::NotSent) only if its frame never left
 //!   the outbox (`outbox.rs`).
 //! - A handler that has begun runs to its end, even if its caller is gone.
 //! - Everything is bounded: frames, queues, requests worked on, connections, times. A peer that exceeds a
@@ -29,7 +29,8 @@ mod breaker;
 mod client;
 mod connection;
 mod dial;
-pub(crate) mod frame;
+#[doc(hidden)]
+pub mod frame;
 mod line;
 mod link;
 mod listener;
@@ -41,7 +42,8 @@ mod peer;
 mod session;
 mod socket;
 mod statistics;
-pub(crate) mod upgrade;
+#[doc(hidden)]
+pub mod upgrade;
 mod wire;
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use foldhash::HashMap;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::peer::address::PeerAddress;
+use crate::address::PeerAddress;
 
 /// Names that are looked up at once; further ones wait for a thread.
 const MAX_THREADS: usize = 64;

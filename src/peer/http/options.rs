@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::tls::Credentials;
-use crate::types::{MessageVersions, Release};
+use starling_tls::Credentials;
+use starling_types::{MessageVersions, Release};
 
 /// Bounds and times of the HTTP transport, for the side that dials and the side that listens.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub struct HttpOptions {
     /// life. Default 200 ms.
     pub ping_after: Duration,
     /// With requests outstanding and nothing heard for so long, the peer is
-    /// [`Stalled`](crate::peer::Condition::Stalled). Default 500 ms.
+    /// [`Stalled`](crate::Condition::Stalled). Default 500 ms.
     pub stalled_after: Duration,
     /// With requests outstanding and nothing heard for so long, the connection is given up: a new
     /// one works at once when the network is back, the old one only after TCP's own back-off.

@@ -4,7 +4,7 @@
 //! count of those taken was provably not written: that is what [`CallError::NotSent`] rests on. A
 //! frame that was taken counts as written, though the socket may not have accepted it.
 //!
-//! [`CallError::NotSent`]: crate::peer::CallError::NotSent
+//! [`CallError::NotSent`]: crate::CallError::NotSent
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -13,9 +13,9 @@ use std::task::Context;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 
-use crate::peer::http::frame::{Frame, FrameKind};
-use crate::peer::http::options::HttpOptions;
-use crate::peer::transport::{BreakReason, NotSentReason};
+use crate::http::frame::{Frame, FrameKind};
+use crate::http::options::HttpOptions;
+use crate::transport::{BreakReason, NotSentReason};
 
 /// How many bytes one [`Outbox::take`] returns, unless the first frame alone is larger.
 const TAKE_BYTES: usize = 256 << 10;
@@ -190,9 +190,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::Outbox;
-    use crate::peer::http::frame::{Frame, FrameKind, HEAD_BYTES};
-    use crate::peer::http::options::HttpOptions;
-    use crate::peer::transport::{BreakReason, NotSentReason};
+    use crate::http::frame::{Frame, FrameKind, HEAD_BYTES};
+    use crate::http::options::HttpOptions;
+    use crate::transport::{BreakReason, NotSentReason};
 
     fn request(bytes: usize) -> Frame {
         Frame::new(FrameKind::Request, 0, Bytes::from(vec![0; bytes]))

@@ -8,14 +8,14 @@ use rand::rngs::StdRng;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::peer::address::PeerAddress;
-use crate::peer::http::breaker::Breaker;
-use crate::peer::http::dial::DialError;
-use crate::peer::http::link::Link;
-use crate::peer::http::names::Place;
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::statistics::Counters;
-use crate::peer::transport::{CallError, Condition, Lane, NotSentReason, PeerStatistics, Written};
+use crate::address::PeerAddress;
+use crate::http::breaker::Breaker;
+use crate::http::dial::DialError;
+use crate::http::link::Link;
+use crate::http::names::Place;
+use crate::http::options::HttpOptions;
+use crate::http::statistics::Counters;
+use crate::transport::{CallError, Condition, Lane, NotSentReason, PeerStatistics, Written};
 
 /// See the module.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Peer {
         &self.links[lane as usize]
     }
 
-    /// See [`Transport::call`](crate::peer::Transport::call).
+    /// See [`Transport::call`](crate::Transport::call).
     pub(super) async fn call(
         self: Arc<Self>,
         lane: Lane,
@@ -153,7 +153,7 @@ impl Peer {
         connection.map_err(|reason| self.reason(reason))?.call(request, deadline).await
     }
 
-    /// See [`Transport::send`](crate::peer::Transport::send).
+    /// See [`Transport::send`](crate::Transport::send).
     pub(super) fn send(self: &Arc<Self>, lane: Lane, message: Written) {
         if !self.link(lane).send(self, message) {
             self.counters.add_dropped();

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use crate::peer::http::frame::{Frame, FrameError, FrameKind};
-use crate::peer::http::line::Line;
-use crate::peer::http::options::HttpOptions;
-use crate::peer::http::outbox::bare;
-use crate::peer::http::wire::{Gate, Wire, WireTurn};
-use crate::peer::transport::{BreakReason, Caller, Handler};
-use crate::tls::Standing;
+use crate::http::frame::{Frame, FrameError, FrameKind};
+use crate::http::line::Line;
+use crate::http::options::HttpOptions;
+use crate::http::outbox::bare;
+use crate::http::wire::{Gate, Wire, WireTurn};
+use crate::transport::{BreakReason, Caller, Handler};
+use starling_tls::Standing;
 
 /// See the module.
 pub(super) struct Session {

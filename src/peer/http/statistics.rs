@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::peer::http::line::Volume;
-use crate::peer::transport::{Condition, PeerStatistics};
-use crate::peer::{CallError, PeerAddress};
+use crate::http::line::Volume;
+use crate::transport::{Condition, PeerStatistics};
+use crate::{CallError, PeerAddress};
 
 /// See the module.
 #[derive(Debug, Default)]

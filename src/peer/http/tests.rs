@@ -19,9 +19,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::peer::http::{HttpOptions, HttpTransport, PeerServer};
-use crate::peer::{CallError, Caller, Handler, Lane, PeerAddress, Transport, Written};
-use crate::types::Release;
+use crate::http::{HttpOptions, HttpTransport, PeerServer};
+use crate::{CallError, Caller, Handler, Lane, PeerAddress, Transport, Written};
+use starling_types::Release;
 
 /// Longer than anything takes, unless it hangs.
 const LONG: Duration = Duration::from_secs(60);

@@ -19,10 +19,10 @@ use http_body_util::{Empty, Full};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 
-use crate::peer::address::PeerAddress;
-use crate::peer::transport::Lane;
-use crate::tls::Stream;
-use crate::types::{FIRST_MESSAGE_VERSION, MessageVersions};
+use crate::address::PeerAddress;
+use crate::transport::Lane;
+use starling_tls::Stream;
+use starling_types::{FIRST_MESSAGE_VERSION, MessageVersions};
 
 const PATH: &str = "/v1/peer";
 const PROTOCOL: HeaderValue = HeaderValue::from_static("starling-peer/1");
@@ -49,7 +49,7 @@ pub(super) fn request(
 
 /// What the listening side says to the upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Agreed {
+pub enum Agreed {
     /// Frames follow, with messages of this version.
     On(u8),
     /// It is a peer, and speaks only other versions.
@@ -59,7 +59,7 @@ pub(crate) enum Agreed {
 }
 
 /// Reads the answer to the upgrade.
-pub(crate) fn agreed<B>(response: &Response<B>, versions: MessageVersions) -> Agreed {
+pub fn agreed<B>(response: &Response<B>, versions: MessageVersions) -> Agreed {
     let headers = response.headers();
     let is_peer = names_protocol(headers);
     if is_peer && response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -79,10 +79,7 @@ fn names_protocol(headers: &HeaderMap) -> bool {
 }
 
 /// The listening side's answer to a request, and whether frames follow.
-pub(crate) fn answer<B>(
-    request: &Request<B>,
-    versions: MessageVersions,
-) -> (Response<Full<Bytes>>, bool) {
+pub fn answer<B>(request: &Request<B>, versions: MessageVersions) -> (Response<Full<Bytes>>, bool) {
     if request.uri().path() != PATH {
         return (refusal(StatusCode::NOT_FOUND, "nothing here but GET /v1/peer\n"), false);
     }

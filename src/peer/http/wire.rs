@@ -16,10 +16,10 @@ use futures_util::future::poll_fn;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::yield_now;
 
-use crate::peer::http::frame::{Frame, FrameError, Parsed, parse};
-use crate::peer::http::line::Line;
-use crate::peer::transport::BreakReason;
-use crate::tls::Stream;
+use crate::http::frame::{Frame, FrameError, Parsed, parse};
+use crate::http::line::Line;
+use crate::transport::BreakReason;
+use starling_tls::Stream;
 
 /// How much is read at once, at least.
 const READ_BYTES: usize = 64 << 10;

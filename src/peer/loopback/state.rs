@@ -11,9 +11,9 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
-use crate::peer::address::PeerAddress;
-use crate::peer::transport::{Condition, Handler, PeerStatistics};
-use crate::types::MessageVersions;
+use crate::address::PeerAddress;
+use crate::transport::{Condition, Handler, PeerStatistics};
+use starling_types::MessageVersions;
 
 /// As for the real transport.
 const STALLED_AFTER: Duration = Duration::from_millis(500);

@@ -7,12 +7,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::peer::loopback::LoopbackNetwork;
-use crate::peer::{
+use crate::loopback::LoopbackNetwork;
+use crate::{
     BreakReason, CallError, Caller, Condition, Handler, Lane, NotSentReason, PeerAddress,
     Transport, Written,
 };
-use crate::types::Release;
+use starling_types::Release;
 
 /// Echoes after a pause; tells what came in.
 struct Echo {

@@ -1,15 +1,15 @@
 //! What nodes answer.
 
-use crate::protocol::causality::{BodyLengths, Dot};
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::cluster::formation::Offer;
-use crate::protocol::cluster::register::Vote;
-use crate::protocol::listing::ListedPage;
-use crate::protocol::merkle::LeafIndex;
-use crate::protocol::operation::{OperationError, WriteAnswer};
-use crate::types::{HlcStamp, KeyPath, PurgeNumber, VnodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use starling_protocol::causality::{BodyLengths, Dot};
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::formation::Offer;
+use starling_protocol::cluster::register::Vote;
+use starling_protocol::listing::ListedPage;
+use starling_protocol::merkle::LeafIndex;
+use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_types::{HlcStamp, KeyPath, PurgeNumber, VnodeId};
 
 use super::{
     Abilities, Candidate, Carried, ExactAnswer, GreetingAnswer, HelloAnswer, Holdings, Minted,
@@ -113,7 +113,7 @@ pub enum Answer {
     /// To [`Request::Changes`](super::Request::Changes). Since version 13.
     Changes(Box<super::ChangesAnswer>),
     /// To [`Request::Census`](super::Request::Census). Since version 13.
-    Census(Vec<(crate::types::Bucket, super::BucketCount)>),
+    Census(Vec<(starling_types::Bucket, super::BucketCount)>),
     /// To [`Request::Exact`](super::Request::Exact). Since version 13.
     Exact(Box<ExactAnswer>),
 }

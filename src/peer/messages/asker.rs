@@ -4,8 +4,8 @@
 //! the peer port may ask everything.
 
 use super::{Request, UpgradeAsk};
-use crate::protocol::cluster::Change;
-use crate::types::NodeId;
+use starling_protocol::cluster::Change;
+use starling_types::NodeId;
 
 /// Who may ask something of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::changes::{ChangeStamp, HeldKey, ListedChanges};
-use crate::types::{Bucket, Key, KeyPath, ReplicationFactor, VnodeId};
+use starling_protocol::changes::{ChangeStamp, HeldKey, ListedChanges};
+use starling_types::{Bucket, Key, KeyPath, ReplicationFactor, VnodeId};
 
 /// A question about changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::peer::Lane;
-use crate::protocol::exact::{
+use crate::Lane;
+use starling_protocol::exact::{
     KeyAction, KeyState, MemberId, Packet, SeatReport, Transaction, TransactionOutcome,
 };
-use crate::types::{Bucket, Key, KeyRange, Order};
+use starling_types::{Bucket, Key, KeyRange, Order};
 
 /// A request about the group that a bucket has in the sender's cluster state.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use serde::de::{Error, Visitor};
 use serde::{Deserializer, Serializer};
 use smallvec::SmallVec;
 
-use crate::protocol::cluster::StateStamp;
-use crate::types::{ClusterId, DataIncarnation, Epoch, RecoveryNumber};
+use starling_protocol::cluster::StateStamp;
+use starling_types::{ClusterId, DataIncarnation, Epoch, RecoveryNumber};
 
 /// A value with an encoding of fixed length.
 pub(super) trait Fixed: Sized {

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::Part;
-use crate::types::{Bucket, KeyRange, Order, VnodeId};
+use starling_types::{Bucket, KeyRange, Order, VnodeId};
 
 /// Asks for a bucket's records in some vnodes.
 ///
 /// A single vnode with [`Part::Heads`] asks for checkpoints in the deleted records with which its range begins, instead of
-/// records ([`crate::protocol::listing::Checkpoint`]). Release 0.2.0 answers that with digests of records, in which no
+/// records ([`starling_protocol::listing::Checkpoint`]). Release 0.2.0 answers that with digests of records, in which no
 /// checkpoint is found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAsk {

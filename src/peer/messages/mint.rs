@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ForwardedWrite, WriteFailure};
-use crate::protocol::causality::Intent;
-use crate::protocol::operation::WriteAnswer;
-use crate::types::Lifespan;
+use starling_protocol::causality::Intent;
+use starling_protocol::operation::WriteAnswer;
+use starling_types::Lifespan;
 
 /// A write that others of the same key, taken by other nodes, must meet.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Why a node does not do what it was asked.
 
-use crate::types::PurgeNumber;
 use serde::{Deserialize, Serialize};
+use starling_types::PurgeNumber;
 
 /// Why a request was refused; nothing was done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Hello, HelloAnswer, PastBoot};
-use crate::peer::PeerAddress;
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::cluster::formation::{Founder, Offer};
-use crate::protocol::cluster::renewal::Renewal;
-use crate::types::{BootNumber, ClusterId, PurgeNumber, VnodeId};
+use crate::PeerAddress;
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::cluster::formation::{Founder, Offer};
+use starling_protocol::cluster::renewal::Renewal;
+use starling_types::{BootNumber, ClusterId, PurgeNumber, VnodeId};
 
 /// A start of a data directory, and how far its store has got. Every message carries the mark of its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

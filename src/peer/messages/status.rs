@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ExactTrouble, Refusal};
-use crate::protocol::tagged::Tagged;
-use crate::types::{Bucket, NodeId, PartitionId, VnodeId};
+use starling_protocol::tagged::Tagged;
+use starling_types::{Bucket, NodeId, PartitionId, VnodeId};
 
 /// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -259,7 +259,7 @@ impl From<Status> for Tagged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ReplicationFactor;
+    use starling_types::ReplicationFactor;
 
     fn vnode(n: u8, partition: u32) -> VnodeId {
         let table = ReplicationFactor::new(n).expect("a factor");

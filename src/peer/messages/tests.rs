@@ -7,8 +7,8 @@ use super::{
     Aside, Envelope, Gossip, Mark, PastBoot, Refusal, Reply, Request, Unsayable, UpgradeAsk,
     Versioned, decode, decode_with, encode, encode_with,
 };
-use crate::protocol::tagged::Tagged;
-use crate::types::{BootNumber, DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
+use starling_protocol::tagged::Tagged;
+use starling_types::{BootNumber, DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
 
 /// Messages that nodes of release 0.1.0 sent one another. On each line the kind of a message, and its
 /// bytes in hexadecimal digits.

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::bearer::AdminToken;
-use crate::types::FeatureLevel;
+use starling_protocol::bearer::AdminToken;
+use starling_types::FeatureLevel;
 
 /// What is asked of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,9 +6,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Answer, Envelope, EnvelopeRef, Gossip, Mark, Packed, Refusal, Reply, Request};
-use crate::protocol::cluster::ClusterState;
-use crate::protocol::cluster::register::{Ask, Vote};
-use crate::types::{DataIncarnation, FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
+use starling_protocol::cluster::ClusterState;
+use starling_protocol::cluster::register::{Ask, Vote};
+use starling_types::{DataIncarnation, FIRST_MESSAGE_VERSION, MessageVersions, TraceParent};
 
 /// The number of the field with the sender's time.
 const TIME: u32 = 1;
@@ -39,7 +39,7 @@ pub struct Aside {
 }
 
 impl Aside {
-    /// Appends the fields as [`Tagged`](crate::protocol::tagged::Tagged) would write them. Every message has some, so
+    /// Appends the fields as [`Tagged`](starling_protocol::tagged::Tagged) would write them. Every message has some, so
     /// this allocates nothing.
     fn write(self, version: u8, bytes: &mut Vec<u8>) {
         let count = bytes.len();

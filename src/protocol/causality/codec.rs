@@ -28,7 +28,7 @@ use super::summary::Summary;
 use super::survivors::{Entry, Survivors};
 use super::version::{Origin, Version, VersionHead};
 use super::wire::{Malformed, Reader, put_varint};
-use crate::types::{ActorId, HlcStamp};
+use starling_types::{ActorId, HlcStamp};
 
 #[cfg(test)]
 mod tests;

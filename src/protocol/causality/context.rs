@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::dot::{Dot, MAX_COUNTER};
-use crate::types::ActorId;
+use starling_types::ActorId;
 
 mod bytes;
 #[cfg(test)]

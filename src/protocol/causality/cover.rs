@@ -96,7 +96,6 @@ impl TokenRoom {
 
     /// A smaller room, for tests: contexts of up to `usual` bytes are named whole. With 0, tokens
     /// name no more than they must.
-    #[cfg(any(test, feature = "sim"))]
     #[must_use]
     pub fn of(usual: usize) -> Self {
         Self { usual, ..Self::default() }

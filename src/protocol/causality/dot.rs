@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::ActorId;
+use starling_types::ActorId;
 
 /// The greatest counter of a dot. What arrives with a greater one is refused, so that counting on
 /// from anything that was accepted cannot overflow.

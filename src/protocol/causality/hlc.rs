@@ -1,7 +1,7 @@
 //! A hybrid logical clock (Kulkarni et al., *Logical Physical Clocks*, 2014, section 3).
 
 use super::modified::is_dated_later;
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 
 /// How far ahead of the local wall clock, in milliseconds, a peer's stamp may be and still move the
 /// local one.

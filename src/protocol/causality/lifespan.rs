@@ -1,30 +1,11 @@
-//! When a value expires, by what its writer said of that.
+//! The expiry that a version passes on to a write with `ttl=keep`.
 
 use super::version::VersionHead;
-use crate::types::{Lifespan, Ttl};
+use starling_types::Expiring;
 
-impl Lifespan {
-    /// From when on a value that is written now counts as deleted, in ms since 1970; 0: never. `replaced` are the
-    /// versions that it replaces.
-    pub fn end_ms(
-        self,
-        now_ms: u64,
-        of_bucket: Option<Ttl>,
-        replaced: impl Iterator<Item = VersionHead>,
-    ) -> u64 {
-        let after = |ttl: Ttl| now_ms.saturating_add(ttl.ms());
-        let default = of_bucket.map_or(0, after);
-        match self {
-            Self::OfBucket => default,
-            Self::Endless => 0,
-            Self::Limited(ttl) => after(ttl),
-            Self::Kept => {
-                let live = replaced.filter(|head| !head.deleted && !head.has_expired(now_ms));
-                // No expiry counts as the latest.
-                let latest = live.map(|head| head.expires_ms).max_by_key(|ms| ms.wrapping_sub(1));
-                latest.unwrap_or(default)
-            }
-        }
+impl Expiring for VersionHead {
+    fn live_until_ms(&self, now_ms: u64) -> Option<u64> {
+        (!self.deleted && !self.has_expired(now_ms)).then_some(self.expires_ms)
     }
 }
 
@@ -33,7 +14,7 @@ mod tests {
     use super::super::tests::{dot, value};
     use super::super::{Content, New, Version};
     use super::*;
-    use crate::types::HlcStamp;
+    use starling_types::{HlcStamp, Lifespan, Ttl};
 
     fn head(content: Content, expires_ms: u64) -> VersionHead {
         let new = New { expires_ms, ..New::from(content) };

@@ -6,7 +6,7 @@
 //! too early: a write that is guarded by it fails, though nothing may have changed.
 
 use super::version::VersionHead;
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 
 /// The date of a key's last change, in seconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,8 +56,8 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::*;
-    use crate::protocol::causality::{Content, Context, Hlc, Liveness, New, Record, Value};
-    use crate::types::ActorId;
+    use crate::causality::{Content, Context, Hlc, Liveness, New, Record, Value};
+    use starling_types::ActorId;
 
     proptest! {
         /// A key is written and read at random times. Whatever a reader was shown, a write that is guarded by it fails

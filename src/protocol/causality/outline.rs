@@ -58,8 +58,8 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::causality::{Context, Resolve, TokenRoom, token_cover_for_version};
-    use crate::types::{ActorId, HlcStamp};
+    use crate::causality::{Context, Resolve, TokenRoom, token_cover_for_version};
+    use starling_types::{ActorId, HlcStamp};
 
     fn written(record: &mut Record, actor: u64, body: &str) -> Dot {
         let value = Value { body: body.to_owned().into(), ..Value::default() };

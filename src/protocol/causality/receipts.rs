@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dot::Dot;
 use super::wire::{Malformed, Reader, put_varint};
-use crate::types::{ActorId, HlcStamp};
+use starling_types::{ActorId, HlcStamp};
 
 /// How many a record keeps.
 pub const MOST: usize = 128;

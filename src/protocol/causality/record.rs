@@ -5,7 +5,7 @@ use super::dot::{Dot, MAX_COUNTER};
 use super::receipts::Receipt;
 use super::survivors::Survivors;
 use super::version::{New, Version};
-use crate::types::{ActorId, HlcStamp};
+use starling_types::{ActorId, HlcStamp};
 
 /// What a replica stores for a key: all that was seen of it, and the versions that survive.
 pub type Record = Survivors<Version>;

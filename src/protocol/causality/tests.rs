@@ -10,7 +10,7 @@ use bytes::Bytes;
 use proptest::prelude::Strategy;
 
 use super::{Content, Context, Dot, Record, Value};
-use crate::types::{ActorId, HlcStamp};
+use starling_types::{ActorId, HlcStamp};
 
 pub(super) fn actor(raw: u64) -> ActorId {
     ActorId::new(raw)

@@ -12,7 +12,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::context::Context;
 use super::wire::Malformed;
-use crate::types::{ClusterId, KeyPath};
+use starling_types::{ClusterId, KeyPath};
 
 #[cfg(test)]
 mod tests;
@@ -73,7 +73,7 @@ impl TokenKey {
     }
 
     /// The key for another kind of token: neither is ever taken for the other.
-    pub(in crate::protocol) fn for_purpose(&self, purpose: &str) -> Self {
+    pub(crate) fn for_purpose(&self, purpose: &str) -> Self {
         Self(self.0.iter().map(|key| blake3::derive_key(purpose, key)).collect())
     }
 
@@ -89,17 +89,13 @@ impl TokenKey {
     }
 
     /// Appends the tag that binds a payload to what it belongs to.
-    pub(in crate::protocol) fn sign(&self, owner: &[u8], payload: &mut Vec<u8>) {
+    pub(crate) fn sign(&self, owner: &[u8], payload: &mut Vec<u8>) {
         let tag = tag(&self.0[0], owner, payload);
         payload.extend_from_slice(&tag);
     }
 
     /// The payload of what [`TokenKey::sign`] has signed for this owner; `None` for anything else.
-    pub(in crate::protocol) fn check<'p>(
-        &self,
-        owner: &[u8],
-        signed: &'p [u8],
-    ) -> Option<&'p [u8]> {
+    pub(crate) fn check<'p>(&self, owner: &[u8], signed: &'p [u8]) -> Option<&'p [u8]> {
         let (payload, tag) = signed.split_last_chunk()?;
         let is_of =
             |key: &[u8; blake3::KEY_LEN]| constant_time_eq_16(&self::tag(key, owner, payload), tag);

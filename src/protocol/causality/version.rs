@@ -4,7 +4,7 @@ use super::content::{Content, Value};
 use super::dot::Dot;
 use super::receipts::Intent;
 use super::survivors::Entry;
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// What its writer knew of the key. Below feature level 1 every write counts as plain.

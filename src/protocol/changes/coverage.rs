@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use smallvec::SmallVec;
 
 use super::{DiskId, ListedChanges, Stamps};
-use crate::types::VnodeId;
+use starling_types::VnodeId;
 
 /// The replicas of a partition or of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,8 +17,8 @@ pub use position::{
 };
 pub use round::{FeedRound, KeyRead, KeyReplica, RoundKey, RoundPage};
 
-use crate::protocol::causality::{Entry, Survivors};
-use crate::types::{Key, VnodeId};
+use crate::causality::{Entry, Survivors};
+use starling_types::{Key, VnodeId};
 
 /// An entry of a node's list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

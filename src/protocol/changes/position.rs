@@ -10,8 +10,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::protocol::cluster::ClusterState;
-use crate::types::{Bucket, DataIncarnation};
+use crate::cluster::ClusterState;
+use starling_types::{Bucket, DataIncarnation};
 
 const VERSION: u8 = 1;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Coverage, DiskId, FeedEntry, HeldKey, Holders, KeyState, ListedChanges, Stamps};
-use crate::types::Key;
+use starling_types::Key;
 
 /// What one replica has said of a listed key.
 #[derive(Clone, Debug, Default)]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::causality::Resolve;
-use crate::types::{Level, ReplicationFactor};
+use crate::causality::Resolve;
+use starling_types::{Level, ReplicationFactor};
 
 /// A bucket's properties; for an absent one the node's default holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,8 +23,8 @@ use super::state::{
     ClusterNode, ClusterState, Role, Transition, TransitionId, TransitionPhase, find,
 };
 use super::tokens::TokenError;
-use crate::protocol::ring::{Member, Table};
-use crate::types::{
+use crate::ring::{Member, Table};
+use starling_types::{
     Bucket, DataIncarnation, LayoutVersion, NodeId, PartitionId, ReplicationFactor, Weight, Zone,
 };
 

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::feeds::FEEDS;
 use super::tokens::{TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
-use crate::protocol::changes::FeedId;
-use crate::protocol::exact::ExactGroup;
-use crate::protocol::tagged::Tagged;
-use crate::types::{ACCESS_SINCE, Bucket, FeatureLevel, Separator, Ttl};
+use crate::changes::FeedId;
+use crate::exact::ExactGroup;
+use crate::tagged::Tagged;
+use starling_types::{ACCESS_SINCE, Bucket, FeatureLevel, Separator, Ttl};
 
 /// The number of the field with the feature level.
 const LEVEL: u32 = 1;
@@ -214,9 +214,9 @@ pub fn raised(state: &ClusterState, level: FeatureLevel) -> Result<ClusterState,
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::protocol::cluster::BucketProperties;
-    use crate::protocol::cluster::formation::{Formation, Founder, FoundingTerms, Next};
-    use crate::types::{DataIncarnation, NodeId, PartitionCount, Weight, Zone};
+    use crate::cluster::BucketProperties;
+    use crate::cluster::formation::{Formation, Founder, FoundingTerms, Next};
+    use starling_types::{DataIncarnation, NodeId, PartitionCount, Weight, Zone};
 
     pub fn formed() -> ClusterState {
         let id = NodeId::new("a").expect("valid");

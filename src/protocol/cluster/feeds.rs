@@ -1,8 +1,8 @@
 //! The buckets whose changes are listed.
 
 use super::{ChangeError, ClusterState, Features};
-use crate::protocol::changes::FeedId;
-use crate::types::Bucket;
+use crate::changes::FeedId;
+use starling_types::Bucket;
 
 /// The number of the field with them.
 pub(super) const FEEDS: u32 = 40;

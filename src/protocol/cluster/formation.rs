@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::renewal::{Folders, inherit};
 use super::{ClusterNode, ClusterState, Features, Role};
-use crate::protocol::ring::{Member, Table};
-use crate::types::{
+use crate::ring::{Member, Table};
+use starling_types::{
     ClusterId, DataIncarnation, Epoch, LayoutVersion, NodeId, PartitionCount, RecoveryNumber,
     ReplicationFactor, Weight, Zone,
 };

@@ -5,9 +5,9 @@
 //! If it were enough to ask first and change then, what is written in between would be looked for in the wrong place.
 
 use super::{ChangeError, ClusterState};
-use crate::protocol::exact::ExactGroup;
-use crate::protocol::ring;
-use crate::types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
+use crate::exact::ExactGroup;
+use crate::ring;
+use starling_types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
 
 /// How the keys of a bucket lie on the ring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,9 +108,9 @@ pub fn regrouped(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::cluster::features::tests::{formed, written};
-    use crate::protocol::cluster::raised;
-    use crate::types::{FeatureLevel, Key};
+    use crate::cluster::features::tests::{formed, written};
+    use crate::cluster::raised;
+    use starling_types::{FeatureLevel, Key};
 
     #[test]
     fn groups_change_only_in_a_bucket_that_is_closed() {

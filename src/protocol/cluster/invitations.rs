@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{ChangeError, Features};
-use crate::types::{InvitationId, NodeId};
+use starling_types::{InvitationId, NodeId};
 
 /// The number of the field with them.
 const INVITATIONS: u32 = 7;

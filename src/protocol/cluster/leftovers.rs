@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::moves::Moves;
 use super::state::{ClusterNode, ClusterState, Former, Transition, find};
-use crate::protocol::ring::Table;
-use crate::types::{Bucket, DataIncarnation, NodeId, PartitionId, ReplicationFactor};
+use crate::ring::Table;
+use starling_types::{Bucket, DataIncarnation, NodeId, PartitionId, ReplicationFactor};
 
 impl ClusterState {
     /// What nodes hold now and will not hold after a transition.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::change::{Change, ChangeError};
 use super::state::{ClusterState, Role};
-use crate::protocol::ring::Table;
-use crate::types::{NodeId, PartitionId, VnodeId};
+use crate::ring::Table;
+use starling_types::{NodeId, PartitionId, VnodeId};
 
 impl Change {
     /// All nodes whose process will never run again, those lost in a forced recovery included.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::state::{ClusterNode, ClusterState, Transition};
-use crate::protocol::ring::Table;
-use crate::types::{Bucket, ReplicationFactor};
+use crate::ring::Table;
+use starling_types::{Bucket, ReplicationFactor};
 
 /// What moves from one set of tables to the next.
 #[derive(Clone, Copy, Debug)]

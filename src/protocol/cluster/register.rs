@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::state::{ClusterState, StateStamp};
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// Orders the attempts of all proposers: by round, then by name. Each attempt has its own ballot,
 /// so only one state can be accepted under a ballot.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::formation::{Founder, FoundingTerms};
 use super::{ClusterNode, ClusterState, Former};
-use crate::types::{Bucket, NodeId, PartitionId, ReplicationFactor, VnodeId, Weight};
+use starling_types::{Bucket, NodeId, PartitionId, ReplicationFactor, VnodeId, Weight};
 
 /// What an operator asks for with `--new-cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

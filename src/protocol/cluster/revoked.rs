@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ChangeError, Features};
-use crate::types::Serial;
+use starling_types::Serial;
 
 /// The number of the field with them.
 const REVOKED: u32 = 6;

@@ -8,8 +8,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::bucket::BucketProperties;
 use super::features::Features;
 use super::groups::token_of;
-use crate::protocol::ring::{Member, Table};
-use crate::types::{
+use crate::ring::{Member, Table};
+use starling_types::{
     Bucket, ClusterId, DataIncarnation, Epoch, KeyPath, LayoutVersion, NodeId, PartitionCount,
     PartitionId, RecoveryNumber, ReplicationFactor, VnodeId, Weight, Zone,
 };

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::features::Features;
 use super::{ChangeError, ClusterState};
-use crate::protocol::bearer::{AdminToken, BearerToken, TokenHash};
-use crate::types::{
+use crate::bearer::{AdminToken, BearerToken, TokenHash};
+use starling_types::{
     ACCESS_SINCE, Bucket, BucketPattern, CallerName, FeatureLevel, NodeId, RENEWAL_SINCE, Right,
     Rights, TokenId,
 };
@@ -406,9 +406,9 @@ pub fn with_admins(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::bearer::SECRET_BYTES;
-    use crate::protocol::cluster::features::tests::{formed, written};
-    use crate::protocol::cluster::{edited, raised};
+    use crate::bearer::SECRET_BYTES;
+    use crate::cluster::features::tests::{formed, written};
+    use crate::cluster::{edited, raised};
 
     fn token(id: u64) -> BearerToken {
         BearerToken::new(TokenId::new(id), [7; SECRET_BYTES])

@@ -12,8 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::state::find;
 use super::{ClusterNode, ClusterState};
-use crate::protocol::ring::Table;
-use crate::types::ReplicationFactor;
+use crate::ring::Table;
+use starling_types::ReplicationFactor;
 
 /// Says that tagged fields follow the others.
 const HAS_MORE: u8 = 0x80;

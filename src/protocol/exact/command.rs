@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::rows::Dated;
-use crate::protocol::causality::{Context, Dot, Intent, Value};
-use crate::protocol::operation::{Condition, EtagSet, Seen};
-use crate::types::{ActorId, GroupId, HlcStamp, Key, Lifespan, Ttl};
+use crate::causality::{Context, Dot, Intent, Value};
+use crate::operation::{Condition, EtagSet, Seen};
+use starling_types::{ActorId, GroupId, HlcStamp, Key, Lifespan, Ttl};
 
 /// The most bytes of values that the reads of one transaction may return. Its receipt keeps them.
 pub const MOST_READ_BYTES: u64 = 8 << 20;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::types::{DataIncarnation, GroupId};
+use starling_types::{DataIncarnation, GroupId};
 
 /// Names a node's data directory in member ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

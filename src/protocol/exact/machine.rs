@@ -13,8 +13,8 @@ use super::command::{
     Transaction, TransactionEnd, TransactionOutcome, Work,
 };
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
-use crate::protocol::causality::{Hlc, Value};
-use crate::types::{GroupId, HlcStamp, Key, Lifespan, Ttl};
+use crate::causality::{Hlc, Value, VersionHead};
+use starling_types::{GroupId, HlcStamp, Key, Lifespan, Ttl};
 
 /// A session in use is dated again after this time, in ms.
 const REDATE_MS: u64 = 3_600_000;
@@ -320,7 +320,7 @@ impl Draft<'_> {
         self.revision += 1;
         let expires_ms = match lifespan {
             Lifespan::Kept if before.is_live() => before.expires_ms,
-            lifespan => lifespan.end_ms(self.time_ms, self.ttl, std::iter::empty()),
+            lifespan => lifespan.end_ms(self.time_ms, self.ttl, std::iter::empty::<VersionHead>()),
         };
         let head = KeyHead {
             revision: self.revision,

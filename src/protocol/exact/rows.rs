@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::command::{KeyHead, TransactionOutcome};
 use super::group::{ExactGroup, GroupMembers};
 use super::log::LogPosition;
-use crate::protocol::causality::Value;
-use crate::types::Key;
+use crate::causality::Value;
+use starling_types::Key;
 
 /// Each generation begins its revisions at a multiple of 2 to this power. So they keep growing even if the last
 /// writes were lost.

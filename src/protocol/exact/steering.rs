@@ -115,7 +115,7 @@ impl WantedMembers {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::types::DataIncarnation;
+    use starling_types::DataIncarnation;
 
     pub fn disk(node: u128) -> DiskTag {
         DataIncarnation::new(node).into()

@@ -168,7 +168,7 @@ mod tests {
     use super::super::steering::WantedVoter;
     use super::super::steering::tests::{disk, id, voting};
     use super::*;
-    use crate::types::GroupId;
+    use starling_types::GroupId;
 
     /// A group whose voters all run, each with a log as long as its number.
     fn survey(voters: &[u128]) -> GroupSurvey {

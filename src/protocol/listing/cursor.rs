@@ -8,8 +8,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::causality::TokenKey;
-use crate::types::{Bucket, KeyRange, Order, PartitionId, Separator};
+use crate::causality::TokenKey;
+use starling_types::{Bucket, KeyRange, Order, PartitionId, Separator};
 
 /// For how long a cursor can be used, in milliseconds.
 const LIFETIME_MS: u64 = 24 * 60 * 60 * 1_000;

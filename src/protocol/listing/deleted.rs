@@ -14,8 +14,8 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::merge::{FoundRecord, ListedPage, ListedRecord};
-use crate::protocol::causality::BodyLengths;
-use crate::types::Key;
+use crate::causality::BodyLengths;
+use starling_types::Key;
 
 /// In which steps a list reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Default for ListSteps {
 pub struct Checkpoint {
     /// The last of them, in the order of the list.
     pub key: Key,
-    /// The sum of their hashes ([`crate::protocol::merkle::entry_hash`]).
+    /// The sum of their hashes ([`crate::merkle::entry_hash`]).
     pub sum: u64,
 }
 

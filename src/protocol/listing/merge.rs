@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::protocol::causality::BodyLengths;
-use crate::types::{Key, Order};
+use crate::causality::BodyLengths;
+use starling_types::{Key, Order};
 
 /// Some of a replica's records, in the order that was asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +88,7 @@ mod tests {
     use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::types::KeyRange;
+    use starling_types::KeyRange;
 
     /// The records of a replica: a digest by key. Each record's bytes are its digest.
     type Replica = BTreeMap<u8, u64>;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::KeyPath;
+use starling_types::KeyPath;
 
 /// Which records two replicas have to exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub fn compare(mine: &[(KeyPath, u64)], theirs: &[(KeyPath, u64)]) -> Comparison
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Bucket, Key};
+    use starling_types::{Bucket, Key};
 
     fn path(name: &str) -> KeyPath {
         let key = Key::new(name.as_bytes().to_vec()).expect("valid");

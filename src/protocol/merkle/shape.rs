@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{PartitionCount, Token};
+use starling_types::{PartitionCount, Token};
 
 /// The leaves of all partitions together, unless each tree would have too few
 /// ([`LEAST_LEAF_BITS`]).

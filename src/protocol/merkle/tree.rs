@@ -114,7 +114,7 @@ mod tests {
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
     use super::*;
-    use crate::types::PartitionCount;
+    use starling_types::PartitionCount;
 
     fn shape() -> Shape {
         Shape::of(PartitionCount::new(65_536).expect("a power of two"))

@@ -15,6 +15,7 @@
 use smallvec::SmallVec;
 
 use super::{Group, Places, ReplicaIndex, majority};
+use crate::causality::Summary;
 
 /// The state of a key on a replica, as reads merge it: a record, or its heads.
 pub trait Mergeable {
@@ -30,6 +31,21 @@ pub trait Mergeable {
     /// Whether it has all that a replica sends when asked for [`Want::Full`]. A page of digests has not.
     fn is_full(&self) -> bool {
         true
+    }
+}
+
+impl Mergeable for Summary {
+    fn merge_in(&mut self, other: &Self) {
+        let _ = self.merge(other);
+    }
+
+    /// Heads are merged, and never compared.
+    fn digest(&self) -> u64 {
+        0
+    }
+
+    fn is_pushed(&self) -> bool {
+        false
     }
 }
 

@@ -19,6 +19,10 @@ mod put;
 pub use get::{Finished, Get, GetCommand, GetPlan, Mergeable, RepairMode, ReplicaAnswer, Want};
 pub use put::{Put, PutProgress};
 
+/// The name of [`ReplicaAnswer`] in release 0.1.0.
+#[doc(hidden)]
+pub use self::ReplicaAnswer as Answer;
+
 /// A replica's place in its replica set: 0 is the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaIndex(pub u8);

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::Member;
-use crate::types::Zone;
+use starling_types::Zone;
 
 /// A node by its place among the nodes that may hold something, sorted by id.
 pub(super) type NodeIndex = u16;

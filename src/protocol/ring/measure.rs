@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Member;
 use super::ideal::Ideal;
 use super::table::{Table, holders};
-use crate::types::{NodeId, PartitionId, Zone};
+use starling_types::{NodeId, PartitionId, Zone};
 
 impl Table {
     /// How many replicas must be made to get from one table to another: the pairs of partition and

@@ -39,7 +39,7 @@
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::types::{Bucket, KeyPath, NodeId, Token, Weight, Zone};
+use starling_types::{Bucket, KeyPath, NodeId, Token, Weight, Zone};
 
 mod fill;
 mod ideal;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::ideal::{Ideal, NodeIndex};
 use super::plan::{Previous, row_of};
 use super::{Member, fill, primaries, rebalance};
-use crate::types::{NodeId, PartitionCount, PartitionId, ReplicationFactor};
+use starling_types::{NodeId, PartitionCount, PartitionId, ReplicationFactor};
 
 /// The most nodes of a table, because an index has two bytes.
 const MAX_NODES: usize = NodeIndex::MAX as usize;

@@ -13,7 +13,9 @@ use self::fewest::fewest_moves;
 use super::ideal::Ideal;
 use super::table::holders;
 use super::{Member, Table, token_of};
-use crate::types::{Bucket, Key, KeyPath, NodeId, PartitionCount, ReplicationFactor, Weight, Zone};
+use starling_types::{
+    Bucket, Key, KeyPath, NodeId, PartitionCount, ReplicationFactor, Weight, Zone,
+};
 
 pub(super) fn member(id: usize, zone: usize, weight: f64) -> Member {
     Member {

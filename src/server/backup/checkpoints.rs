@@ -16,13 +16,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::{groups, hashes};
-use crate::api::checkpoints::{
+use starling_api::checkpoints::{
     CheckpointView, HoldView, Manifest, PIECE_BYTES, SavedFile, SavedGroup, SavedTable,
 };
-use crate::http::{CheckpointError, Checkpoints};
-use crate::node::Node;
-use crate::storage::{BoxFuture, RocksStore};
-use crate::types::BackupId;
+use starling_http::{CheckpointError, Checkpoints};
+use starling_node::Node;
+use starling_rocks::RocksStore;
+use starling_storage::BoxFuture;
+use starling_types::BackupId;
 
 /// A checkpoint is deleted when nobody has asked for it for this long.
 const LONGEST_UNUSED: Duration = Duration::from_secs(15 * 60);
@@ -39,7 +40,9 @@ struct KeptCheckpoint {
 }
 
 /// See the module's head.
-pub(in crate::server) struct NodeCheckpoints {
+pub(crate) struct NodeCheckpoints {
+    /// For tasks that outlive a request.
+    this: Weak<Self>,
     node: Arc<Node>,
     store: Arc<RocksStore>,
     folder: PathBuf,
@@ -53,13 +56,14 @@ pub(in crate::server) struct NodeCheckpoints {
 
 impl NodeCheckpoints {
     /// Deletes the checkpoints of earlier starts. The store must be open: its lock keeps other processes out.
-    pub(in crate::server) async fn open(
+    pub(crate) async fn open(
         node: &Arc<Node>,
         store: &Arc<RocksStore>,
         data_dir: &Path,
         background: &Handle,
     ) -> Arc<Self> {
-        let checkpoints = Arc::new(Self {
+        let checkpoints = Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             node: Arc::clone(node),
             store: Arc::clone(store),
             folder: data_dir.join("checkpoints"),
@@ -171,7 +175,7 @@ impl NodeCheckpoints {
     }
 }
 
-impl Checkpoints for Arc<NodeCheckpoints> {
+impl Checkpoints for NodeCheckpoints {
     fn begin_hold(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>> {
         Box::pin(async move { Ok(self.node.begin_hold(id).await?) })
     }
@@ -186,7 +190,8 @@ impl Checkpoints for Arc<NodeCheckpoints> {
 
     fn make(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>> {
         // In a task, so that a client that disconnects leaves no folder that nobody deletes.
-        let making = tokio::spawn(Arc::clone(self).make_new(id));
+        let this = self.this.upgrade().expect("the caller holds the `Arc`");
+        let making = tokio::spawn(this.make_new(id));
         Box::pin(async { making.await.map_err(of_disk)? })
     }
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use anyhow::Context as _;
 use futures_util::FutureExt;
 
-use crate::api::checkpoints::{SavedGroup, SavedMember};
-use crate::node::{ExactMembership, StoredBucket};
-use crate::protocol::causality::{Content, New, Version};
-use crate::protocol::exact::MemberId;
-use crate::storage::CheckpointReader;
-use crate::types::{GroupId, Key};
+use starling_api::checkpoints::{SavedGroup, SavedMember};
+use starling_node::{ExactMembership, StoredBucket};
+use starling_protocol::causality::{Content, New, Version};
+use starling_protocol::exact::MemberId;
+use starling_rocks::CheckpointReader;
+use starling_types::{GroupId, Key};
 
 /// Describes the copies that a node's members have in its checkpoint.
 pub(super) fn describe(

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use merkle_hash::{Algorithm, MerkleTree, bytes_to_hex};
 
-use crate::api::checkpoints::{Manifest, SavedFile};
+use starling_api::checkpoints::{Manifest, SavedFile};
 
 /// The hash of a file on the disk. Blocks.
 ///

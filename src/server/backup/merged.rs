@@ -8,12 +8,13 @@ use anyhow::Context as _;
 use bytes::Bytes;
 
 use super::groups;
-use crate::node::Hint;
-pub use crate::protocol::causality::Version;
-use crate::protocol::causality::{Liveness, Record, Resolve, Shown};
-use crate::storage::schema::{parse_hint_key, parse_record_key};
-use crate::storage::{CheckpointReader, KeyRange, ScanLimit, Space};
-use crate::types::{Bucket, GroupId, Key, NodeId, PartitionId};
+use starling_node::Hint;
+pub use starling_protocol::causality::Version;
+use starling_protocol::causality::{Liveness, Record, Resolve, Shown};
+use starling_rocks::CheckpointReader;
+use starling_storage::schema::{parse_hint_key, parse_record_key};
+use starling_storage::{KeyRange, ScanLimit, Space};
+use starling_types::{Bucket, GroupId, Key, NodeId, PartitionId};
 
 const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 1 << 20 };
 

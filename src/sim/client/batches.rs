@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::{Client, ClientAnswer, NoAnswer, Sending};
-use crate::node::Clock;
-use crate::node::operation::{Get, GetAnswer, Service, Write};
-use crate::protocol::causality::{Content, Value};
-use crate::protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
-use crate::sim::history::{Claim, ClientOutcome, Request};
-use crate::sim::scenario::{FREE_KEYS, Step};
-use crate::types::Lifespan;
+use crate::history::{Claim, ClientOutcome, Request};
+use crate::scenario::{FREE_KEYS, Step};
+use starling_node::Clock;
+use starling_node::operation::{Get, GetAnswer, Service, Write};
+use starling_protocol::causality::{Content, Value};
+use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
+use starling_types::Lifespan;
 
 /// How many keys a batch has.
 const KEYS: usize = 9;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Client, ClientAnswer, shown_versions};
-use crate::node::operation::{List, ListAnswer, Selection, Service};
-use crate::protocol::causality::Dot;
-use crate::sim::history::{ClientOutcome, Request};
-use crate::sim::scenario::Step;
-use crate::types::{Level, Order};
+use crate::history::{ClientOutcome, Request};
+use crate::scenario::Step;
+use starling_node::operation::{List, ListAnswer, Selection, Service};
+use starling_protocol::causality::Dot;
+use starling_types::{Level, Order};
 
 /// How many keys a page has at most, so that a list has several.
 const PAGE: usize = 7;

@@ -13,12 +13,12 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::Stage;
-use crate::node::operation::{
+use starling_node::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Get, GetAnswer, List,
     Mutation, Seen, Selection, Service, Terms, Write,
 };
-use crate::protocol::causality::{Content, Intent, Shown, Value};
-use crate::types::{Bucket, Key, KeyPath, Level, Lifespan, Order, RequestId};
+use starling_protocol::causality::{Content, Intent, Shown, Value};
+use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Order, RequestId};
 
 /// The keys that all clients use. The values of the last one expire.
 const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];

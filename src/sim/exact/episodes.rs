@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::ExactClients;
 use super::{FAILOVER, SETTLES_WITHIN, SETTLING, Stage};
-use crate::node::Node;
-use crate::node::operation::{BucketPatch, ChangeRequest, JoinRequest, RecoverRequest, Service};
-use crate::protocol::exact::{LogEntry, LogPayload};
-use crate::sim::disk::{DiskFaults, Ending};
-use crate::sim::evidence::Violation;
-use crate::sim::scenario::Weather;
-use crate::sim::world::{address, node_id};
-use crate::storage::{KeyRange, ScanLimit, Space, Store, frame};
-use crate::types::Order;
+use crate::disk::{DiskFaults, Ending};
+use crate::evidence::Violation;
+use crate::scenario::Weather;
+use crate::world::{address, node_id};
+use starling_node::Node;
+use starling_node::operation::{BucketPatch, ChangeRequest, JoinRequest, RecoverRequest, Service};
+use starling_protocol::exact::{LogEntry, LogPayload};
+use starling_storage::{KeyRange, ScanLimit, Space, Store, frame};
+use starling_types::Order;
 
 /// What an episode ends with.
 type Played = Result<(), Violation>;

@@ -19,8 +19,8 @@ use super::evidence::Violation;
 use super::properties::p15_latest_states as p15;
 use super::scenario::Following;
 use super::world::World;
-use crate::node::operation::{BucketPatch, Service};
-use crate::types::Bucket;
+use starling_node::operation::{BucketPatch, Service};
+use starling_types::Bucket;
 
 /// How long readers may take to catch up in the end. Allows for expiries that were listed by a clock that was ahead.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(600);

@@ -10,14 +10,14 @@ use tokio::time::timeout;
 
 use super::reader::{Manner, patience, quorum_terms, through};
 use super::stage::{ALL, KEYS, PROMPTLY, Played, Stage, Written, pause};
-use crate::node::operation::{ChangeRequest, Get, JoinRequest, Service};
-use crate::protocol::cluster::ClusterState;
-use crate::sim::disk::DiskFaults;
-use crate::sim::evidence::Violation;
-use crate::sim::properties::p15_latest_states as p15;
-use crate::sim::world::{World, node_id};
-use crate::storage::Space;
-use crate::types::Level;
+use crate::disk::DiskFaults;
+use crate::evidence::Violation;
+use crate::properties::p15_latest_states as p15;
+use crate::world::{World, node_id};
+use starling_node::operation::{ChangeRequest, Get, JoinRequest, Service};
+use starling_protocol::cluster::ClusterState;
+use starling_storage::Space;
+use starling_types::Level;
 
 type Plot = for<'a> fn(&'a Stage) -> LocalBoxFuture<'a, Played>;
 

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::operation::{
+use crate::operators::in_process;
+use crate::world::World;
+use starling_node::operation::{
     Follow, KeyChange, List, ListedKey, Patience, Selection, Service, Since, Terms,
 };
-use crate::node::{Node, PlantedBug};
-use crate::protocol::causality::{Context, Dot, Shown, Version};
-use crate::sim::operators::in_process;
-use crate::sim::world::World;
-use crate::types::{Bucket, Key, KeyPath, Level, Order, RequestId};
+use starling_node::{Node, PlantedBug};
+use starling_protocol::causality::{Context, Dot, Shown, Version};
+use starling_types::{Bucket, Key, KeyPath, Level, Order, RequestId};
 
 /// The versions that are shown of a key, each with whether it is a value. Empty for a key without a value.
 pub type ShownDots = Vec<(Dot, bool)>;

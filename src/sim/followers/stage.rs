@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep};
 
 use super::reader::{BucketCopy, Manner, dots_of, quorum_terms, through};
 use super::{catch_up, switch_on};
-use crate::node::operation::{Mutation, Seen, Service, Terms, Write};
-use crate::node::{Clock, Node};
-use crate::protocol::causality::{Content, Liveness, New, Record, Resolve, Value};
-use crate::sim::disk::{DiskFaults, Ending};
-use crate::sim::phases::last_state;
-use crate::sim::properties::p15_latest_states as p15;
-use crate::sim::world::World;
-use crate::types::{Bucket, Level, Lifespan};
+use crate::disk::{DiskFaults, Ending};
+use crate::phases::last_state;
+use crate::properties::p15_latest_states as p15;
+use crate::world::World;
+use starling_node::operation::{Mutation, Seen, Service, Terms, Write};
+use starling_node::{Clock, Node};
+use starling_protocol::causality::{Content, Liveness, New, Record, Resolve, Value};
+use starling_types::{Bucket, Level, Lifespan};
 
 /// What has gone wrong in a plot.
 pub type Played = Result<(), String>;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::CONVERGES;
-use crate::node::{Clock, Node};
-use crate::protocol::causality::Record;
-use crate::sim::evidence::{KeyEvidence, Violation};
-use crate::sim::world::{World, node_id, node_number};
-use crate::storage::schema::{parse_hint_key, parse_noted_key, parse_record_key, record_key};
-use crate::storage::{Cached, Space, Store};
-use crate::types::{KeyPath, NodeId, VnodeId};
+use crate::evidence::{KeyEvidence, Violation};
+use crate::world::{World, node_id, node_number};
+use starling_node::{Clock, Node};
+use starling_protocol::causality::Record;
+use starling_storage::schema::{parse_hint_key, parse_noted_key, parse_record_key, record_key};
+use starling_storage::{Cached, Space, Store};
+use starling_types::{KeyPath, NodeId, VnodeId};
 
 /// Why the replicas have not converged; an empty text if they have.
 pub(super) async fn what_is_open(world: &World) -> String {
@@ -123,7 +123,7 @@ pub(super) fn equal(world: &World, violations: &mut Vec<Violation>) {
 }
 
 /// What the replicas of each key hold.
-pub(in crate::sim) fn last_state(world: &World) -> Vec<KeyEvidence> {
+pub(crate) fn last_state(world: &World) -> Vec<KeyEvidence> {
     let mut versions = world.observer.versions();
     let mut purged = world.observer.purged();
     let nodes: Vec<(usize, Arc<Node>)> = serving(world).collect();

@@ -1,10 +1,10 @@
 //! A key that one client writes and others read, all at quorum, is an atomic register (Attiya,
 //! Bar-Noy, Dolev, *Sharing Memory Robustly in Message-Passing Systems*, 1995): P2 and P3 together.
 
-use crate::sim::evidence::{KeyEvidence, Promises, Violation};
-use crate::sim::history::{Attempt, ClientOutcome, Moment, Request, ValueId};
-use crate::sim::linearizability::{Call, Register, RegisterCall, is_linearizable};
-use crate::sim::scenario::KeyKind;
+use crate::evidence::{KeyEvidence, Promises, Violation};
+use crate::history::{Attempt, ClientOutcome, Moment, Request, ValueId};
+use crate::linearizability::{Call, Register, RegisterCall, is_linearizable};
+use crate::scenario::KeyKind;
 
 pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<Violation>) {
     let is_register = matches!(key.plan.kind, KeyKind::Register { .. });

@@ -1,7 +1,7 @@
 //! P1: after the end of all faults each acknowledged value is in the record on every replica, or
 //! was covered by the context of a later write. P5 checks that the later write had seen it.
 
-use crate::sim::evidence::{KeyEvidence, Promises, Violation};
+use crate::evidence::{KeyEvidence, Promises, Violation};
 
 pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<Violation>) {
     for write in key.acknowledged().filter(|write| promises.keep(write.reach)) {

@@ -1,8 +1,8 @@
 //! P2: with R+W > n a completed write, or one that covers it, is in every read that starts later;
 //! also in the read that a write without a context does at its own level.
 
-use crate::sim::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
-use crate::sim::history::{Claim, ClientOutcome};
+use crate::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
+use crate::history::{Claim, ClientOutcome};
 
 const NAME: &str = "P2 quorum visibility";
 

@@ -1,6 +1,6 @@
 //! P3: with blocking repair a later quorum read never shows less.
 
-use crate::sim::evidence::{Answered, KeyEvidence, Promises, Violation};
+use crate::evidence::{Answered, KeyEvidence, Promises, Violation};
 
 pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<Violation>) {
     if !promises.are_visible() {

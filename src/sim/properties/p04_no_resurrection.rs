@@ -2,8 +2,8 @@
 //! read, at any level. What was purged never reaches a disk again. No read shows a value that has expired
 //! by the clock of the node that was asked.
 
-use crate::sim::evidence::{Evidence, KeyEvidence, Promises, Violation};
-use crate::sim::observer::Observer;
+use crate::evidence::{Evidence, KeyEvidence, Promises, Violation};
+use crate::observer::Observer;
 
 const NAME: &str = "P4 no resurrection";
 

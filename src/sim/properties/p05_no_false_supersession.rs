@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::protocol::causality::{Context, Dot};
-use crate::sim::evidence::{KeyEvidence, Promises, Violation};
-use crate::sim::scenario::KeyKind;
+use crate::evidence::{KeyEvidence, Promises, Violation};
+use crate::scenario::KeyKind;
+use starling_protocol::causality::{Context, Dot};
 
 const NAME: &str = "P5 no false supersession";
 

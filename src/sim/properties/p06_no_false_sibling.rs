@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::sim::evidence::{KeyEvidence, Promises, Violation};
-use crate::sim::history::value_id;
-use crate::sim::history::{Attempt, ClientOutcome, Request};
-use crate::sim::scenario::KeyKind;
+use crate::evidence::{KeyEvidence, Promises, Violation};
+use crate::history::value_id;
+use crate::history::{Attempt, ClientOutcome, Request};
+use crate::scenario::KeyKind;
 
 const NAME: &str = "P6 no false sibling";
 

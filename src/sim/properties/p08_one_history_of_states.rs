@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::cluster::ClusterState;
-use crate::sim::evidence::Violation;
-use crate::sim::observer::Observer;
-use crate::storage::frame;
+use crate::evidence::Violation;
+use crate::observer::Observer;
+use starling_protocol::cluster::ClusterState;
+use starling_storage::frame;
 
 pub(super) fn check(observer: &Observer, violations: &mut Vec<Violation>) {
     let mut known = BTreeMap::new();

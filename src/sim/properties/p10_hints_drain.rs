@@ -1,8 +1,8 @@
 //! P10: a write that a replica did not take is kept for it. That hints drain is checked in
 //! `phases.rs`, after the end of all faults.
 
-use crate::sim::evidence::Violation;
-use crate::sim::observer::Observer;
+use crate::evidence::Violation;
+use crate::observer::Observer;
 
 pub(super) const NAME: &str = "P10 hints drain";
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::sim::evidence::{Evidence, Violation};
-use crate::sim::observer::Observer;
+use crate::evidence::{Evidence, Violation};
+use crate::observer::Observer;
 
 const NAME: &str = "P12 one dot, one value";
 

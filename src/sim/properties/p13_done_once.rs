@@ -2,8 +2,8 @@
 //!
 //! An earlier try that was left in doubt may have been done besides, as another version. Later answers may name that one.
 
-use crate::sim::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
-use crate::sim::history::Request;
+use crate::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
+use crate::history::Request;
 
 pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<Violation>) {
     if !promises.are_visible() {

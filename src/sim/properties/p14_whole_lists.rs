@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::causality::Dot;
-use crate::sim::evidence::{Acknowledged, Evidence, KeyEvidence, Violation};
-use crate::sim::history::{Attempt, ClientOutcome, Mint};
-use crate::sim::scenario::KeyKind;
+use crate::evidence::{Acknowledged, Evidence, KeyEvidence, Violation};
+use crate::history::{Attempt, ClientOutcome, Mint};
+use crate::scenario::KeyKind;
+use starling_protocol::causality::Dot;
 
 const NAME: &str = "P14 whole lists";
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::node::Clock;
-use crate::protocol::causality::{Context, Liveness, Resolve};
-use crate::sim::evidence::Violation;
-use crate::sim::followers::reader::{BucketCopy, dots_of};
-use crate::sim::phases::last_state;
-use crate::sim::scenario::KeyKind;
-use crate::sim::world::World;
-use crate::types::{Key, KeyPath};
+use crate::evidence::Violation;
+use crate::followers::reader::{BucketCopy, dots_of};
+use crate::phases::last_state;
+use crate::scenario::KeyKind;
+use crate::world::World;
+use starling_node::Clock;
+use starling_protocol::causality::{Context, Liveness, Resolve};
+use starling_types::{Key, KeyPath};
 
 pub const NAME: &str = "P15 latest states";
 

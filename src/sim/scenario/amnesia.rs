@@ -14,7 +14,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{Action, Fault, PlannedAction, PlannedFault, Scenario, Weather};
-use crate::storage::Durability;
+use starling_storage::Durability;
 
 /// Makes a scenario one of these.
 pub(super) fn turn(scenario: &mut Scenario, random: &mut StdRng) {

@@ -8,7 +8,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::SAFETY_PHASE;
-use crate::peer::loopback::Link;
+use starling_peer::loopback::Link;
 
 /// How the network is as a whole.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{KeyKind, KeyPlan, Scenario, Weather};
-use crate::sim::followers::plots::PLOTS;
-use crate::sim::followers::stage::KEYS;
-use crate::storage::Durability;
+use crate::followers::plots::PLOTS;
+use crate::followers::stage::KEYS;
+use starling_storage::Durability;
 
 /// The seeds from this one on play the plots, one after the other.
 pub const PLOTS_FROM: u64 = 1_000_000_000_000_000;

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Fault, PlannedFault, Scenario, Weather};
-use crate::storage::Durability;
+use starling_storage::Durability;
 
 /// Separates these draws from all others of a seed. It decides which seeds become such scenarios:
 /// none of the older ones in `tests/simulator/seeds.txt`.

@@ -11,8 +11,8 @@ use rand::{RngExt, SeedableRng};
 use super::{
     Call, ClientPlan, Fault, KeyKind, KeyPlan, PlannedFault, Scenario, Step, Weather, With,
 };
-use crate::storage::Durability;
-use crate::types::Level;
+use starling_storage::Durability;
+use starling_types::Level;
 
 const CLIENTS: usize = 6;
 const STEPS: usize = 80;

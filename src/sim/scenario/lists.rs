@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Call, ClientPlan, SAFETY_PHASE, Scenario, Step, With, workload};
-use crate::types::Level;
+use starling_types::Level;
 
 /// Sets these draws apart from all others of a seed.
 const APART: u64 = 0x0115_7000;

@@ -17,8 +17,8 @@ use rand::rngs::StdRng;
 
 use super::workload::FREE_KEYS;
 use super::{Call, ClientPlan, Fault, KeyKind, PlannedFault, Scenario, Step, Weather};
-use crate::storage::Durability;
-use crate::types::Level;
+use starling_storage::Durability;
+use starling_types::Level;
 
 /// When the event that the scenario is about happens.
 pub(super) const THEN_AT_MS: u64 = 27_000;

@@ -4,7 +4,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::SAFETY_PHASE;
-use crate::types::Level;
+use starling_types::Level;
 
 /// The use of a key, which decides what can be checked of it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{VNODE_PREFIX_BYTES, parse_vnode_key, vnode_key};
-use crate::protocol::changes::{ChangeStamp, FeedId};
-use crate::storage::KeyRange;
-use crate::types::{Key, VnodeId};
+use crate::KeyRange;
+use starling_protocol::changes::{ChangeStamp, FeedId};
+use starling_types::{Key, VnodeId};
 
 /// The id and the letter.
 const HEAD_BYTES: usize = 9;
@@ -14,8 +14,8 @@ const HEAD_BYTES: usize = 9;
 ///
 /// | letter | rest of the key | value |
 /// |---|---|---|
-/// | `e` | stamp (start and count, 8 bytes each) | [`frame`](crate::storage::frame): vnode and key of an entry |
-/// | `k` | n, partition, key | [`frame`](crate::storage::frame): the stamp of the key's entry, and its expiries |
+/// | `e` | stamp (start and count, 8 bytes each) | [`frame`](crate::frame): vnode and key of an entry |
+/// | `k` | n, partition, key | [`frame`](crate::frame): the stamp of the key's entry, and its expiries |
 /// | `x` | date (8), n, partition, key | empty: a value of the key expires then |
 /// | `l` | n, partition, stamp | empty: the greatest stamp is the vnode's limit |
 /// | `s` | n, partition | one byte: how far the vnode's records are listed |

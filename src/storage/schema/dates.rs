@@ -6,8 +6,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{ForeignKey, parse_record_key, vnode_key};
-use crate::storage::KeyRange;
-use crate::types::{KeyPath, VnodeId};
+use crate::KeyRange;
+use starling_types::{KeyPath, VnodeId};
 
 /// What the key of an entry in `Space::Deletes` says.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::protocol::exact::{Dated, DatedRow, RowName};
-use crate::storage::{Batch, KeyRange, Space};
-use crate::types::{GroupId, Key};
+use crate::{Batch, KeyRange, Space};
+use starling_protocol::exact::{Dated, DatedRow, RowName};
+use starling_types::{GroupId, Key};
 
 /// The length of group and copy.
 const PREFIX_BYTES: usize = 12;
@@ -14,7 +14,7 @@ const PREFIX_BYTES: usize = 12;
 /// Names one copy of a group's state and log on a node. A node has a second one while it receives a newer state.
 ///
 /// Each key begins with the group (8 bytes) and the number of a copy of its state (4). Numbers
-/// are big-endian, and each value is a [`frame`](crate::storage::frame).
+/// are big-endian, and each value is a [`frame`](crate::frame).
 ///
 /// | space | then | value |
 /// |---|---|---|

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use self::sink::AuditSink;
 use super::Sample;
-use crate::config::{LogFormat, Settings};
-use crate::types::{Bucket, BucketPattern, KeyPath, NodeId, RequestId, TokenId};
+use starling_config::{LogFormat, Settings};
+use starling_types::{Bucket, BucketPattern, KeyPath, NodeId, RequestId, TokenId};
 
 /// One write.
 #[derive(Clone, Copy, Debug)]
@@ -147,7 +147,7 @@ impl AuditFields<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Key;
+    use starling_types::Key;
 
     #[test]
     fn odd_keys_and_names_stay_within_their_fields() {

@@ -22,8 +22,8 @@ use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider};
 use opentelemetry_sdk::{Resource, trace};
 
 pub use self::outbox::{Outbox, OutboxError};
-use crate::config::TraceSettings;
-use crate::types::{NodeId, RequestId, TraceParent};
+use starling_config::TraceSettings;
+use starling_types::{NodeId, RequestId, TraceParent};
 
 /// Begins the spans of a node. Clones are the same one.
 #[derive(Clone, Debug)]

@@ -19,10 +19,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Tracer;
 use super::collector::{Answers, CollectorClient};
-use crate::config::TraceSettings;
-use crate::telemetry::samples::Sample;
-use crate::tls::trust;
-use crate::types::NodeId;
+use crate::samples::Sample;
+use starling_config::TraceSettings;
+use starling_tls::trust;
+use starling_types::NodeId;
 
 /// How many spans may wait; more are dropped.
 pub(super) const MOST_WAITING: usize = 16_384;

@@ -16,9 +16,9 @@ use tokio::runtime::Handle;
 
 use super::outbox::MOST_WAITING;
 use super::{Outbox, Tracer};
-use crate::config::TraceSettings;
-use crate::telemetry::Scope;
-use crate::types::NodeId;
+use crate::Scope;
+use starling_config::TraceSettings;
+use starling_types::NodeId;
 
 const CLIENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7";
 

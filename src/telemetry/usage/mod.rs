@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use self::busiest::Busiest;
 pub use self::busiest::Traffic;
 use super::Sample;
-use crate::types::{Bucket, Key, KeyPath};
+use starling_types::{Bucket, Key, KeyPath};
 
 /// How many buckets have series of their own.
 pub const MOST_BUCKETS: usize = 100;

@@ -11,10 +11,10 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::Folder;
-use crate::tls::invitation::fingerprint;
-use crate::tls::issue::{PrivateKey, common_name};
-use crate::tls::{Credentials, Files, Kind, PairFiles, proven};
-use crate::types::NodeId;
+use crate::invitation::fingerprint;
+use crate::issue::{PrivateKey, common_name};
+use crate::{Credentials, Files, Kind, PairFiles, proven};
+use starling_types::NodeId;
 
 /// A certificate with what signs others by it.
 struct Signer {

@@ -19,7 +19,7 @@ use super::{
     Credentials, Files, Flaw, Kind, Newcomers, Node, PairFiles, Stream, TlsError, certificate_in,
     trust,
 };
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// Files of an authority and of those that it has signed.
 struct Folder(TempDir);
@@ -111,7 +111,7 @@ async fn meet(
     tokio::join!(connecting, accepting)
 }
 
-fn serial(path: &Path) -> crate::types::Serial {
+fn serial(path: &Path) -> starling_types::Serial {
     certificate_in(path).expect("a certificate").serial
 }
 

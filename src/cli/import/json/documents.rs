@@ -5,9 +5,9 @@ use serde_json::value::RawValue;
 
 use super::fields::Fields;
 use super::plain;
-use crate::cli::dump::Entry;
-use crate::cli::exit::WrongUsage;
-use crate::cli::import::reading::KEY_SEPARATOR;
+use crate::dump::Entry;
+use crate::exit::WrongUsage;
+use crate::import::reading::KEY_SEPARATOR;
 
 /// The entry of an object.
 pub(super) fn entry(text: &[u8], keys: &[String]) -> anyhow::Result<Entry> {

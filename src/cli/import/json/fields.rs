@@ -7,7 +7,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use crate::api::batch::Str;
+use starling_api::batch::Str;
 
 /// See the module's head.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use anyhow::{anyhow, bail};
 use serde::Deserialize;
 
 use super::fields::Fields;
-use crate::cli::dump::Entry;
-use crate::cli::exit::WrongUsage;
+use crate::dump::Entry;
+use crate::exit::WrongUsage;
 
 /// A key as Consul exports it. Its HTTP API writes the same fields with capital letters, and more of them.
 #[derive(Debug, Deserialize)]

@@ -8,11 +8,11 @@ use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-use crate::cli::import::place::Place;
-use crate::cli::import::source::Input;
+use crate::import::place::Place;
+use crate::import::source::Input;
 
 /// See the module's head.
-pub(in crate::cli::import) struct Values {
+pub(in crate::import) struct Values {
     input: Numbered,
     form: Form,
     /// How many values were read.
@@ -66,7 +66,7 @@ impl Numbered {
 }
 
 impl Values {
-    pub(in crate::cli::import) fn new(input: Input) -> Self {
+    pub(in crate::import) fn new(input: Input) -> Self {
         Self { input: Numbered { input, line: 1 }, form: Form::Unknown, count: 0 }
     }
 

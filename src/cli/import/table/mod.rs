@@ -13,8 +13,8 @@ use serde_json::{Map, Value};
 
 use super::place::Place;
 use super::reading::{Entries, FoundEntry, KEY_SEPARATOR};
-use crate::cli::dump::Entry;
-use crate::cli::exit::WrongUsage;
+use crate::dump::Entry;
+use crate::exit::WrongUsage;
 
 /// How many rows are searched for the names of the columns. Many tables have a title above them.
 const MOST_SEARCHED: usize = 20;

@@ -8,16 +8,16 @@ use csv::{ReaderBuilder, StringRecord};
 
 use super::separated_cells::Cells;
 use super::{Header, Row, Rows, entries, first_of, without_column};
-use crate::cli::import::place::Place;
-use crate::cli::import::reading::Entries;
-use crate::cli::import::text::Text;
-use crate::cli::output::tell;
+use crate::import::place::Place;
+use crate::import::reading::Entries;
+use crate::import::text::Text;
+use crate::output::tell;
 
 /// What may separate the cells of a row.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
 /// A table whose separator is known.
-pub(in crate::cli::import) struct Table {
+pub(in crate::import) struct Table {
     written: Written,
     header: Arc<Header>,
 }
@@ -36,7 +36,7 @@ impl Table {
     ///
     /// # Errors
     /// Names the columns if none has the name, and the line of quotes that don't end.
-    pub(in crate::cli::import) fn open(text: &Text, keys: &[String]) -> anyhow::Result<Self> {
+    pub(in crate::import) fn open(text: &Text, keys: &[String]) -> anyhow::Result<Self> {
         let named = named_separator(text)?;
         let separators = named.map_or_else(|| SEPARATORS.to_vec(), |separator| vec![separator]);
         let mut found: Option<(Header, Written)> = None;
@@ -66,7 +66,7 @@ impl Table {
         Ok(Self { written, header: Arc::new(header) })
     }
 
-    pub(in crate::cli::import) fn entries(&self) -> anyhow::Result<Entries> {
+    pub(in crate::import) fn entries(&self) -> anyhow::Result<Entries> {
         Ok(entries(self.written.rows()?, &self.header))
     }
 }

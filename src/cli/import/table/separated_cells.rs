@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, BufRead, ErrorKind, Read};
 
-use crate::cli::import::source::Input;
+use crate::import::source::Input;
 
 /// See the module's head.
 pub(super) struct Cells {

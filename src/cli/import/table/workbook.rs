@@ -10,11 +10,11 @@ use calamine::{
 };
 
 use super::{Header, Row, Rows, entries, first_of, without_column};
-use crate::cli::exit::WrongUsage;
-use crate::cli::import::place::Place;
-use crate::cli::import::reading::Entries;
-use crate::cli::import::source::Source;
-use crate::cli::output::tell;
+use crate::exit::WrongUsage;
+use crate::import::place::Place;
+use crate::import::reading::Entries;
+use crate::import::source::Source;
+use crate::output::tell;
 
 /// Excel shows and saves numbers with so many digits. The file has more, which are errors of rounding.
 const DIGITS: usize = 15;
@@ -25,7 +25,7 @@ const MOST_EXACT: f64 = 9_007_199_254_740_992.0;
 const SECONDS_OF_DAY: f64 = 86_400.0;
 
 /// The sheet that is imported.
-pub(in crate::cli::import) struct Sheet {
+pub(in crate::import) struct Sheet {
     cells: Arc<Range<Data>>,
     header: Arc<Header>,
 }
@@ -35,7 +35,7 @@ impl Sheet {
     ///
     /// # Errors
     /// Names the sheets where none or several of them have the column.
-    pub(in crate::cli::import) fn open(
+    pub(in crate::import) fn open(
         source: &Source,
         name: Option<&str>,
         keys: &[String],
@@ -79,7 +79,7 @@ impl Sheet {
         Ok(Self { cells, header: Arc::new(header) })
     }
 
-    pub(in crate::cli::import) fn entries(&self) -> Entries {
+    pub(in crate::import) fn entries(&self) -> Entries {
         entries(rows(&self.cells), &self.header)
     }
 }

@@ -7,9 +7,9 @@ use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, MACINTOSH, UTF_8, WINDOWS_1252};
 
 use super::Lines;
-use crate::cli::exit::WrongUsage;
-use crate::cli::import::source::Input;
-use crate::cli::output::tell;
+use crate::exit::WrongUsage;
+use crate::import::source::Input;
+use crate::output::tell;
 
 /// How much is looked at together, unless a line is shorter.
 const PIECE_BYTES: u64 = 1 << 20;

@@ -9,9 +9,9 @@ use time::OffsetDateTime;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::cli::dump::Entry;
-use crate::cli::import::place::Place;
-use crate::cli::import::reading::FoundEntry;
+use crate::dump::Entry;
+use crate::import::place::Place;
+use crate::import::reading::FoundEntry;
 
 /// What a node was asked for: the path of each request, and its body.
 type Asked = Arc<Mutex<Vec<(String, String)>>>;

@@ -20,22 +20,22 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use self::pages::PageJob;
-use crate::node::coordinator::Coordinator;
-use crate::node::coordinator::fetched::ReadRecord;
-use crate::node::layout::Layout;
-use crate::node::memory::{Growing, PATIENCE, Share};
-use crate::node::operation::{List, ListAnswer, ListError, ListedKey};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::Part;
-use crate::protocol::causality::{
+use crate::coordinator::Coordinator;
+use crate::coordinator::fetched::ReadRecord;
+use crate::layout::Layout;
+use crate::memory::{Growing, PATIENCE, Share};
+use crate::operation::{List, ListAnswer, ListError, ListedKey};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Part;
+use starling_protocol::causality::{
     BodyLengths, ContextToken, Liveness, Record, Resolve, Shown, Version, token_cover_for_get,
 };
-use crate::protocol::cluster::groups::partition_of_group;
-use crate::protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
-use crate::protocol::operation::{EtagSet, OperationError};
-use crate::protocol::quorum::Places;
-use crate::storage::BoxFuture;
-use crate::types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
+use starling_protocol::cluster::groups::partition_of_group;
+use starling_protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
+use starling_protocol::operation::{EtagSet, OperationError};
+use starling_protocol::quorum::Places;
+use starling_storage::BoxFuture;
+use starling_types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
 
 /// How many partitions are read at once at first. As long as they have few keys, it becomes four times as many
 /// each time.

@@ -4,15 +4,15 @@
 
 use std::borrow::Cow;
 
-use crate::node::coordinator::Coordinator;
-use crate::node::coordinator::fetched::Fetched;
-use crate::node::layout::ReplicaSet;
-use crate::node::peers::calls::{CallTerms, PeerFailure};
-use crate::peer::messages::{Answer, ListAsk, Part, Request};
-use crate::protocol::listing::ListedPage;
-use crate::protocol::operation::OperationError;
-use crate::protocol::quorum::{Mergeable, Places, RepairMode, Want};
-use crate::types::{Bucket, KeyRange, Level, Order, VnodeId};
+use crate::coordinator::Coordinator;
+use crate::coordinator::fetched::Fetched;
+use crate::layout::ReplicaSet;
+use crate::peers::calls::{CallTerms, PeerFailure};
+use starling_peer::messages::{Answer, ListAsk, Part, Request};
+use starling_protocol::listing::ListedPage;
+use starling_protocol::operation::OperationError;
+use starling_protocol::quorum::{Mergeable, Places, RepairMode, Want};
+use starling_types::{Bucket, KeyRange, Level, Order, VnodeId};
 
 /// What is read of each partition.
 #[derive(Clone, Debug)]

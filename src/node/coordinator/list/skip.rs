@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::pages::PageJob;
 use super::{Paging, Position};
-use crate::node::layout::Layout;
-use crate::peer::messages::Part;
-use crate::protocol::listing::last_common_checkpoint;
-use crate::types::PartitionId;
+use crate::layout::Layout;
+use starling_peer::messages::Part;
+use starling_protocol::listing::last_common_checkpoint;
+use starling_types::PartitionId;
 
 impl Paging<'_> {
     /// After many deleted keys in a row, skips those that follow, as far as enough replicas hold the same records.

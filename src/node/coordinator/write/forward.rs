@@ -8,19 +8,19 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::node::coordinator::write::group::{
+use crate::coordinator::write::group::{
     Setback, WriteGroup, WriteOutcome, Writing, begun, unbegun,
 };
-use crate::node::coordinator::{Reports, refuse_unavailable};
-use crate::node::layout::{Peer, Place};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::reach::{Answered, Calls};
-use crate::node::runtime::instruments::{MintedWrite, PlantedBug};
-use crate::peer::messages::{Answer, Carried, ForwardedWrite, Mint, Minted, Refusal, Request};
-use crate::protocol::causality::{ContextToken, New, Record, token_cover_after_write};
-use crate::protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
-use crate::protocol::quorum::ReplicaIndex;
-use crate::types::{ActorId, Level, Lifespan, OperationId};
+use crate::coordinator::{Reports, refuse_unavailable};
+use crate::layout::{Peer, Place};
+use crate::peers::calls::PeerFailure;
+use crate::reach::{Answered, Calls};
+use crate::runtime::instruments::{MintedWrite, PlantedBug};
+use starling_peer::messages::{Answer, Carried, ForwardedWrite, Mint, Minted, Refusal, Request};
+use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
+use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
+use starling_protocol::quorum::ReplicaIndex;
+use starling_types::{ActorId, Level, Lifespan, OperationId};
 
 impl WriteGroup {
     /// Gives each write a minter, or a setback.

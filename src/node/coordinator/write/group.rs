@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::node::coordinator::{Coordinator, Reports, beyond_n, required_of};
-use crate::node::layout::{Layout, ReplicaSet};
-use crate::node::operation::Write;
-use crate::node::peers::calls::CallTerms;
-use crate::node::replica::turns::OwnTurn;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::WriteFailure;
-use crate::protocol::causality::{Receipt, Summary};
-use crate::protocol::operation::{OperationError, Reached, WriteAnswer};
-use crate::protocol::quorum::{Places, ReplicaIndex};
-use crate::types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
+use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
+use crate::layout::{Layout, ReplicaSet};
+use crate::operation::Write;
+use crate::peers::calls::CallTerms;
+use crate::replica::turns::OwnTurn;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::WriteFailure;
+use starling_protocol::causality::{Receipt, Summary};
+use starling_protocol::operation::{OperationError, Reached, WriteAnswer};
+use starling_protocol::quorum::{Places, ReplicaIndex};
+use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
 
 /// The feature level from which on writes meet, and have an `Idempotency-Key`.
 const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);

@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::coordinator::fetched::summary_of;
-use crate::node::coordinator::read::{Found, Reading};
-use crate::node::coordinator::write::group::{OwnRecord, Setback, WriteGroup, WriteTurn, Writing};
-use crate::node::coordinator::write::retried::refuse_known;
-use crate::node::peers::calls::CallTerms;
-use crate::node::reach::Calls;
-use crate::peer::messages::{Answer, Request};
-use crate::protocol::causality::Summary;
-use crate::protocol::operation::{OperationError, Seen};
-use crate::protocol::quorum::{Group, Mergeable, Places, RepairMode, ReplicaIndex};
-use crate::types::Lifespan;
+use crate::coordinator::fetched::summary_of;
+use crate::coordinator::read::{Found, Reading};
+use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, WriteTurn, Writing};
+use crate::coordinator::write::retried::refuse_known;
+use crate::peers::calls::CallTerms;
+use crate::reach::Calls;
+use starling_peer::messages::{Answer, Request};
+use starling_protocol::causality::Summary;
+use starling_protocol::operation::{OperationError, Seen};
+use starling_protocol::quorum::{Group, Mergeable, Places, RepairMode, ReplicaIndex};
+use starling_types::Lifespan;
 
 /// How often to look whether a replica that was asked for a turn is still live.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -4,25 +4,23 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::node::coordinator::Reports;
-use crate::node::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
-use crate::node::coordinator::write::retried::refuse_known;
-use crate::node::layout::Place;
-use crate::node::memory::{Growing, PATIENCE, SMALL_BYTES, Share};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::replica::edit::{
-    ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, Wrote,
-};
-use crate::node::replica::reading::warm;
-use crate::node::replica::sending::SendGuard;
-use crate::node::runtime::instruments::MintedWrite;
-use crate::peer::messages::{Carried, Refusal};
-use crate::protocol::causality::{
+use crate::coordinator::Reports;
+use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
+use crate::coordinator::write::retried::refuse_known;
+use crate::layout::Place;
+use crate::memory::{Growing, PATIENCE, SMALL_BYTES, Share};
+use crate::peers::calls::PeerFailure;
+use crate::replica::edit::{ChangeTerms, Changed, Committing, Edit, Health, Next, Stored, Wrote};
+use crate::replica::reading::warm;
+use crate::replica::sending::SendGuard;
+use crate::runtime::instruments::MintedWrite;
+use starling_peer::messages::{Carried, Refusal};
+use starling_protocol::causality::{
     Context, ContextToken, Dot, Liveness, New, Origin, Record, Summary, Version,
     token_cover_for_get,
 };
-use crate::protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
-use crate::types::{Lifespan, NodeId, VnodeId};
+use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
+use starling_types::{Lifespan, NodeId, VnodeId};
 
 /// How many times a write holds the record's bytes until replicas have taken them: as read, as stored, in the store's
 /// log, and in messages.

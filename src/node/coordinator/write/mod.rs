@@ -29,14 +29,14 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::group::WriteOutcome;
 use self::group::{Setback, WriteGroup, Writing, begun, unbegun};
-use crate::node::coordinator::{Coordinator, Reports, required_of};
-use crate::node::layout::Layout;
-use crate::node::operation::Write;
-use crate::node::peers::calls::CallTerms;
-use crate::peer::messages::Refusal;
-use crate::protocol::cluster::StateStamp;
-use crate::protocol::operation::{OperationError, WriteAnswer};
-use crate::storage::BoxFuture;
+use crate::coordinator::{Coordinator, Reports, required_of};
+use crate::layout::Layout;
+use crate::operation::Write;
+use crate::peers::calls::CallTerms;
+use starling_peer::messages::Refusal;
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_storage::BoxFuture;
 
 /// How long after its deadline a client's write may still report why it failed.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::coordinator::write::group::WriteGroup;
-use crate::node::reach::Calls;
-use crate::peer::messages::{Part, Request};
-use crate::protocol::operation::ReplicaOutcome;
+use crate::coordinator::write::group::WriteGroup;
+use crate::reach::Calls;
+use starling_peer::messages::{Part, Request};
+use starling_protocol::operation::ReplicaOutcome;
 
 /// A minter that has responded within this time is not probed, so a busy node sends few probes.
 const JUST_NOW: Duration = Duration::from_millis(2);

@@ -9,24 +9,24 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::node::coordinator::write::group::{WriteGroup, WriteOutcome, WriteTurn, Writing, begun};
-use crate::node::coordinator::write::mint::NewVersion;
-use crate::node::coordinator::{Reports, required_of};
-use crate::node::layout::{Peer, Place};
-use crate::node::peers::calls::PeerFailure;
-use crate::node::reach::{Answered, Calls, RecordSource};
-use crate::node::replica::edit::Committing;
-use crate::node::runtime::Phase;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{Answer, Carried, Refusal, Request};
-use crate::protocol::causality::{
+use crate::coordinator::write::group::{WriteGroup, WriteOutcome, WriteTurn, Writing, begun};
+use crate::coordinator::write::mint::NewVersion;
+use crate::coordinator::{Reports, required_of};
+use crate::layout::{Peer, Place};
+use crate::peers::calls::PeerFailure;
+use crate::reach::{Answered, Calls, RecordSource};
+use crate::replica::edit::Committing;
+use crate::runtime::Phase;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, Carried, Refusal, Request};
+use starling_protocol::causality::{
     Context, ContextToken, Liveness, Summary, token_cover_after_write,
 };
-use crate::protocol::operation::{
+use starling_protocol::operation::{
     Acks, EtagSet, OperationError, ReplicaOutcome, Seen, WriteAnswer,
 };
-use crate::protocol::quorum::{Places, Put, PutProgress, ReplicaIndex};
-use crate::types::{KeyPath, NodeId, PurgeNumber};
+use starling_protocol::quorum::{Places, Put, PutProgress, ReplicaIndex};
+use starling_types::{KeyPath, NodeId, PurgeNumber};
 
 /// The sends of a group in one epoch.
 struct SendRound<'a> {

@@ -8,22 +8,22 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::coordinator::Reports;
-use crate::node::coordinator::fetched::{Fetched, ReadRecord};
-use crate::node::coordinator::read::Found;
-use crate::node::coordinator::write::group::{Setback, WriteGroup, Writing, begun};
-use crate::node::coordinator::write::replicate::hint_for;
-use crate::node::layout::ReplicaSet;
-use crate::node::memory::{Growing, PATIENCE};
-use crate::node::operation::Write;
-use crate::node::reach::Calls;
-use crate::peer::messages::Answer;
-use crate::protocol::causality::{
+use crate::coordinator::Reports;
+use crate::coordinator::fetched::{Fetched, ReadRecord};
+use crate::coordinator::read::Found;
+use crate::coordinator::write::group::{Setback, WriteGroup, Writing, begun};
+use crate::coordinator::write::replicate::hint_for;
+use crate::layout::ReplicaSet;
+use crate::memory::{Growing, PATIENCE};
+use crate::operation::Write;
+use crate::reach::Calls;
+use starling_peer::messages::Answer;
+use starling_protocol::causality::{
     Content, Context, ContextToken, Entry, Liveness, Receipt, Survivors, Version,
     token_cover_after_write,
 };
-use crate::protocol::operation::{EtagSet, OperationError, WriteAnswer};
-use crate::protocol::quorum::{Group, Places, RepairMode};
+use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
+use starling_protocol::quorum::{Group, Places, RepairMode};
 
 /// How long to wait for replicas that hold a write and did not answer.
 const PAUSE: Duration = Duration::from_millis(20);

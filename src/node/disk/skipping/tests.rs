@@ -7,11 +7,11 @@ use proptest::prelude::{Just, Strategy, any, prop_assert, prop_assert_eq, propte
 use proptest::{collection, prop_oneof};
 
 use super::*;
-use crate::node::disk::deleted_runs::Written;
-use crate::protocol::causality::{Content, Context, New, Record, Value};
-use crate::storage::schema::{bucket_range, keys_range, record_key};
-use crate::storage::{Batch, Durability, MemoryStore, Space, Store, Syncing};
-use crate::types::{
+use crate::disk::deleted_runs::Written;
+use starling_protocol::causality::{Content, Context, New, Record, Value};
+use starling_storage::schema::{bucket_range, keys_range, record_key};
+use starling_storage::{Batch, Durability, MemoryStore, Space, Store, Syncing};
+use starling_types::{
     ActorId, Bucket, HlcStamp, Key, KeyPath, PartitionId, ReplicationFactor, VnodeId,
 };
 

@@ -2,8 +2,8 @@
 
 use super::words::{list, span};
 use super::{Facts, Finding, UNREACHED};
-use crate::node::view::Severity;
-use crate::types::NodeId;
+use crate::view::Severity;
+use starling_types::NodeId;
 
 const HOW: &str =
     "Nodes take up the new files without a restart. One that was invited needs another invitation.";

@@ -2,7 +2,7 @@
 
 use super::words::{are, list, size, span};
 use super::{Change, Facts, Finding};
-use crate::node::view::{AdviceView, Severity};
+use crate::view::{AdviceView, Severity};
 
 /// Replaces advice that would begin a transition while one runs: the cluster would refuse it.
 pub fn put_abort_first(advice: &mut Vec<AdviceView>, facts: &Facts) {

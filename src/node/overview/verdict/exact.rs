@@ -1,8 +1,8 @@
 //! Situations of exact buckets.
 
 use super::{Facts, Finding, UNREACHED};
-use crate::node::view::Severity;
-use crate::peer::messages::ExactTrouble;
+use crate::view::Severity;
+use starling_peer::messages::ExactTrouble;
 
 pub fn lost(facts: &Facts) -> Option<Finding> {
     let (bucket, trouble) = facts.exact.iter().find(|(_, it)| *it == ExactTrouble::Lost)?;

@@ -1,7 +1,7 @@
 //! What a verdict is made of.
 
-use crate::peer::messages::{ExactTrouble, StartStage};
-use crate::types::{Bucket, NodeId, TokenId};
+use starling_peer::messages::{ExactTrouble, StartStage};
+use starling_types::{Bucket, NodeId, TokenId};
 
 /// The cluster as one node knows it. What is empty, or `None`, is not the case.
 #[derive(Clone, Debug, Default)]

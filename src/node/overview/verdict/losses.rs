@@ -3,8 +3,8 @@
 use super::troubles::{REFILLED, SEND_LOST_AWAY, take_back};
 use super::words::{are, count, list};
 use super::{Facts, Finding, UNREACHED};
-use crate::node::view::Severity;
-use crate::types::NodeId;
+use crate::view::Severity;
+use starling_types::NodeId;
 
 /// The data is there, but too few copies of it are.
 const AT_RISK: &str = "Data is at risk.";

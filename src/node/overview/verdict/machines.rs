@@ -2,9 +2,9 @@
 
 use super::words::{are, list, milliseconds};
 use super::{Facts, Finding, UNREACHED};
-use crate::node::view::Severity;
-use crate::peer::messages::StartStage;
-use crate::types::NodeId;
+use crate::view::Severity;
+use starling_peer::messages::StartStage;
+use starling_types::NodeId;
 
 fn starting(facts: &Facts) -> Option<Finding> {
     let is_stuck = |(_, stage): &&(NodeId, StartStage)| matches!(stage, StartStage::Stuck(_));

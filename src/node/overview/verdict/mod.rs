@@ -17,8 +17,8 @@ mod words;
 
 pub use facts::{Away, Change, CopiesLeft, ExpiringToken, Facts};
 
-use crate::node::view::{AdviceView, Severity, VerdictView};
-use crate::types::NodeId;
+use crate::view::{AdviceView, Severity, VerdictView};
+use starling_types::NodeId;
 
 /// What is said of the data where it is safe.
 const SAFE: &str = "All data is safe.";

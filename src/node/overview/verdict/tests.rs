@@ -1,9 +1,9 @@
 //! One test for each situation of the table, and for what is told beside it.
 
 use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, verdict};
-use crate::node::view::{Severity, VerdictView};
-use crate::peer::messages::StartStage;
-use crate::types::{NodeId, TokenId};
+use crate::view::{Severity, VerdictView};
+use starling_peer::messages::StartStage;
+use starling_types::{NodeId, TokenId};
 
 fn ids(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
     numbers.into_iter().map(|i| NodeId::new(&format!("node-{i}")).expect("valid")).collect()

@@ -2,7 +2,7 @@
 
 use super::words::{count, span};
 use super::{ExpiringToken, Facts, Finding};
-use crate::node::view::Severity;
+use crate::view::Severity;
 
 /// The first that will.
 pub fn expires(facts: &Facts) -> Option<Finding> {

@@ -3,8 +3,8 @@
 use super::losses::are_emptied_to_blame;
 use super::words::{are, count, list};
 use super::{Facts, Finding, TOO_FEW};
-use crate::node::view::Severity;
-use crate::types::NodeId;
+use crate::view::Severity;
+use starling_types::NodeId;
 
 pub fn writes_refused(facts: &Facts) -> Option<Finding> {
     let (nodes, what, text) = match (&facts.full[..], &facts.failing[..]) {

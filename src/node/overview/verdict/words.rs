@@ -1,6 +1,6 @@
 //! Lists, times and sizes as people say them.
 
-use crate::types::NodeId;
+use starling_types::NodeId;
 
 /// So many names are said; of longer lists, the first of them and the number of the others.
 const MOST_NAMES: usize = 4;

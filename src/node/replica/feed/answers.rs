@@ -8,19 +8,19 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::moves::ROW_FORMAT;
 use super::{Feed, Listing};
-use crate::node::layout::{Layout, Place};
-use crate::node::replica::Replica;
-use crate::node::replica::reading::warm;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::{ChangesAnswer, ChangesAsk, Refusal};
-use crate::protocol::causality::{Liveness, Summary, encode_summary};
-use crate::protocol::changes::{
+use crate::layout::{Layout, Place};
+use crate::replica::Replica;
+use crate::replica::reading::warm;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{ChangesAnswer, ChangesAsk, Refusal};
+use starling_protocol::causality::{Liveness, Summary, encode_summary};
+use starling_protocol::changes::{
     ChangeStamp, Expiries, FeedEntry, HeldKey, KeyState, ListedChanges,
 };
-use crate::protocol::cluster::StateStamp;
-use crate::storage::schema::FeedRows;
-use crate::storage::{ReadError, ScanLimit, Space, frame};
-use crate::types::{Bucket, KeyPath};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::schema::FeedRows;
+use starling_storage::{ReadError, ScanLimit, Space, frame};
+use starling_types::{Bucket, KeyPath};
 
 /// A call that waits is answered this long before its deadline.
 pub const ANSWER_MARGIN: Duration = Duration::from_secs(2);

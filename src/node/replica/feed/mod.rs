@@ -11,17 +11,17 @@ pub(super) mod waiters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::node::disk::Disk;
-use crate::node::layout::Layout;
-use crate::node::runtime::Runtime;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::watched::Watched;
-use crate::protocol::changes::{ChangeStamp, FeedId};
-use crate::protocol::cluster::TransitionPhase;
-use crate::protocol::quorum::majority;
-use crate::storage::schema::FeedRows;
-use crate::storage::{Batch, KeyRange, ReadError, ScanLimit, Space};
-use crate::types::{Bucket, Level, VnodeId};
+use crate::disk::Disk;
+use crate::layout::Layout;
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::watched::Watched;
+use starling_protocol::changes::{ChangeStamp, FeedId};
+use starling_protocol::cluster::TransitionPhase;
+use starling_protocol::quorum::majority;
+use starling_storage::schema::FeedRows;
+use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space};
+use starling_types::{Bucket, Level, VnodeId};
 
 pub use answers::ANSWER_MARGIN;
 pub use upkeep::FeedUpkeep;

@@ -5,14 +5,14 @@ use std::sync::{Arc, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::{Feed, Feeds};
-use crate::node::layout::Place;
-use crate::node::replica::Replica;
-use crate::node::replica::staged::{Act, Staged};
-use crate::node::runtime::instruments::PlantedBug;
-use crate::peer::messages::Refusal;
-use crate::protocol::changes::{ChangeStamp, Expiries};
-use crate::storage::{Batch, CommitError, ReadError, Space, frame};
-use crate::types::{Key, VnodeId};
+use crate::layout::Place;
+use crate::replica::Replica;
+use crate::replica::staged::{Act, Staged};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Refusal;
+use starling_protocol::changes::{ChangeStamp, Expiries};
+use starling_storage::{Batch, CommitError, ReadError, Space, frame};
+use starling_types::{Key, VnodeId};
 
 /// The format of entries and of [`KeyRow`].
 pub(super) const ROW_FORMAT: u8 = 1;
@@ -41,7 +41,7 @@ pub(super) enum RowChange {
 }
 
 /// The change of one key's rows.
-pub(in crate::node::replica) struct EntryMove {
+pub(in crate::replica) struct EntryMove {
     pub(super) feed: Arc<Feed>,
     pub(super) vnode: VnodeId,
     pub(super) key: Key,
@@ -50,7 +50,7 @@ pub(in crate::node::replica) struct EntryMove {
 }
 
 /// The stamps of a batch that has not ended. No reader gets past them until this is dropped.
-pub(in crate::node::replica) struct OpenStamps {
+pub(in crate::replica) struct OpenStamps {
     feed: Arc<Feed>,
     first: u64,
     last: u64,
@@ -73,7 +73,7 @@ impl Drop for OpenStamps {
 
 /// The changes of lists that go into one batch. Their keys have to be locked.
 #[derive(Default)]
-pub(in crate::node::replica) struct EntryMoves(Vec<EntryMove>);
+pub(in crate::replica) struct EntryMoves(Vec<EntryMove>);
 
 impl EntryMoves {
     /// `may_repeat`: the batch may have changed this key already.
@@ -155,7 +155,7 @@ impl EntryMove {
 impl Feeds {
     /// Lets readers pass the stamps of a batch that has ended. A batch whose outcome is unknown may become visible later,
     /// so its stamps stay open until the store has synced again.
-    pub(in crate::node::replica) fn close(
+    pub(in crate::replica) fn close(
         &self,
         stamps: Vec<OpenStamps>,
         outcome: &Result<(), CommitError>,
@@ -169,7 +169,7 @@ impl Feeds {
 impl Replica {
     /// What a change of a record means for its bucket's list. `stripped` has the expiries of a record that the change
     /// turns into a husk.
-    pub(in crate::node::replica) async fn entry_move(
+    pub(in crate::replica) async fn entry_move(
         &self,
         place: &Place,
         staged: &Staged,

@@ -12,18 +12,18 @@ use tokio::time::{Instant, sleep};
 
 use super::moves::{EntryMove, EntryMoves, KeyRow, RowChange};
 use super::{Feed, Listing, vnodes_of};
-use crate::node::layout::{Layout, Place};
-use crate::node::replica::Replica;
-use crate::node::runtime::instruments::PlantedBug;
-use crate::node::runtime::pace::Pace;
-use crate::node::runtime::runner::{Recurring, Report, Stand};
-use crate::peer::messages::Refusal;
-use crate::protocol::causality::Summary;
-use crate::protocol::changes::{Expiries, FeedId};
-use crate::protocol::cluster::StateStamp;
-use crate::storage::schema::{FeedRows, bucket_range, parse_record_key};
-use crate::storage::{Batch, CommitError, KeyRange, ScanLimit, Space, Syncing};
-use crate::types::{Bucket, Key, KeyPath, VnodeId};
+use crate::layout::{Layout, Place};
+use crate::replica::Replica;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::Summary;
+use starling_protocol::changes::{Expiries, FeedId};
+use starling_protocol::cluster::StateStamp;
+use starling_storage::schema::{FeedRows, bucket_range, parse_record_key};
+use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space, Syncing};
+use starling_types::{Bucket, Key, KeyPath, VnodeId};
 
 /// How often expired values are looked for. Also the longest that other work goes on in between.
 const EVERY: Duration = Duration::from_millis(500);

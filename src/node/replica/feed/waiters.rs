@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::node::layout::Place;
-use crate::node::runtime::watched::Watched;
+use crate::layout::Place;
+use crate::runtime::watched::Watched;
 
 /// See the module's head.
 #[derive(Debug, Default)]

@@ -3,15 +3,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::sleep;
 
 use super::*;
-use crate::config::{Overrides, Settings};
-use crate::node::disk::directory::Directory;
-use crate::node::runtime::Phase;
-use crate::node::runtime::instruments::Instruments;
-use crate::node::runtime::process::Process;
-use crate::node::runtime::seams::{Randomness, SystemClock};
-use crate::storage::{Durability, MemoryStore};
-use crate::telemetry::Metrics;
-use crate::types::Release;
+use crate::disk::directory::Directory;
+use crate::runtime::Phase;
+use crate::runtime::instruments::Instruments;
+use crate::runtime::process::Process;
+use crate::runtime::seams::{Randomness, SystemClock};
+use starling_config::{Overrides, Settings};
+use starling_storage::{Durability, MemoryStore};
+use starling_telemetry::Metrics;
+use starling_types::Release;
 
 async fn runtime() -> Arc<Runtime> {
     let loaded = Settings::load(None, std::iter::empty(), Overrides::default());

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{Event, HELD, LONG, Node, PANIC, call, eventually, spawned, transport, written};
-use crate::peer::http::{HttpOptions, HttpTransport};
-use crate::peer::{CallError, Condition, Lane, NotSentReason, Transport};
+use crate::http::{HttpOptions, HttpTransport};
+use crate::{CallError, Condition, Lane, NotSentReason, Transport};
 
 #[tokio::test]
 async fn requests_are_answered_on_every_lane() {

@@ -8,8 +8,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{LONG, Node, UPGRADE, call, eventually, read_head, transport};
-use crate::peer::http::HttpOptions;
-use crate::peer::http::frame::{Frame, FrameKind};
+use crate::http::HttpOptions;
+use crate::http::frame::{Frame, FrameKind};
 
 /// Sends bytes and reads what comes back until the node closes.
 async fn provoke(node: &Node, bytes: &[u8]) -> String {

@@ -7,8 +7,8 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
 use super::{Event, HELD, LONG, Mute, Node, any, call, eventually, spawned, transport, written};
-use crate::peer::http::{HttpOptions, HttpTransport};
-use crate::peer::{BreakReason, CallError, Condition, Lane, NotSentReason, PeerAddress, Transport};
+use crate::http::{HttpOptions, HttpTransport};
+use crate::{BreakReason, CallError, Condition, Lane, NotSentReason, PeerAddress, Transport};
 
 /// An address that nobody listens on.
 async fn deserted() -> PeerAddress {

@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::{HELD, LONG, Node, call, eventually, spawned};
-use crate::peer::http::names::Names;
-use crate::peer::http::{HttpOptions, HttpTransport, takes_connections};
-use crate::peer::{BreakReason, CallError, NotSentReason, PeerAddress, Transport};
+use crate::http::names::Names;
+use crate::http::{HttpOptions, HttpTransport, takes_connections};
+use crate::{BreakReason, CallError, NotSentReason, PeerAddress, Transport};
 
 const HOME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));

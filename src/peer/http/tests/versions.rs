@@ -5,9 +5,9 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::{LONG, Node, UPGRADE, call, eventually, read_head};
-use crate::peer::http::{HttpOptions, HttpTransport};
-use crate::peer::{CallError, Condition, Lane, NotSentReason, Transport, Written};
-use crate::types::MessageVersions;
+use crate::http::{HttpOptions, HttpTransport};
+use crate::{CallError, Condition, Lane, NotSentReason, Transport, Written};
+use starling_types::MessageVersions;
 
 fn speaking(versions: &str) -> HttpOptions {
     let versions: MessageVersions = versions.parse().expect("as in 11-12");

@@ -12,7 +12,7 @@ use super::{
     CHECKSUM_BYTES, DecodeError, FORMAT, Malformed, NEWEST_FORMAT, decode_summary,
     decode_with_digest, encode_summary, encode_with_digest,
 };
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 
 fn any_text() -> impl Strategy<Value = Text> {
     ".{0,12}".prop_map(Text::from)

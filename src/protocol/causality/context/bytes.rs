@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::super::dot::MAX_COUNTER;
 use super::super::wire::{Malformed, Reader, put_varint, varint_len};
 use super::{Context, Run};
-use crate::types::ActorId;
+use starling_types::ActorId;
 
 impl Context {
     /// The canonical bytes: equal contexts, and only those, have equal ones.
@@ -35,20 +35,18 @@ impl Context {
         Ok(context)
     }
 
-    pub(in crate::protocol::causality) fn encode_into(&self, out: &mut Vec<u8>) {
+    pub(in crate::causality) fn encode_into(&self, out: &mut Vec<u8>) {
         put_varint(out, self.actors().count() as u64);
         for runs in self.groups() {
             encode_group(runs, out);
         }
     }
 
-    pub(in crate::protocol::causality) fn encoded_len(&self) -> usize {
+    pub(in crate::causality) fn encoded_len(&self) -> usize {
         varint_len(self.actors().count() as u64) + self.groups().map(group_len).sum::<usize>()
     }
 
-    pub(in crate::protocol::causality) fn decode_from(
-        reader: &mut Reader<'_>,
-    ) -> Result<Self, Malformed> {
+    pub(in crate::causality) fn decode_from(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let mut runs = SmallVec::new();
         let mut previous = None;
         for _ in 0..reader.count(MIN_GROUP_BYTES)? {
@@ -135,12 +133,7 @@ impl Context {
     /// `max_bytes`, it adds, in their order, those that do.
     ///
     /// This context must consist of runs of `whole` alone.
-    pub(in crate::protocol::causality) fn take_runs(
-        &mut self,
-        whole: &Self,
-        part: &Self,
-        max_bytes: usize,
-    ) {
+    pub(in crate::causality) fn take_runs(&mut self, whole: &Self, part: &Self, max_bytes: usize) {
         let runs = whole.runs_that_hold(part);
         let mut all = self.clone();
         all.join(&runs);

@@ -8,7 +8,7 @@ use proptest::prelude::{Strategy, any, prop_oneof, proptest};
 use super::super::dot::{Dot, MAX_COUNTER};
 use super::super::wire::Malformed;
 use super::Context;
-use crate::types::ActorId;
+use starling_types::ActorId;
 
 type Set = BTreeSet<Dot>;
 

@@ -9,7 +9,7 @@ use super::{
     LEAST_CHARS, MAX_NEW_TOKEN_CHARS, TokenRoom, USUAL_CHARS, token_cover_after_write,
     token_cover_for_get, token_cover_for_version,
 };
-use crate::types::{Bucket, HlcStamp, Key, KeyPath};
+use starling_types::{Bucket, HlcStamp, Key, KeyPath};
 
 fn room() -> TokenRoom {
     TokenRoom::default()

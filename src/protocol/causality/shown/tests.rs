@@ -3,7 +3,7 @@
 use super::super::tests::{actor, put, value};
 use super::super::{Content, Context, Intent, Liveness, New, Origin, Record, Summary};
 use super::{Resolve, Shown};
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 
 fn delete_unseen(record: &mut Record, by: u64, at_ms: u64) {
     let stamp = HlcStamp::new(at_ms, 0);

@@ -5,7 +5,7 @@ use proptest::prelude::proptest;
 use super::super::version::Version;
 use super::super::{Content, Context, Liveness, Record, Summary};
 use super::{actor, dot, histories, put, value};
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 
 fn merged(a: &Record, b: &Record) -> Record {
     let mut merged = a.clone();

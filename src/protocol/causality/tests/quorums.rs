@@ -15,7 +15,7 @@ use super::super::{
     token_cover_for_version,
 };
 use super::{actor, value};
-use crate::types::HlcStamp;
+use starling_types::HlcStamp;
 
 const REPLICAS: usize = 3;
 const CLIENTS: usize = 3;

@@ -3,7 +3,7 @@
 use super::super::{Content, Context, Dot, Record};
 use super::model::{Events, History, Known};
 use super::{actor, value};
-use crate::types::{ActorId, HlcStamp};
+use starling_types::{ActorId, HlcStamp};
 
 pub(super) const REPLICAS: usize = 3;
 

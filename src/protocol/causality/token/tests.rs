@@ -9,7 +9,7 @@ use super::super::tests::dot;
 use super::super::wire::put_varint;
 use super::super::{Context, Malformed};
 use super::{ContextToken, MAX_TOKEN_CHARS, TokenError, TokenKey, seal_bytes};
-use crate::types::{Bucket, ClusterId, Key, KeyPath};
+use starling_types::{Bucket, ClusterId, Key, KeyPath};
 
 fn path(bucket: &str, key: &[u8]) -> KeyPath {
     let key = Key::new(key.to_vec()).expect("a key");

@@ -1,9 +1,9 @@
 use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
 use super::*;
-use crate::protocol::cluster::formation::{Formation, Founder, FoundingTerms, Next, Offer};
-use crate::protocol::cluster::{Former, Moves};
-use crate::types::{PartitionCount, VnodeId};
+use crate::cluster::formation::{Formation, Founder, FoundingTerms, Next, Offer};
+use crate::cluster::{Former, Moves};
+use starling_types::{PartitionCount, VnodeId};
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).expect("valid")

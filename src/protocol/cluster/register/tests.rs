@@ -1,8 +1,8 @@
 use proptest::prelude::{any, prop_assert, proptest};
 
 use super::*;
-use crate::protocol::cluster::formation::{Formation, Founder, FoundingTerms, Next};
-use crate::types::{DataIncarnation, LayoutVersion, PartitionCount, Weight, Zone};
+use crate::cluster::formation::{Formation, Founder, FoundingTerms, Next};
+use starling_types::{DataIncarnation, LayoutVersion, PartitionCount, Weight, Zone};
 
 fn node(name: &str) -> NodeId {
     NodeId::new(name).expect("valid")

@@ -2,8 +2,8 @@ use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert_eq, proptest};
 
 use super::*;
-use crate::protocol::causality::Intent;
-use crate::protocol::operation::Condition;
+use crate::causality::Intent;
+use crate::operation::Condition;
 
 const GROUP: GroupId = GroupId::new(7);
 

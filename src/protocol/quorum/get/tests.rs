@@ -5,7 +5,7 @@ use proptest::{prop_assert, prop_assert_eq, prop_oneof};
 use smallvec::smallvec;
 
 use super::{Get, GetCommand, GetPlan, Mergeable, RepairMode, ReplicaAnswer, Want};
-use crate::protocol::quorum::{Group, Places, ReplicaIndex, majority};
+use crate::quorum::{Group, Places, ReplicaIndex, majority};
 
 /// A naive stand-in for a record: the set of writes that it holds; merging is union.
 #[derive(Clone, Debug, PartialEq, Eq)]

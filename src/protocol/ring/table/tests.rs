@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::super::tests::{compute, equal_members, factor, member};
 use super::{Raw, Table, TableError};
-use crate::types::{NodeId, PartitionId};
+use starling_types::{NodeId, PartitionId};
 
 fn raw(change: impl FnOnce(&mut Raw)) -> Raw {
     let mut raw = Raw::from(compute(None, &equal_members(0..5, 2), 3, 8));

@@ -7,10 +7,10 @@
 //! (Klein 1967; Ahuja, Magnanti, Orlin, *Network Flows*, theorem 9.1). So a finished table is
 //! proven to move the least, or improved until it does.
 
-use crate::protocol::ring::Member;
-use crate::protocol::ring::ideal::Ideal;
-use crate::protocol::ring::table::{Table, holders};
-use crate::types::NodeId;
+use crate::ring::Member;
+use crate::ring::ideal::Ideal;
+use crate::ring::table::{Table, holders};
+use starling_types::NodeId;
 
 /// An edge that `left` more units can use, at `cost` each.
 struct Edge {

@@ -1,7 +1,7 @@
 use std::io::Cursor;
 
 use super::*;
-use crate::cli::import::source::Source;
+use crate::import::source::Source;
 
 /// The lines, keys and values of a table, or what is wrong with it.
 fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, String> {
@@ -9,7 +9,7 @@ fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, S
     let read = || {
         let source = Source::copy_of(Box::new(Cursor::new(table.to_vec())))?;
         let table = Table::open(&Text::of(source, None)?, &keys)?;
-        let row = |found: anyhow::Result<crate::cli::import::reading::FoundEntry>| {
+        let row = |found: anyhow::Result<crate::import::reading::FoundEntry>| {
             let found = found?;
             let Place::Line(line) = found.place else { panic!("{}", found.place) };
             let (key, json) = (found.entry.key.clone(), found.entry.json.clone());

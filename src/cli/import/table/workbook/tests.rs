@@ -1,7 +1,7 @@
 use calamine::ExcelDateTimeType;
 
 use super::*;
-use crate::cli::import::reading::FoundEntry;
+use crate::import::reading::FoundEntry;
 
 #[test]
 fn cells_are_as_in_a_saved_table_but_dates_are_the_same_everywhere() {
@@ -28,7 +28,7 @@ fn cells_are_as_in_a_saved_table_but_dates_are_the_same_everywhere() {
 
 /// The rows, keys and values of a sheet, or what is wrong with it.
 fn read(name: Option<&str>, key: &str) -> Result<Vec<(String, String, String)>, String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/people.xlsx");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/people.xlsx");
     let source = Source::open(path.as_ref()).expect("opened").expect("a file");
     let sheet = Sheet::open(&source, name, &[key.to_owned()]).map_err(|error| error.to_string())?;
     let row = |found: anyhow::Result<FoundEntry>| {

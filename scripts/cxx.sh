@@ -1,0 +1,64 @@
+#!/bin/sh
+# Cargo's C++ compiler (.cargo/config.toml). It compiles RocksDB as three large units: file by file, four fifths of the time
+# go into reading the same headers again. It acts only at opt-level 2, and passes all other calls on to c++.
+set -eu
+
+# Sets `unit` for a source file of RocksDB.
+classify() {
+    case "$1" in
+        # The crate compiles its own copy.
+        util/build_version.cc) unit=none ;;
+        utilities/transactions/snapshot_checker.cc) unit=cold ;;
+        # Starling calls none of these. If the linker misses a function, move its file to `cold`.
+        utilities/transactions/* | utilities/blob_db/* | utilities/backup/* | utilities/persistent_cache/* | \
+            utilities/simulator_cache/* | utilities/fault_injection* | test_util/transaction* | tools/*) unit=none ;;
+        utilities/table_properties_collectors/*) unit=base ;;
+        # These seldom or never run, so they are not optimised.
+        utilities/* | options/* | trace_replay/* | table/plain/* | table/cuckoo/* | table/adaptive/* | table/sst_file* | \
+            table/external* | env/*encryption* | env/*chroot* | env/mock* | env/*tracer* | env/fs_on_demand* | env/fs_remap* | \
+            db/blob/* | db/experimental* | db/repair* | db/external_sst* | db/import* | db/forward_iterator* | \
+            db/*_follower.cc | db/*_secondary.cc | db/*_service_job.cc | db/*_universal.cc | db/*_fifo.cc | \
+            memtable/hash* | memtable/wbwi*) unit=cold ;;
+        db/*) unit=db ;;
+        *) unit=base ;;
+    esac
+}
+
+case " $* " in
+    *" -O2 "*" -c rocksdb/"*) ;;
+    *) exec c++ "$@" ;;
+esac
+
+# Splits the arguments into the source file, the object file and the flags.
+previous=""
+for argument; do
+    shift
+    case "$previous $argument" in
+        "-c "*) source="${argument#rocksdb/}" ;;
+        "-o "*) object="$argument" ;;
+        *" -c" | *" -o") ;;
+        *) set -- "$@" "$argument" ;;
+    esac
+    previous="$argument"
+done
+
+classify "$source"
+wanted="$unit"
+files=""
+while read -r file; do
+    classify "$file"
+    [ "$unit" != "$wanted" ] || files="$files $file"
+done <rocksdb_lib_sources.txt
+
+# The object of a unit's last file holds the whole unit. The other objects are empty.
+if [ "$wanted" = none ] || [ "$source" != "${files##* }" ]; then
+    exec c++ -x assembler -c /dev/null -Wa,--noexecstack -o "$object"
+fi
+[ "$wanted" != cold ] || set -- "$@" -O0
+
+# The paths of headers differ between profiles and target folders. The preprocessed text has no paths, so ccache
+# serves all of them from one compilation.
+trap 'rm -f "$object.ii"' EXIT
+# shellcheck disable=SC2086 # one line for each file
+printf '#include "rocksdb/%s"\n' $files | c++ "$@" -w -x c++ -E -P - -o "$object.ii"
+$(command -v ccache) c++ "$@" -w -c "$object.ii" -o "$object"

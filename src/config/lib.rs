@@ -1,0 +1,36 @@
+//! Settings: a file, the environment and flags become one validated [`Settings`].
+//!
+//! The later source wins: file, then `STARLING_` variables, then flags. All errors are reported at once,
+//! each with its source, its key, and what would be right. After loading, nothing in a [`Settings`] can be
+//! wrong by form; what only a running node can know (a taken port, a foreign data directory) is not checked
+//! here.
+//!
+//! This crate must never contain the state of a running node, or open its ports or its store.
+
+mod check;
+mod collector;
+mod environment;
+mod error;
+mod file;
+mod invitation;
+mod load;
+mod memory_limit;
+mod memory_plan;
+mod section;
+mod settings;
+mod value;
+
+pub use collector::{CollectorUrl, CollectorUrlError};
+pub use error::{Origin, Problem, SettingError, SettingsErrors};
+pub use invitation::INVITED_FILE;
+pub use load::{Loaded, Overrides};
+pub use memory_limit::{MemoryLimit, SetBy};
+pub use memory_plan::MemoryPlan;
+pub use settings::{
+    AuditSettings, BucketSettings, HintSettings, InitialNode, LogFormat, LogSettings,
+    MembershipSettings, ReadRepair, RepairSettings, Secret, Settings, StorageSettings,
+    StreamingSettings, TlsSettings, TraceSettings,
+};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,129 @@
+//! The running node: it coordinates requests, holds replicas, watches its peers.
+//!
+//! Written against few seams only ([`Seams`]: `Store`, `Transport`, tokio's time with [`Clock`] for wall
+//! time, [`Randomness`], a file for a token), so that the very same code runs in production and in a simulation.
+//! The life of a node is in `start.rs`.
+//!
+//! A node is made of parts that own what they hold. Each uses those below it, and none above:
+//!
+//! ```text
+//!                  overview
+//!   changes        cluster
+//! coordinator  exact  handoff  repair  transfer
+//!                   reach
+//!            replica     peers
+//!            disk       layout
+//!                 runtime
+//! ```
+//!
+//! This crate must never contain sockets, files, HTTP or RocksDB. Only `runtime/seams.rs` reads the wall clock or the
+//! system's randomness.
+
+mod backup;
+mod below;
+mod callers;
+mod census;
+mod changes;
+mod cluster;
+mod coordinator;
+mod disk;
+mod exact;
+mod explain;
+mod forwarded;
+mod handler;
+mod handoff;
+#[cfg(any(test, feature = "sim"))]
+mod inspect;
+mod keys;
+mod layout;
+#[cfg(any(test, feature = "sim"))]
+mod lone_writes;
+pub mod memory;
+mod mentions;
+pub mod operation;
+mod overview;
+mod peers;
+mod reach;
+mod repair;
+mod replica;
+mod runtime;
+mod service;
+mod start;
+mod transfer;
+pub mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use backup::ExactMembership;
+pub use cluster::{Duplicate, StartError};
+pub use disk::directory::DirectoryError;
+pub use exact::{ExactStoreError, StoredBucket};
+pub use replica::hints::Hint;
+#[cfg(any(test, feature = "sim"))]
+pub use replica::hints::record_of_hint;
+pub use runtime::Phase;
+pub use runtime::instruments::{Instruments, MintedWrite, PlantedBug};
+pub use runtime::process::{Process, Running};
+pub use runtime::seams::{AdminFile, Clock, Randomness, SystemClock};
+pub use runtime::watched::Watched;
+pub use start::Seams;
+
+use self::changes::Changes;
+use self::cluster::Cluster;
+use self::coordinator::Coordinator;
+use self::disk::Disk;
+use self::exact::Exact;
+use self::forwarded::Forwarded;
+use self::handoff::Handoff;
+use self::layout::CurrentLayout;
+use self::overview::Overview;
+use self::peers::Peers;
+use self::repair::{Doubts, Repair};
+use self::replica::Replica;
+use self::runtime::Runtime;
+use self::transfer::Transfer;
+use crate::replica::HintStore;
+
+/// A node. Made by [`Node::open`], brought to service by [`Node::start`].
+pub struct Node {
+    runtime: Arc<Runtime>,
+    layout: Arc<CurrentLayout>,
+    disk: Arc<Disk>,
+    replica: Arc<Replica>,
+    hint_store: HintStore,
+    peers: Arc<Peers>,
+    coordinator: Arc<Coordinator>,
+    changes: Arc<Changes>,
+    exact: Arc<Exact>,
+    handoff: Arc<Handoff>,
+    repair: Arc<Repair>,
+    transfer: Arc<Transfer>,
+    cluster: Cluster,
+    overview: Overview,
+    forwarded: Forwarded,
+    has_lost_data: bool,
+    doubts: Doubts,
+    /// The directory was emptied to be filled from the peers.
+    rebuilds: bool,
+}
+
+impl Node {
+    /// Where the node is in its life, now and from now on.
+    pub fn phase(&self) -> Watched<Phase> {
+        self.runtime.phase()
+    }
+
+    /// Whether the store may forget which ranges are doubtful.
+    pub fn has_settled_doubts(&self) -> bool {
+        self.doubts.are_settled()
+    }
+
+    /// A client's request was answered. `operation` and `outcome` are as in the metrics.
+    pub fn request_finished(&self, operation: &str, outcome: &str, took: Duration) {
+        self.runtime.tally.count(operation, outcome, took);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,56 @@
+//! The name and the lane of each request.
+
+use super::Request;
+use crate::Lane;
+
+impl Request {
+    /// The metric's label, and which lane it takes.
+    pub fn kind(&self) -> (&'static str, Lane) {
+        match self {
+            Self::Read { .. } => ("read", Lane::Data),
+            Self::Merge { .. } => ("merge", Lane::Data),
+            Self::Write(_) | Self::Mint(_) => ("write", Lane::Data),
+            Self::Inspect { .. } => ("inspect", Lane::Data),
+            Self::Page { .. } => ("page", Lane::Background),
+            Self::Hint { .. } => ("hint", Lane::Data),
+            Self::Take { .. } => ("take", Lane::Data),
+            Self::Roots(_) => ("roots", Lane::Background),
+            Self::Branches(_) => ("branches", Lane::Background),
+            Self::Leaves(_) => ("leaves", Lane::Background),
+            Self::Keys(_) => ("keys", Lane::Background),
+            Self::Deliver(_) => ("deliver", Lane::Background),
+            Self::Push { .. } => ("push", Lane::Background),
+            Self::Purge { .. } => ("purge", Lane::Data),
+            Self::AcceptLoss => ("accept-loss", Lane::Data),
+            Self::Digests { .. } => ("digests", Lane::Background),
+            Self::Husks { .. } => ("husks", Lane::Background),
+            Self::Fetch { .. } => ("fetch", Lane::Background),
+            Self::Lacks { .. } => ("lacks", Lane::Background),
+            Self::Adopt { .. } => ("adopt", Lane::Background),
+            Self::Census(_) => ("census", Lane::Background),
+            Self::SameRoots(_) => ("same-roots", Lane::Background),
+            Self::State => ("state", Lane::Control),
+            Self::Learn(_) => ("learn", Lane::Control),
+            Self::Vote(_) => ("vote", Lane::Control),
+            Self::Progress => ("progress", Lane::Control),
+            Self::Join(_) => ("join", Lane::Control),
+            Self::Describe => ("describe", Lane::Control),
+            Self::Apply(_) => ("apply", Lane::Control),
+            Self::Recover(_) => ("recover", Lane::Control),
+            Self::Found(_) => ("found", Lane::Control),
+            Self::Hello(_) => ("hello", Lane::Control),
+            Self::Keep(_) => ("keep", Lane::Control),
+            Self::Upgrade(_) => ("upgrade", Lane::Control),
+            Self::Batch(_) => ("batch", Lane::Data),
+            Self::List(_) => ("list", Lane::Data),
+            Self::Changes(ask) => (ask.name(), Lane::Data),
+            Self::Holdings { .. } => ("holdings", Lane::Data),
+            Self::Turn { .. } => ("turn", Lane::Data),
+            Self::Status => ("status", Lane::Control),
+            Self::Greet(_) => ("hello", Lane::Control),
+            Self::PurgeNumbers => ("purge-numbers", Lane::Control),
+            Self::Survey(_) => ("survey", Lane::Control),
+            Self::Exact(request) => request.ask.kind(),
+        }
+    }
+}

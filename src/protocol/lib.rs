@@ -1,0 +1,19 @@
+//! What every replica must decide alike, without its effects.
+//!
+//! Everything here is pure and deterministic: equal arguments give equal results on every node and
+//! in every run.
+//!
+//! This crate must never contain async code, I/O, a clock, a global generator of random numbers, or a decision by the
+//! order of an unordered map. Of the other crates, it depends only on `types`.
+
+pub mod bearer;
+pub mod causality;
+pub mod changes;
+pub mod cluster;
+pub mod exact;
+pub mod listing;
+pub mod merkle;
+pub mod operation;
+pub mod quorum;
+pub mod ring;
+pub mod tagged;

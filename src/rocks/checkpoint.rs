@@ -1,0 +1,201 @@
+//! Checkpoints: copies of a store's files that are made of hard links, and that never change.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::future::ready;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::{ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, Options};
+
+use super::RocksStore;
+use super::options::{self, RocksOptions, SharedOptions};
+use super::read::checked;
+use starling_storage::PageBuilder;
+use starling_storage::{
+    Batch, BoxFuture, Cached, CommitError, EngineError, KeyRange, Page, ReadError, ScanLimit,
+    Snapshot, Space, Store, StoreStatistics, Syncing,
+};
+use starling_types::Order;
+
+/// The spaces that a checkpoint keeps. The others hold indexes, or the cluster state with its secrets.
+const KEPT: [Space; 4] = [Space::Records, Space::Hints, Space::Exact, Space::Log];
+
+impl RocksStore {
+    /// Makes a checkpoint in a new folder on the store's file system. It has all commits that have ended.
+    ///
+    /// # Errors
+    /// The store is closed, or the disk fails. A part of the folder may be left.
+    pub async fn checkpoint(&self, folder: PathBuf) -> Result<(), EngineError> {
+        let made = self.read(move |database| {
+            let made = Checkpoint::new(database.db()).and_then(|it| it.create_checkpoint(&folder));
+            Ok(made.map_err(failed).and_then(|()| trim(&folder)))
+        });
+        made.await.map_err(failed)?
+    }
+}
+
+/// Removes the files that a [`CheckpointReader`] does not need.
+fn trim(folder: &Path) -> Result<(), EngineError> {
+    let live = CheckpointReader::open(folder, 16)?.db.live_files().map_err(failed)?;
+    let live: BTreeSet<&str> = live.iter().map(|file| file.name.trim_start_matches('/')).collect();
+    for entry in fs::read_dir(folder).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_needless = name.starts_with("OPTIONS-")
+            || (name.ends_with(".sst") && !live.contains(&*name))
+            || (name.ends_with(".log") && entry.metadata().map_err(failed)?.len() == 0);
+        if is_needless {
+            fs::remove_file(entry.path()).map_err(failed)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads a checkpoint, and changes none of its files. All calls block on the disk.
+#[derive(Clone)]
+pub struct CheckpointReader {
+    db: Arc<DB>,
+}
+
+impl CheckpointReader {
+    /// Opens a checkpoint. It keeps at most `open_files` of its files open.
+    ///
+    /// # Errors
+    /// A file is missing or damaged.
+    pub fn open(folder: &Path, open_files: i32) -> Result<Self, EngineError> {
+        let settings = RocksOptions {
+            block_cache_bytes: 16 << 20,
+            max_open_files: open_files,
+            ..RocksOptions::default()
+        };
+        let shared = SharedOptions::new(&settings);
+        let mut database = Options::default();
+        database.set_max_open_files(settings.max_open_files);
+        // The log was copied while the node was writing to it.
+        database.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+        let present = DB::list_cf(&database, folder).map_err(failed)?;
+        let kept = KEPT.into_iter().filter(|space| present.iter().any(|it| it == space.name()));
+        let families = kept.map(|space| {
+            ColumnFamilyDescriptor::new(space.name(), options::family(space, &shared))
+        });
+        let db = DB::open_cf_descriptors_read_only(&database, folder, families, false);
+        Ok(Self { db: Arc::new(db.map_err(failed)?) })
+    }
+
+    /// The first page of a range, in key order. A space that the checkpoint lacks is empty.
+    ///
+    /// # Errors
+    /// A file is missing or damaged.
+    pub fn page(
+        &self,
+        space: Space,
+        range: &KeyRange,
+        limit: ScanLimit,
+    ) -> Result<Page, ReadError> {
+        self.read(space, std::slice::from_ref(range), Order::Ascending, limit)
+    }
+
+    fn read(
+        &self,
+        space: Space,
+        ranges: &[KeyRange],
+        order: Order,
+        limit: ScanLimit,
+    ) -> Result<Page, ReadError> {
+        let Some(family) = self.db.cf_handle(space.name()) else { return Ok(Page::default()) };
+        let mut page = PageBuilder::new(limit);
+        for range in ranges.iter().filter(|range| !range.is_empty()) {
+            let mut options = checked();
+            options.set_iterate_lower_bound(range.start.clone());
+            range.end.iter().for_each(|end| options.set_iterate_upper_bound(end.clone()));
+            let from = match order {
+                Order::Ascending => IteratorMode::Start,
+                Order::Descending => IteratorMode::End,
+            };
+            for entry in self.db.iterator_cf_opt(&family, options, from) {
+                let (key, value) =
+                    entry.map_err(|error| ReadError::Io { space, cause: failed(error) })?;
+                if !page.push(key.into(), value.into()) {
+                    return Ok(page.finish());
+                }
+            }
+        }
+        Ok(page.finish())
+    }
+
+    fn value(&self, space: Space, key: Bytes) -> Result<Option<Bytes>, ReadError> {
+        let found = self.page(space, &KeyRange::only(key), ScanLimit::ONE)?.entries.pop();
+        Ok(found.map(|(_, value)| value))
+    }
+}
+
+impl Snapshot for CheckpointReader {
+    fn scan(
+        &self,
+        space: Space,
+        range: KeyRange,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        Box::pin(ready(self.page(space, &range, limit)))
+    }
+}
+
+/// A store that takes no commits. Its calls block, and return futures that are ready.
+impl Store for CheckpointReader {
+    fn get_cached(&self, _: Space, _: &[u8]) -> Result<Cached, ReadError> {
+        Ok(Cached::Miss)
+    }
+
+    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
+        Box::pin(ready(self.value(space, key)))
+    }
+
+    fn walk(
+        &self,
+        space: Space,
+        ranges: Vec<KeyRange>,
+        order: Order,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        Box::pin(ready(self.read(space, &ranges, order, limit)))
+    }
+
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        Ok(Arc::new(self.clone()))
+    }
+
+    fn commit(&self, _: Batch, _: Syncing) -> BoxFuture<'static, Result<(), CommitError>> {
+        Box::pin(ready(Err(CommitError::CLOSED)))
+    }
+
+    fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn last_sequence(&self) -> u64 {
+        self.db.latest_sequence_number()
+    }
+
+    fn synced_sequence(&self) -> u64 {
+        self.last_sequence()
+    }
+
+    fn free_bytes(&self) -> std::io::Result<u64> {
+        Ok(0)
+    }
+
+    fn statistics(&self) -> StoreStatistics {
+        StoreStatistics::default()
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<(), CommitError>> {
+        self.sync()
+    }
+}
+
+fn failed(error: impl ToString) -> EngineError {
+    EngineError::new(&error)
+}

@@ -1,0 +1,44 @@
+//! How a store is closed.
+
+use super::RocksStore;
+use super::open::Database;
+use rocksdb::FlushOptions;
+use starling_storage::{CommitError, EngineError};
+use std::sync::TryLockError;
+
+/// Runs a blocking part of closing outside the runtime's own threads.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, CommitError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| CommitError::Unknown { cause: EngineError::new(&error) })
+}
+
+pub(super) fn flush(database: &Database) -> Result<(), CommitError> {
+    let families = database.families();
+    database
+        .db()
+        .flush_wal(true)
+        .and_then(|()| database.db().flush_cfs_opt(&families, &FlushOptions::default()))
+        .map_err(|error| CommitError::Unknown { cause: EngineError::new(&error) })
+}
+
+impl Drop for RocksStore {
+    fn drop(&mut self) {
+        self.inner.queue.close();
+        self.inner.monitor.stop();
+        let mut threads = match self.inner.threads.try_lock() {
+            Ok(threads) => threads,
+            Err(TryLockError::Poisoned(threads)) => threads.into_inner(),
+            // A concurrent close holds the lock, and may wait for a disk that hangs. The process must still
+            // be able to end.
+            Err(TryLockError::WouldBlock) => return,
+        };
+        if let Some((writers, tidying)) = threads.take() {
+            writers.join();
+            tidying.join();
+        }
+        // A thread that has just answered a read may still hold `inner`, and would keep the database open.
+        self.inner.database.store(None);
+    }
+}

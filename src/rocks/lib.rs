@@ -1,0 +1,502 @@
+//! The store that nodes run on: RocksDB, written by one thread that commits in groups.
+//!
+//! With [`Durability::Sync`](starling_storage::Durability::Sync) RocksDB lets readers see a group only after the fsync
+//! of its log, so reads report only durable state. The exception is a group in which every batch asked for
+//! [`Syncing::Later`]. Point reads first look in memory, on the caller's thread; those that need the disk
+//! run on a bounded number of blocking threads.
+//!
+//! This crate is the only one that names RocksDB. It must never contain knowledge of what a record means, or of other
+//! nodes.
+
+mod checkpoint;
+mod closing;
+mod damage;
+mod log_format;
+mod manifest;
+mod many;
+mod marker;
+mod monitor;
+mod open;
+mod options;
+mod queue;
+mod read;
+mod readable;
+mod readers;
+mod recent_syncs;
+mod record_cache;
+mod salvage;
+mod snapshot;
+mod statistics;
+#[cfg(test)]
+mod tests;
+mod tidy;
+mod writer;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use rocksdb::ReadOptions;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout};
+
+use starling_storage::{
+    Batch, BoxFuture, Broken, Cached, CommitError, Doubtful, EngineError, Entries, Health,
+    KeyRange, OpenError, Page, ReadError, ScanLimit, Snapshot, Space, Store, StoreStatistics,
+    Syncing,
+};
+
+pub use checkpoint::CheckpointReader;
+pub use open::Recovery;
+pub use options::RocksOptions;
+
+use closing::{blocking, flush};
+use monitor::Monitor;
+use open::Database;
+use options::SharedOptions;
+use queue::{Queue, Waiting};
+use readers::{HitRate, Readers, Shift, ValueRead, Wanted};
+use record_cache::{Known, RecordCache};
+use starling_types::{FeatureLevel, Order};
+use statistics::ReadCounters;
+use tidy::Tidying;
+use writer::{WriteCounters, WriterThreads};
+
+/// A store in one directory of the file system. Dropping it without [`Store::close`] still writes what is
+/// queued, but flushes nothing: the next start replays the log.
+pub struct RocksStore {
+    inner: Arc<Inner>,
+    recovery: Recovery,
+    doubts: Vec<Doubtful>,
+}
+
+struct Inner {
+    dir: PathBuf,
+    /// `None` once closed.
+    database: ArcSwapOption<Database>,
+    queue: Arc<Queue>,
+    /// The runtime in which the store was opened, and which most commits come from. `None`: it was opened
+    /// outside any.
+    home: Option<Handle>,
+    /// `None` once closed. Held locked while closing, so that a second closer waits.
+    threads: Mutex<Option<(WriterThreads, Tidying)>>,
+    monitor: Arc<Monitor>,
+    /// Which damaged data file reads have met.
+    damaged: Arc<ArcSwapOption<Broken>>,
+    memory_only: ReadOptions,
+    records: Arc<RecordCache>,
+    slots: Arc<Semaphore>,
+    concurrent_reads: u32,
+    readers: Arc<Readers>,
+    shared: SharedOptions,
+    writes: Arc<WriteCounters>,
+    reads: ReadCounters,
+    hit_rate: HitRate,
+}
+
+impl RocksStore {
+    /// Opens the directory, creating it where it is missing, and replays its log. Blocks on the
+    /// disk.
+    ///
+    /// # Errors
+    /// [`OpenError`], which says what to do.
+    pub fn open(dir: &Path, options: &RocksOptions) -> Result<Self, OpenError> {
+        Self::open_without(dir, options, None)
+    }
+
+    /// Like [`RocksStore::open`], but first replaces the data file with the number `damaged` by what can be
+    /// read of it. See [`RocksStore::doubts`].
+    ///
+    /// # Errors
+    /// [`OpenError`], which says what to do.
+    pub fn open_without(
+        dir: &Path,
+        options: &RocksOptions,
+        damaged: Option<u64>,
+    ) -> Result<Self, OpenError> {
+        let shared = SharedOptions::new(options);
+        let (database, recovery) =
+            open::open(dir, options, &shared, damaged.into_iter().collect())?;
+        if let Recovery::CutShort(cause) = &recovery {
+            tracing::error!(%cause, dir = %dir.display(), "the store's log is damaged: commits are lost");
+        }
+        let (database, queue) = (Arc::new(database), Arc::new(Queue::default()));
+        let writes = Arc::new(WriteCounters::default());
+        let records = Arc::new(RecordCache::new(options.record_cache_bytes()));
+        let failed = |error: io::Error| open::io_error(dir, &error);
+        let doubts = salvage::doubts(dir).map_err(failed)?;
+        let monitor = Arc::new(Monitor::new(dir).map_err(failed)?);
+        let tidying = Tidying::start(&database, &monitor, options.min_free_bytes);
+        let writers = WriterThreads::start(
+            &database,
+            options.durability,
+            &queue,
+            &records,
+            &writes,
+            &monitor,
+        );
+        let threads = (writers.map_err(failed)?, tidying.map_err(failed)?);
+        monitor.start(&queue).map_err(failed)?;
+        let inner = Inner {
+            dir: dir.into(),
+            damaged: Arc::clone(database.damaged()),
+            database: ArcSwapOption::new(Some(database)),
+            queue,
+            home: Handle::try_current().ok(),
+            threads: Mutex::new(Some(threads)),
+            monitor,
+            memory_only: read::memory_only(),
+            records,
+            slots: Arc::new(Semaphore::new(options.concurrent_reads as usize)),
+            concurrent_reads: options.concurrent_reads,
+            readers: Arc::default(),
+            shared,
+            writes,
+            reads: ReadCounters::default(),
+            hit_rate: HitRate::default(),
+        };
+        Ok(Self { inner: Arc::new(inner), recovery, doubts })
+    }
+
+    /// Whether a directory has a store.
+    pub fn is_in(dir: &Path) -> bool {
+        open::is_in(dir)
+    }
+
+    /// Deletes a store's files in a directory, damaged or not, and no others. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Whatever the system answers.
+    pub fn destroy(dir: &Path) -> io::Result<()> {
+        open::destroy(dir)
+    }
+
+    /// How much of the log could be replayed. [`Recovery::CutShort`] makes the vnodes of the
+    /// directory incomplete; every start reports it until [`RocksStore::forget_cut`].
+    pub fn recovery(&self) -> &Recovery {
+        &self.recovery
+    }
+
+    /// Stops later starts from reporting the cut. Call it once it is durably noted elsewhere that the
+    /// vnodes are incomplete. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Whatever the system answers; later starts may still report it then.
+    pub fn forget_cut(&self) -> io::Result<()> {
+        open::forget(&self.inner.dir, open::CUT_SHORT_FILE)
+    }
+
+    /// Ranges in which damaged data files were replaced, at this start or an earlier one. The caller has to
+    /// find out what is wrong in them, then call [`RocksStore::forget_doubts`].
+    pub fn doubts(&self) -> &[Doubtful] {
+        &self.doubts
+    }
+
+    /// Stops later starts from reporting the doubtful ranges. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Whatever the system answers; later starts may still report them then.
+    pub fn forget_doubts(&self) -> io::Result<()> {
+        open::forget(&self.inner.dir, salvage::DOUBTS_FILE)
+    }
+
+    /// Runs a read on a thread that may block.
+    fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Database) -> Result<T, ReadError> + Send + 'static,
+    ) -> BoxFuture<'_, Result<T, ReadError>> {
+        let inner = Arc::clone(&self.inner);
+        Box::pin(read::blocking(Arc::clone(&self.inner.slots), move || {
+            // Loaded only while holding a slot: `close` takes all slots to be sure that no read holds the
+            // database.
+            let database = inner.database.load_full().ok_or(ReadError::Closed)?;
+            read(&database)
+        }))
+    }
+}
+
+impl Inner {
+    /// Drains the queue, moves the memtables to files so that the next start replays nothing, and
+    /// lets go of the database. Blocks. Returns the database for the last reads to finish with.
+    fn shut_down(&self) -> (Option<Arc<Database>>, Result<(), CommitError>) {
+        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        self.queue.close();
+        let Some((writers, tidying)) = threads.take() else { return (None, Ok(())) };
+        self.monitor.stop();
+        writers.join();
+        let flushed = self.database.load().as_deref().map_or(Ok(()), flush);
+        tidying.join();
+        (self.database.swap(None), flushed)
+    }
+
+    /// Wakes the writer after the other tasks that are ready have run, so that their commits form one
+    /// group; there is no delay to gather more. A caller on another runtime wakes it at once: clients'
+    /// commits must not wait for threads of a low priority.
+    fn ring_once_others_ran(&self) {
+        let doorbell = Doorbell(Arc::clone(&self.queue));
+        match self.at_home() {
+            Some(runtime) => drop(runtime.spawn(async move {
+                yield_now().await;
+                drop(doorbell);
+            })),
+            None => drop(doorbell),
+        }
+    }
+
+    /// The caller's runtime, if it is the one in which the store was opened.
+    fn at_home(&self) -> Option<Handle> {
+        let here = Handle::try_current().ok()?;
+        self.home.as_ref().is_some_and(|home| home.id() == here.id()).then_some(here)
+    }
+
+    /// Runs a shift on a blocking thread, once there is a slot for it.
+    fn call_reader(self: &Arc<Self>, runtime: &Handle, shift: Shift) {
+        let (inner, runtime_of_others) = (Arc::clone(self), runtime.clone());
+        let slots = Arc::clone(&self.slots);
+        drop(runtime.spawn(read::blocking(slots, move || {
+            inner.read_waiting(&runtime_of_others, shift);
+            Ok(())
+        })));
+    }
+
+    /// Serves the reads that wait, and gives its slot up if others need one. Blocks.
+    fn read_waiting(self: &Arc<Self>, runtime: &Handle, mut shift: Shift) {
+        while let Some(Wanted { space, key, done }) = shift.next() {
+            let begun = Instant::now();
+            // The database is released before the answer is sent: the caller may then drop the store and
+            // open it again.
+            let found = match self.database.load_full() {
+                Some(database) => self.read_one(&database, space, &key),
+                None => Err(ReadError::Closed),
+            };
+            // Fails if the caller has dropped the future.
+            let _ = done.send(found);
+            if let Some(more) = shift.ended(begun.elapsed()) {
+                self.call_reader(runtime, more);
+            }
+            if self.slots.available_permits() == 0 {
+                // The shift queues again, behind scans and background reads.
+                return self.call_reader(runtime, shift);
+            }
+        }
+    }
+
+    /// Looks a key up, and caches what was found if it is a record. Blocks.
+    fn read_one(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
+        let known = (space == Space::Records).then(|| self.records.get(key));
+        let since = match known {
+            Some(Known::Value(value)) => return Ok(value),
+            Some(Known::Nothing(since)) => Some(since),
+            None => None,
+        };
+        let found = read::get(database, space, key)?;
+        if let Some(since) = since {
+            self.records.keep(&since, key, found.as_ref());
+        }
+        Ok(found)
+    }
+
+    async fn close(self: Arc<Self>) -> Result<(), CommitError> {
+        let inner = Arc::clone(&self);
+        let (database, flushed) = blocking(move || inner.shut_down()).await?;
+        // Reads that began before now end first; later ones find the store closed.
+        let all = self.slots.acquire_many(self.concurrent_reads).await;
+        drop(all);
+        blocking(move || drop(database)).await?;
+        flushed
+    }
+}
+
+/// Wakes the writer when it is dropped, even by a runtime that ends.
+struct Doorbell(Arc<Queue>);
+
+impl Drop for Doorbell {
+    fn drop(&mut self) {
+        self.0.ring();
+    }
+}
+
+impl Store for RocksStore {
+    fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError> {
+        let database = self.inner.database.load();
+        let database = database.as_ref().ok_or(ReadError::Closed)?;
+        let read = || read::get_cached(database, space, key, &self.inner.memory_only);
+        let cached = match space {
+            Space::Records => match self.inner.records.get(key) {
+                Known::Value(value) => Cached::Hit(value),
+                Known::Nothing(since) => {
+                    // Background reads are mostly of cold records. Counted, they would distort the hit rate
+                    // of clients' reads.
+                    let rate = self.inner.at_home().map(|_| &self.inner.hit_rate);
+                    if rate.is_some_and(|rate| !rate.is_worth_a_look()) {
+                        Cached::Miss
+                    } else {
+                        let cached = read()?;
+                        rate.inspect(|rate| rate.count(matches!(cached, Cached::Hit(_))));
+                        if let Cached::Hit(value) = &cached {
+                            self.inner.records.keep(&since, key, value.as_ref());
+                        }
+                        cached
+                    }
+                }
+            },
+            _ => read()?,
+        };
+        self.inner.reads.count(&cached);
+        Ok(cached)
+    }
+
+    fn get(&self, space: Space, key: Bytes) -> BoxFuture<'_, Result<Option<Bytes>, ReadError>> {
+        match self.get_cached(space, &key) {
+            Ok(Cached::Hit(value)) => Box::pin(std::future::ready(Ok(value))),
+            Ok(Cached::Miss) => self.get_uncached(space, key),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
+    }
+
+    fn get_uncached(&self, space: Space, key: Bytes) -> BoxFuture<'_, ValueRead> {
+        // Other runtimes read on threads of their own: clients' reads must not wait for threads of a low
+        // priority, nor background reads for those of a high one.
+        let Some(runtime) = self.inner.at_home() else {
+            let inner = Arc::clone(&self.inner);
+            return self.read(move |database| inner.read_one(database, space, &key));
+        };
+        let (done, mut found) = oneshot::channel();
+        if let Some(shift) = self.inner.readers.push(Wanted { space, key, done }) {
+            self.inner.call_reader(&runtime, shift);
+        }
+        Box::pin(async move {
+            let found = match timeout(readers::PATIENCE, &mut found).await {
+                Ok(found) => found,
+                Err(_) => {
+                    // The read ahead of this one may hang: one more thread gets past it.
+                    if let Some(shift) = self.inner.readers.hurry() {
+                        self.inner.call_reader(&runtime, shift);
+                    }
+                    found.await
+                }
+            };
+            found.unwrap_or(Err(ReadError::Closed))
+        })
+    }
+
+    fn walk(
+        &self,
+        space: Space,
+        ranges: Vec<KeyRange>,
+        order: Order,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        let records = Arc::clone(&self.inner.records);
+        self.read(move |database| {
+            let page = read::walk(database, space, &ranges, order, limit);
+            if matches!(page, Err(ReadError::Corrupt { space: Space::Records, .. })) {
+                // Records cached before the damage must not be served as if the disk still held them.
+                records.forget(None);
+            }
+            page
+        })
+    }
+
+    fn snapshot(&self) -> Result<Arc<dyn Snapshot>, ReadError> {
+        Ok(Arc::new(snapshot::RocksSnapshot::take(&self.inner)?))
+    }
+
+    fn scan_each(
+        &self,
+        space: Space,
+        ranges: Vec<KeyRange>,
+        enough: usize,
+    ) -> BoxFuture<'_, Result<Vec<Entries>, ReadError>> {
+        self.read(move |database| {
+            read::scan_each(database, space, &ranges, enough, read::checked())
+        })
+    }
+
+    fn get_first(
+        &self,
+        space: Space,
+        keys: Vec<Bytes>,
+        enough: usize,
+    ) -> BoxFuture<'_, Vec<ValueRead>> {
+        self.find_first(space, &keys, enough)
+    }
+
+    fn warm(&self, space: Space, keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
+        self.load(space, keys)
+    }
+
+    fn doubt(&self, space: Space, key: &[u8]) {
+        if space == Space::Records {
+            self.inner.records.forget(Some(key));
+        }
+    }
+
+    fn commit(
+        &self,
+        batch: Batch,
+        syncing: Syncing,
+    ) -> BoxFuture<'static, Result<(), CommitError>> {
+        let (done, outcome) = oneshot::channel();
+        match self.inner.queue.push(Waiting { batch, syncing, done }) {
+            Ok(true) => self.inner.ring_once_others_ran(),
+            Ok(false) => {}
+            Err(cause) => {
+                return Box::pin(std::future::ready(Err(CommitError::NotApplied { cause })));
+            }
+        }
+        Box::pin(async {
+            let gone = |_| CommitError::Unknown { cause: EngineError::new(&"the writer is gone") };
+            outcome.await.map_err(gone)?.outcome
+        })
+    }
+
+    fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>> {
+        self.commit(Batch::new(), Syncing::Always)
+    }
+
+    fn require(&self, level: FeatureLevel) -> BoxFuture<'_, Result<(), CommitError>> {
+        Box::pin(marker::put(self, level))
+    }
+
+    fn last_sequence(&self) -> u64 {
+        let database = self.inner.database.load();
+        database.as_ref().map_or(0, |database| database.db().latest_sequence_number())
+    }
+
+    fn synced_sequence(&self) -> u64 {
+        self.inner.writes.synced_sequence()
+    }
+
+    fn health(&self) -> Health {
+        self.inner.monitor.health()
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.inner.monitor.free_bytes())
+    }
+
+    fn compaction_bytes(&self) -> u64 {
+        let database = self.inner.database.load();
+        database.as_ref().map_or(0, |database| statistics::compaction_bytes(database))
+    }
+
+    fn statistics(&self) -> StoreStatistics {
+        let usual_sync = self.inner.monitor.recent_syncs.median();
+        let mut statistics = StoreStatistics { usual_sync, ..StoreStatistics::default() };
+        self.inner.reads.report(&mut statistics);
+        statistics::of_writes(&self.inner.writes, &self.inner.queue.fill(), &mut statistics);
+        if let Some(database) = self.inner.database.load().as_ref() {
+            statistics::of_engine(database, &self.inner.shared.block_cache, &mut statistics);
+        }
+        statistics
+    }
+
+    fn close(&self) -> BoxFuture<'_, Result<(), CommitError>> {
+        Box::pin(Arc::clone(&self.inner).close())
+    }
+}

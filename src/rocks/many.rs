@@ -1,0 +1,83 @@
+//! Reads of many keys, which wait for the disk together.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use starling_storage::{BoxFuture, Cached, Space, Store, bytes_of};
+
+use super::RocksStore;
+use super::readers::ValueRead;
+
+impl RocksStore {
+    /// See [`Store::get_first`].
+    pub(super) fn find_first(
+        &self,
+        space: Space,
+        keys: &[Bytes],
+        enough: usize,
+    ) -> BoxFuture<'_, Vec<ValueRead>> {
+        let mut found: Vec<ValueRead> = Vec::with_capacity(keys.len());
+        let (mut missed, mut bytes) = (Vec::new(), 0);
+        for key in keys {
+            found.push(match self.get_cached(space, key) {
+                Ok(Cached::Hit(value)) => Ok(value),
+                Ok(Cached::Miss) => {
+                    missed.push((found.len(), key.clone()));
+                    Ok(None)
+                }
+                Err(error) => Err(error),
+            });
+            bytes += found.last().map_or(0, bytes_of);
+            if bytes >= enough {
+                break;
+            }
+        }
+        let places: Vec<usize> = missed.iter().map(|(place, _)| *place).collect();
+        if places.is_empty() {
+            return Box::pin(std::future::ready(found));
+        }
+        let inner = Arc::clone(&self.inner);
+        let reading = self.read(move |database| {
+            let mut read = Vec::with_capacity(missed.len());
+            for (_, key) in missed {
+                let value = inner.read_one(database, space, &key);
+                bytes += bytes_of(&value);
+                read.push(value);
+                if bytes >= enough {
+                    break;
+                }
+            }
+            Ok(read)
+        });
+        Box::pin(async move {
+            let read = reading.await.unwrap_or_else(|error| vec![Err(error)]);
+            // The first one that was not read any more ends the answer.
+            let end = places.get(read.len()).copied().unwrap_or(found.len());
+            for (place, value) in places.into_iter().zip(read) {
+                found[place] = value;
+            }
+            found.truncate(end);
+            found
+        })
+    }
+
+    /// See [`Store::warm`].
+    pub(super) fn load(&self, space: Space, mut keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
+        keys.retain(|key| matches!(self.get_cached(space, key), Ok(Cached::Miss)));
+        if keys.is_empty() {
+            return Box::pin(std::future::ready(()));
+        }
+        let inner = Arc::clone(&self.inner);
+        let warmed = self.read(move |database| {
+            // In the order in which they stand on disk.
+            keys.sort_unstable();
+            for key in &keys {
+                inner.read_one(database, space, key)?;
+            }
+            Ok(())
+        });
+        // Errors are dropped: a later read of the key reports them.
+        Box::pin(async { warmed.await.unwrap_or_default() })
+    }
+}

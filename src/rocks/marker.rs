@@ -1,0 +1,48 @@
+//! Empty column families that keep older releases out of a directory.
+//!
+//! RocksDB opens a directory only with all of its column families. A release refuses one that it does not
+//! know, and shows its name, which says what is needed.
+
+use std::path::Path;
+
+use rocksdb::{ColumnFamilyDescriptor, DB, Options};
+
+use super::RocksStore;
+use super::options::unused;
+use starling_storage::{CommitError, EngineError, Space};
+use starling_types::{FeatureLevel, Release};
+
+fn name(level: FeatureLevel) -> Option<String> {
+    level.release_needed().map(|release| format!("needs starling {release}"))
+}
+
+/// The markers of a directory that this release knows, and the highest level among them. Other markers make RocksDB
+/// refuse the directory.
+pub(super) fn known_in(dir: &Path) -> (FeatureLevel, Vec<ColumnFamilyDescriptor>) {
+    // A directory that can't be listed is empty, or can't be opened either.
+    let present = DB::list_cf(&Options::default(), dir).unwrap_or_default();
+    let (mut highest, mut markers) = (FeatureLevel::default(), Vec::new());
+    for level in Release::claimed().level.up_to() {
+        if let Some(name) = name(level).filter(|name| present.contains(name)) {
+            highest = level;
+            markers.push(ColumnFamilyDescriptor::new(name, unused()));
+        }
+    }
+    (highest, markers)
+}
+
+/// Keeps releases out that do not support this level, and then creates the level's spaces.
+pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), CommitError> {
+    let shared = store.inner.shared.clone();
+    let made = store.read(move |database| {
+        let db = database.db();
+        let mut lacking =
+            level.up_to().filter_map(name).filter(|name| db.cf_handle(name).is_none());
+        let mut spaces = Space::ALL.into_iter().filter(|space| space.since() <= level);
+        let marked = lacking.try_for_each(|name| db.create_cf(name, &unused()));
+        Ok(marked.and_then(|()| spaces.try_for_each(|space| database.add(space, &shared))))
+    });
+    let failed = |cause| CommitError::Unknown { cause };
+    let made = made.await.map_err(|error| failed(EngineError::new(&error)))?;
+    made.map_err(|error| failed(EngineError::new(&error)))
+}

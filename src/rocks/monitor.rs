@@ -1,0 +1,354 @@
+//! Watches over the disk: its free space, how long writes take, and whether it takes any.
+//!
+//! RocksDB recovers by itself from few failures, and the monitor tests whether it has. Otherwise the
+//! database has to be reopened: the `rocksdb` crate offers no other way. The monitor says when that will
+//! help: at once if a data file is damaged and the disk has room, since opening replaces it; else once the disk
+//! has taken other writes for a while.
+//!
+//! Everything that may hang runs on a thread of its own, so that callers get an answer at once.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rocksdb::DB;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, Broken, EngineError, Health, Space, Syncing};
+
+use super::open::Database;
+use super::queue::{Queue, Waiting};
+use super::recent_syncs::RecentSyncs;
+use super::{salvage, statistics};
+
+/// How often the free space is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How often a small file is written to see whether the disk takes it.
+const TRY_EVERY: Duration = Duration::from_secs(4);
+
+/// The same interval while something is wrong.
+const TRY_AGAIN_EVERY: Duration = Duration::from_secs(1);
+
+/// A write that takes longer counts as hanging.
+const HANGS_AFTER: Duration = Duration::from_secs(4);
+
+/// How long RocksDB has to recover by itself, once the disk takes other writes, before the store is reopened. It looks
+/// for room every 5 s.
+const PATIENCE: Duration = Duration::from_secs(7);
+
+/// How many small files in a row must be written before the store is reopened.
+const SOUND_TRIES: u32 = 2;
+
+/// The free space that opening needs besides that for the data it moves from the log into data files, in
+/// bytes.
+pub(super) const ROOM_TO_OPEN: u64 = 16 << 20;
+
+/// Logged while a damaged data file can't be replaced for lack of space.
+pub(super) const NO_ROOM: &str =
+    "a data file is damaged; it is replaced once the disk has room for what is saved of its range";
+
+/// The name of the small file.
+pub(super) const TRIAL_FILE: &str = "TRIAL";
+
+/// See the module's head.
+pub(super) struct Monitor {
+    dir: PathBuf,
+    opened: Instant,
+    free_bytes: AtomicU64,
+    /// When the write in progress began, by [`Monitor::now`]; 0 if there is none.
+    writing_since: AtomicU64,
+    /// When the monitor's own disk access in progress began; 0 if there is none.
+    trying_since: AtomicU64,
+    state: Mutex<MonitorState>,
+    stopped: Condvar,
+    broken: watch::Sender<Option<Broken>>,
+    /// Includes those of the small file, so that an idle disk is measured too.
+    pub(super) recent_syncs: RecentSyncs,
+}
+
+struct MonitorState {
+    is_stopped: bool,
+    /// Set while the store refuses writes.
+    refusal: Option<Outage>,
+    /// The store may refuse writes: something failed in the background.
+    is_suspect: bool,
+    /// Whether the last small file could be written.
+    trial: Health,
+    /// How many in a row could be written.
+    sound_trials: u32,
+}
+
+struct Outage {
+    /// The earliest time from which the disk has accepted other writes.
+    since: Instant,
+    broken: Broken,
+    /// What opening writes into new data files: what is only in the log, and all that lies in the range of a
+    /// damaged file. The log itself may be many times longer, since it keeps what one space has flushed until
+    /// all spaces have flushed theirs.
+    new_bytes: u64,
+}
+
+impl Monitor {
+    /// Looks at the disk for the first time.
+    pub(super) fn new(dir: &Path) -> io::Result<Self> {
+        let state = MonitorState {
+            is_stopped: false,
+            refusal: None,
+            is_suspect: false,
+            trial: Health::Sound,
+            sound_trials: 0,
+        };
+        Ok(Self {
+            dir: dir.into(),
+            opened: Instant::now(),
+            free_bytes: AtomicU64::new(free_bytes(dir)?),
+            writing_since: AtomicU64::new(0),
+            trying_since: AtomicU64::new(0),
+            state: Mutex::new(state),
+            stopped: Condvar::new(),
+            broken: watch::Sender::new(None),
+            recent_syncs: RecentSyncs::default(),
+        })
+    }
+
+    /// Starts the thread that watches until [`Monitor::stop`]. Do not join it: the disk may hang.
+    pub(super) fn start(self: &Arc<Self>, queue: &Arc<Queue>) -> io::Result<JoinHandle<()>> {
+        let (monitor, queue) = (Arc::clone(self), Arc::clone(queue));
+        thread::Builder::new().name("store-monitor".into()).spawn(move || monitor.run(&queue))
+    }
+
+    pub(super) fn stop(&self) {
+        self.lock().is_stopped = true;
+        self.stopped.notify_all();
+    }
+
+    /// The free space as it was a moment ago, in bytes.
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Runs a write of the store, and notes how it went.
+    pub(super) fn write(
+        &self,
+        database: &Database,
+        write: impl FnOnce(&DB) -> Result<(), rocksdb::Error>,
+    ) -> Result<(), EngineError> {
+        let written = self.timed(database, write);
+        if written.is_ok() {
+            self.lock().refusal = None;
+        }
+        written
+    }
+
+    /// Fsyncs the log, and notes how it went. After a failed write it only returns that error until a write
+    /// succeeds: an fsync in between would make RocksDB treat a passing failure as a lasting one.
+    pub(super) fn sync(&self, database: &Database) -> Result<(), EngineError> {
+        match self.state_of_refusal(|_| true) {
+            Some(broken) => Err(broken.cause),
+            None => self.timed(database, |db| db.flush_wal(true)),
+        }
+    }
+
+    fn timed(
+        &self,
+        database: &Database,
+        work: impl FnOnce(&DB) -> Result<(), rocksdb::Error>,
+    ) -> Result<(), EngineError> {
+        self.writing_since.store(self.now(), Ordering::Relaxed);
+        let done = work(database.db());
+        self.writing_since.store(0, Ordering::Relaxed);
+        done.map_err(|error| {
+            tracing::error!(%error, "writing to the store failed");
+            let cause = EngineError::new(&error);
+            let damaged = damaged_file(&error);
+            let salvaged_bytes = damaged.map_or(0, |file| salvage::bytes_beside(database, file));
+            let new_bytes = statistics::memtable_bytes(database) + salvaged_bytes;
+            let needed_bytes = new_bytes + ROOM_TO_OPEN;
+            if damaged.is_some() && self.free_bytes() < needed_bytes {
+                tracing::error!(needed_bytes, free_bytes = self.free_bytes(), "{NO_ROOM}");
+            }
+            let broken = Broken { cause: cause.clone(), damaged };
+            let mut state = self.lock();
+            let since = state.refusal.as_ref().map_or_else(Instant::now, |before| before.since);
+            state.refusal = Some(Outage { since, broken, new_bytes });
+            cause
+        })
+    }
+
+    /// Whether the store takes writes.
+    pub(super) fn health(&self) -> Health {
+        let begun = [&self.writing_since, &self.trying_since].map(|at| at.load(Ordering::Relaxed));
+        let limit = self.now().saturating_sub(HANGS_AFTER.as_millis() as u64);
+        if begun.into_iter().any(|begun| begun > 0 && begun < limit) {
+            return Health::Hanging;
+        }
+        let state = self.lock();
+        match &state.refusal {
+            Some(refusal) => Health::of_text(refusal.broken.cause.clone()),
+            None => state.trial.clone(),
+        }
+    }
+
+    /// Resolves once the store refuses writes and reopening it will help.
+    pub(super) async fn broken(&self) -> Broken {
+        let mut broken = self.broken.subscribe();
+        match broken.wait_for(Option::is_some).await.map(|broken| broken.clone()) {
+            Ok(Some(broken)) => broken,
+            // Unreachable: `self` holds the sender.
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Like [`Monitor::broken`], without waiting. `None`: the store accepts writes again, or reopening it would not help
+    /// yet.
+    pub(super) fn is_broken(&self) -> Option<Broken> {
+        self.broken.borrow().clone()
+    }
+
+    /// Like [`Monitor::broken`], without waiting, and only if a damaged data file is the reason.
+    pub(super) fn is_damaged(&self) -> Option<Broken> {
+        self.state_of_refusal(|refusal| refusal.broken.damaged.is_some())
+    }
+
+    fn run(&self, queue: &Queue) {
+        let (mut next_trial, mut is_told) = (Instant::now() + TRY_EVERY, false);
+        loop {
+            self.trying_since.store(self.now(), Ordering::Relaxed);
+            match free_bytes(&self.dir) {
+                Ok(free) => {
+                    self.free_bytes.store(free, Ordering::Relaxed);
+                    is_told = false;
+                }
+                Err(error) if !is_told => {
+                    tracing::error!(%error, "the free space can't be read");
+                    is_told = true;
+                }
+                Err(_) => {}
+            }
+            if Instant::now() >= next_trial {
+                let begun = Instant::now();
+                self.note_trial(try_disk(&self.dir));
+                self.recent_syncs.add(begun.elapsed());
+                self.try_store(queue);
+                let is_sound = self.health() == Health::Sound;
+                next_trial = Instant::now() + if is_sound { TRY_EVERY } else { TRY_AGAIN_EVERY };
+            }
+            self.trying_since.store(0, Ordering::Relaxed);
+            let broken = self.must_be_opened_anew();
+            self.broken.send_if_modified(|before| {
+                let is_news = before.is_some() != broken.is_some();
+                *before = broken;
+                is_news
+            });
+            let state = self.lock();
+            let waited =
+                self.stopped.wait_timeout_while(state, LOOK_EVERY, |state| !state.is_stopped);
+            if waited.unwrap_or_else(PoisonError::into_inner).0.is_stopped {
+                return;
+            }
+        }
+    }
+
+    /// Notes that something failed in the background: the store may refuse writes now.
+    pub(super) fn suspect(&self) {
+        self.lock().is_suspect = true;
+    }
+
+    /// If the store refuses writes (or might) although the disk accepts them, tests the store with a write.
+    fn try_store(&self, queue: &Queue) {
+        let mut state = self.lock();
+        let is_suspect = std::mem::take(&mut state.is_suspect) || state.refusal.is_some();
+        if !is_suspect || state.trial != Health::Sound {
+            return;
+        }
+        drop(state);
+        let mut batch = Batch::default();
+        batch.put(Space::Meta, MetaKey::Probe, Bytes::new());
+        // The writer notes the outcome in `write`; nobody waits for an answer.
+        let waiting = Waiting { batch, syncing: Syncing::Always, done: oneshot::channel().0 };
+        if queue.push(waiting) == Ok(true) {
+            queue.ring();
+        }
+    }
+
+    fn note_trial(&self, trial: io::Result<()>) {
+        let mut state = self.lock();
+        (state.trial, state.sound_trials) = match trial {
+            Ok(()) => (Health::Sound, state.sound_trials + 1),
+            Err(error) => {
+                state.refusal.iter_mut().for_each(|refusal| refusal.since = Instant::now());
+                (Health::of_failure(&error), 0)
+            }
+        };
+    }
+
+    fn must_be_opened_anew(&self) -> Option<Broken> {
+        let state = self.lock();
+        let Outage { since, broken, new_bytes } = state.refusal.as_ref()?;
+        let has_waited = since.elapsed() >= PATIENCE;
+        let is_sound = state.sound_trials >= SOUND_TRIES;
+        let has_room = self.free_bytes() >= new_bytes + ROOM_TO_OPEN;
+        let helps = has_room && (broken.damaged.is_some() || (has_waited && is_sound));
+        helps.then(|| broken.clone())
+    }
+
+    fn state_of_refusal(&self, is_meant: impl FnOnce(&Outage) -> bool) -> Option<Broken> {
+        let state = self.lock();
+        state.refusal.as_ref().filter(|refusal| is_meant(refusal)).map(|r| r.broken.clone())
+    }
+
+    /// Milliseconds since the store was opened; never 0.
+    fn now(&self) -> u64 {
+        self.opened.elapsed().as_millis() as u64 + 1
+    }
+
+    fn lock(&self) -> MutexGuard<'_, MonitorState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The data file that an error of RocksDB names as the one that can't be read.
+pub(super) fn damaged_file(error: &rocksdb::Error) -> Option<u64> {
+    let text: &str = error.as_ref();
+    if error.kind() != rocksdb::ErrorKind::Corruption && !is_unreadable(text) {
+        return None;
+    }
+    let (before, _) = text.split_once(".sst")?;
+    let digits = before.rsplit(|c: char| !c.is_ascii_digit()).next()?;
+    digits.parse().ok()
+}
+
+/// Whether RocksDB reports a bad sector: a disk has an error of its own for it, before any checksum is looked at.
+pub(super) fn is_unreadable(text: &str) -> bool {
+    text.contains("Input/output error")
+        && ["pread", "While read"].iter().any(|at| text.contains(at))
+}
+
+/// The free space of the disk that a directory lies on, in bytes.
+pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
+    let found = rustix::fs::statvfs(dir)?;
+    Ok(found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+/// Writes a small file, fsyncs and removes it: takes a block and an inode, as the next file of the store
+/// will.
+fn try_disk(dir: &Path) -> io::Result<()> {
+    let path = dir.join(TRIAL_FILE);
+    let written = File::create(&path).and_then(|mut file| {
+        file.write_all(&[0; 4_096])?;
+        file.sync_data()
+    });
+    let removed = fs::remove_file(&path);
+    written.and(removed)
+}
+
+#[cfg(test)]
+mod tests;

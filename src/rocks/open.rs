@@ -1,0 +1,394 @@
+//! Opening a data directory: created durably, locked, recovered, and its errors told apart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use arc_swap::ArcSwapOption;
+use rocksdb::DBRecoveryMode::{
+    self, PointInTime, SkipAnyCorruptedRecord, TolerateCorruptedTailRecords,
+};
+use rocksdb::{
+    BoundColumnFamily, ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, Snapshot,
+};
+use self_cell::self_cell;
+
+use starling_storage::{Broken, EngineError, OpenError, Space};
+
+use super::log_format;
+use super::marker;
+use super::monitor::{TRIAL_FILE, damaged_file, free_bytes, is_unreadable};
+use super::options::{self, RocksOptions, SharedOptions};
+use super::salvage::{self, DOUBTS_FILE};
+
+/// How much of the log a start could replay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Recovery {
+    /// All of it. At most a commit that was cut off in the middle, hence never acknowledged, is
+    /// gone.
+    Whole,
+    /// Only up to damage in the log, at this start or at an earlier one that was not yet dealt with. Later
+    /// commits are lost, perhaps acknowledged ones among them: the vnodes of this directory are incomplete.
+    CutShort(EngineError),
+}
+
+/// The file that marks a log as cut short, and holds the reason. It is written before RocksDB cuts the log,
+/// because later starts find no damage.
+pub(super) const CUT_SHORT_FILE: &str = "CUT_SHORT";
+
+/// Data that is kept with an open database.
+pub(super) struct Families<'a> {
+    /// The handles, in the order of [`Space::ALL`]. A space gets its column family with its feature level, because
+    /// older releases refuse a directory that has one.
+    handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
+    /// Holds nothing, and is read in place of a column family that is not there yet.
+    empty: Arc<BoundColumnFamily<'a>>,
+    /// The snapshots that are held, by their numbers.
+    snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
+    /// How many entries of unsorted memtables reads have sorted since they last had one flushed.
+    sorted: AtomicU64,
+    /// RocksDB was told to start no compactions by itself.
+    is_held: AtomicBool,
+    /// How many ranges were deleted since the database was opened.
+    deleted_ranges: AtomicU64,
+    /// The last data file that a read has found to be damaged. Others turn up when that one is replaced.
+    damaged: Arc<ArcSwapOption<Broken>>,
+}
+
+self_cell! {
+    /// An open database with the handles of its column families, looked up once.
+    pub(super) struct Database {
+        owner: DB,
+        #[not_covariant]
+        dependent: Families,
+    }
+}
+
+impl Database {
+    pub(super) fn db(&self) -> &DB {
+        self.borrow_owner()
+    }
+
+    pub(super) fn family(&self, space: Space) -> &Arc<BoundColumnFamily<'_>> {
+        self.with_dependent(|_, it| it.handles[space as usize].get().unwrap_or(&it.empty))
+    }
+
+    /// The spaces that have a column family.
+    pub(super) fn spaces(&self) -> impl Iterator<Item = Space> {
+        let is_there = |space: &Space| {
+            self.with_dependent(|_, it| it.handles[*space as usize].get().is_some())
+        };
+        Space::ALL.into_iter().filter(is_there)
+    }
+
+    /// The column families of all spaces.
+    pub(super) fn families(&self) -> Vec<&Arc<BoundColumnFamily<'_>>> {
+        self.spaces().map(|space| self.family(space)).collect()
+    }
+
+    /// Creates the column family of a space, unless it is there.
+    pub(super) fn add(&self, space: Space, shared: &SharedOptions) -> Result<(), rocksdb::Error> {
+        self.with_dependent(|db, it| {
+            if db.cf_handle(space.name()).is_none() {
+                let mut family = options::family(space, shared);
+                family.set_disable_auto_compactions(it.is_held.load(Ordering::Relaxed));
+                db.create_cf(space.name(), &family)?;
+            }
+            let handle = || db.cf_handle(space.name()).expect("it was created");
+            it.handles[space as usize].get_or_init(handle);
+            Ok(())
+        })
+    }
+
+    /// Takes a snapshot, and returns its number.
+    pub(super) fn take_snapshot(&self) -> u64 {
+        self.with_dependent(|db, it| {
+            let mut snapshots = it.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+            let number = snapshots.last_key_value().map_or(0, |(last, _)| last + 1);
+            snapshots.insert(number, Arc::new(db.snapshot()));
+            number
+        })
+    }
+
+    pub(super) fn snapshot(&self, number: u64) -> Option<Arc<Snapshot<'_>>> {
+        self.with_dependent(|_, it| {
+            it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
+        })
+    }
+
+    pub(super) fn release_snapshot(&self, number: u64) {
+        self.with_dependent(|_, it| {
+            it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
+        });
+    }
+
+    /// See [`Families::damaged`].
+    pub(super) fn damaged(&self) -> &Arc<ArcSwapOption<Broken>> {
+        self.with_dependent(|_, it| &it.damaged)
+    }
+
+    /// See [`Families::is_held`].
+    pub(super) fn is_held(&self) -> &AtomicBool {
+        self.with_dependent(|_, it| &it.is_held)
+    }
+
+    /// See [`Families::deleted_ranges`].
+    pub(super) fn deleted_ranges(&self) -> &AtomicU64 {
+        self.with_dependent(|_, it| &it.deleted_ranges)
+    }
+
+    /// See [`Families::sorted`].
+    pub(super) fn sorted(&self) -> &AtomicU64 {
+        self.with_dependent(|_, it| &it.sorted)
+    }
+}
+
+/// Opens the directory, creating it where it is missing. Data files that are known to be damaged, or that
+/// keep it from being opened, are replaced first: see [`salvage`].
+pub(super) fn open(
+    dir: &Path,
+    options: &RocksOptions,
+    shared: &SharedOptions,
+    mut damaged: BTreeSet<u64>,
+) -> Result<(Database, Recovery), OpenError> {
+    create_durably(dir).map_err(|error| io_error(dir, &error))?;
+    refuse_headless(dir)?;
+    let free = free_bytes(dir).map_err(|error| io_error(dir, &error))?;
+    let (is_full, mut given_up) = (free < options.min_free_bytes, BTreeSet::new());
+    let database = loop {
+        // A damaged file must not be compacted before it is replaced, and a full disk has no room for compactions.
+        let merging = if damaged.is_empty() && !is_full { Merging::Allowed } else { Merging::Held };
+        match open_with_log(dir, options, shared, merging)? {
+            Ok(database) if damaged.is_empty() => {
+                salvage::clear(dir).map_err(|error| io_error(dir, &error))?;
+                break database;
+            }
+            Ok(database) => salvage::replace(dir, database, shared, std::mem::take(&mut damaged))?,
+            Err(error) => match damaged_file(&error) {
+                Some(number) if given_up.insert(number) => salvage::give_up(dir, shared, number)?,
+                _ => return Err(open_error(dir, &error)),
+            },
+        }
+    };
+    sync_dir(dir).map_err(|error| io_error(dir, &error))?;
+    let recovery = noted_cut(dir).map_err(|error| io_error(dir, &error))?;
+    Ok((database, recovery))
+}
+
+/// Whether RocksDB may compact data files by itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Merging {
+    Allowed,
+    Held,
+}
+
+/// Opens the database with as much of its log as can be recovered.
+///
+/// Tries three recovery modes in turn, each for what the one before refuses. `TolerateCorruptedTailRecords`
+/// drops an incomplete last record, which a crash in the middle of a write leaves and which was never
+/// acknowledged, and refuses any other damage. Alone, it would keep a node down after a power cut that
+/// garbled unsynced pages. `PointInTime` drops every commit after the damage, acknowledged or not, and
+/// refuses if data files hold some of these already. `SkipAnyCorruptedRecord` goes on after the damage. The
+/// cut is noted before the second mode is tried. No mode can tell a damaged length within the log's last 32
+/// KiB from a torn write.
+fn open_with_log(
+    dir: &Path,
+    options: &RocksOptions,
+    shared: &SharedOptions,
+    merging: Merging,
+) -> Result<Result<Database, rocksdb::Error>, OpenError> {
+    let open = |mode| open_with(dir, options, shared, (mode, merging));
+    let is_of_log = |error: &rocksdb::Error| {
+        error.kind() == ErrorKind::Corruption && damaged_file(error).is_none()
+    };
+    let opened = open(TolerateCorruptedTailRecords);
+    let Err(error) = &opened else { return Ok(opened) };
+    if !is_of_log(error) {
+        return Ok(opened);
+    }
+    note_cut(dir, error).map_err(|error| io_error(dir, &error))?;
+    Ok(match open(PointInTime) {
+        Err(error) if is_of_log(&error) => match open(SkipAnyCorruptedRecord) {
+            Err(error) if is_of_log(&error) => {
+                log_format::mend_logs(dir).map_err(|error| io_error(dir, &error))?;
+                open(SkipAnyCorruptedRecord)
+            }
+            opened => opened,
+        },
+        opened => opened,
+    })
+}
+
+fn note_cut(dir: &Path, cause: &rocksdb::Error) -> io::Result<()> {
+    let mut file = File::create(dir.join(CUT_SHORT_FILE))?;
+    file.write_all(cause.as_ref().as_bytes())?;
+    file.sync_all()?;
+    sync_dir(dir)
+}
+
+fn noted_cut(dir: &Path) -> io::Result<Recovery> {
+    match fs::read_to_string(dir.join(CUT_SHORT_FILE)) {
+        Ok(cause) => Ok(Recovery::CutShort(EngineError::new(&cause))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Recovery::Whole),
+        Err(error) => Err(error),
+    }
+}
+
+/// Removes a note for later starts, if it is there.
+pub(super) fn forget(dir: &Path, note: &str) -> io::Result<()> {
+    match fs::remove_file(dir.join(note)) {
+        Ok(()) => sync_dir(dir),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Deletes RocksDB's files. `CURRENT` goes last: without it, a directory that is half deleted would pass
+/// for an empty store.
+pub(super) fn destroy(dir: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(dir) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error),
+    };
+    let mut last = None;
+    for entry in entries {
+        let path = entry?.path();
+        let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
+        let Some(name) = name.filter(|name| is_of_a_store(name)) else { continue };
+        if name == "CURRENT" {
+            last = Some(path);
+        } else {
+            fs::remove_file(path)?;
+        }
+    }
+    last.map_or(Ok(()), fs::remove_file)?;
+    sync_dir(dir)
+}
+
+/// Whether a store would have named a file so. Others may have put files beside its own, the node's log for one.
+fn is_of_a_store(name: &str) -> bool {
+    let own = ["CURRENT", "IDENTITY", "LOG", CUT_SHORT_FILE, DOUBTS_FILE, TRIAL_FILE];
+    let numbered = ["MANIFEST-", "OPTIONS-", "LOG.old."];
+    let rest = numbered.iter().find_map(|begin| name.strip_prefix(begin));
+    let rest = rest.map(|rest| rest.strip_suffix(".dbtmp").unwrap_or(rest));
+    own.contains(&name) || is_data(name) || rest.is_some_and(is_number)
+}
+
+/// Whether a store would have named a file with data so.
+pub(super) fn is_data(name: &str) -> bool {
+    let ends = [".sst", ".log", ".dbtmp", ".blob"];
+    ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(is_number)
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn open_with(
+    dir: &Path,
+    options: &RocksOptions,
+    shared: &SharedOptions,
+    (recovery, merging): (DBRecoveryMode, Merging),
+) -> Result<Database, rocksdb::Error> {
+    let (level, markers) = marker::known_in(dir);
+    let families = Space::ALL.into_iter().filter(|space| space.since() <= level).map(|space| {
+        let mut family = options::family(space, shared);
+        family.set_disable_auto_compactions(merging == Merging::Held);
+        ColumnFamilyDescriptor::new(space.name(), family)
+    });
+    // RocksDB demands this one.
+    let unused = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options::unused());
+    let families = families.chain([unused]).chain(markers);
+    let database = options::database(options, shared, recovery);
+    let db = DB::open_cf_descriptors(&database, dir, families)?;
+    Ok(Database::new(db, |db| {
+        let handle = |space: Space| db.cf_handle(space.name()).map(OnceLock::from);
+        Families {
+            handles: Space::ALL.map(|space| handle(space).unwrap_or_default()),
+            empty: db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("opened above"),
+            snapshots: Mutex::default(),
+            sorted: AtomicU64::default(),
+            is_held: AtomicBool::new(merging == Merging::Held),
+            deleted_ranges: AtomicU64::default(),
+            damaged: Arc::default(),
+        }
+    }))
+}
+
+/// Whether there is a store in a directory.
+pub(super) fn is_in(dir: &Path) -> bool {
+    dir.join("CURRENT").exists()
+}
+
+/// RocksDB takes a directory without `CURRENT` for an empty one and starts afresh beside the data.
+fn refuse_headless(dir: &Path) -> Result<(), OpenError> {
+    if is_in(dir) {
+        return Ok(());
+    }
+    for entry in fs::read_dir(dir).map_err(|error| io_error(dir, &error))? {
+        let path = entry.map_err(|error| io_error(dir, &error))?.path();
+        if path.file_name().and_then(OsStr::to_str).is_some_and(is_data) {
+            let cause = EngineError::new(&format!("CURRENT is missing beside {}", path.display()));
+            return Err(OpenError::Corrupt { dir: dir.into(), cause });
+        }
+    }
+    Ok(())
+}
+
+/// RocksDB reports causes only as text; tests hold the texts matched here.
+fn open_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
+    let (dir, cause) = (PathBuf::from(dir), EngineError::new(error));
+    let text: &str = error.as_ref();
+    match error.kind() {
+        // The file system, mostly one over a network, has no locks.
+        ErrorKind::IOError
+            if text.contains("While lock file")
+                && (text.contains("No locks available") || text.contains("not supported")) =>
+        {
+            OpenError::NoLocks { dir, cause }
+        }
+        ErrorKind::IOError
+            if text.contains("lock hold by current process")
+                || text.contains("While lock file") =>
+        {
+            OpenError::Locked { dir }
+        }
+        ErrorKind::NotSupported => OpenError::Newer { dir, cause },
+        ErrorKind::InvalidArgument if text.contains("Column families not opened") => {
+            OpenError::Newer { dir, cause }
+        }
+        ErrorKind::Corruption | ErrorKind::InvalidArgument => OpenError::Corrupt { dir, cause },
+        _ if is_unreadable(text) => OpenError::Unreadable { dir, cause },
+        _ => OpenError::Io { dir, cause },
+    }
+}
+
+pub(super) fn io_error(dir: &Path, error: &io::Error) -> OpenError {
+    OpenError::Io { dir: dir.into(), cause: EngineError::new(error) }
+}
+
+/// Creates the directory and what is missing above it. A new folder's name is durable only once
+/// the folder above it is fsynced.
+fn create_durably(dir: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = dir.ancestors().take_while(|path| is_missing(path)).collect();
+    fs::create_dir_all(dir)?;
+    for created in missing {
+        let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
+        sync_dir(parent.unwrap_or(Path::new(".")))?;
+    }
+    Ok(())
+}
+
+/// The empty path stands for the working directory.
+fn is_missing(path: &Path) -> bool {
+    !path.as_os_str().is_empty() && !path.exists()
+}
+
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}

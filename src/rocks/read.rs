@@ -1,0 +1,284 @@
+//! Reading: point reads and pages.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use rocksdb::properties::{
+    NUM_ENTRIES_ACTIVE_MEM_TABLE, NUM_IMMUTABLE_MEM_TABLE, num_files_at_level,
+};
+use rocksdb::{AsColumnFamilyRef, ErrorKind, FlushOptions, ReadOptions, ReadTier};
+use tokio::sync::Semaphore;
+
+use starling_storage::PageBuilder;
+use starling_storage::{
+    Broken, Cached, EngineError, Entries, KeyRange, Page, ReadError, ScanLimit, Space,
+};
+use starling_types::Order;
+
+use super::monitor::damaged_file;
+use super::open::Database;
+use super::options::{self, begin_with_bucket};
+
+/// Every block read from the disk is held against its checksum. No data file is left out for what its filter says of
+/// buckets: see [`walk`].
+pub(super) fn checked() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_verify_checksums(true);
+    options.set_total_order_seek(true);
+    options
+}
+
+/// Options that never lead to the disk.
+pub(super) fn memory_only() -> ReadOptions {
+    let mut options = checked();
+    options.set_read_tier(ReadTier::BlockCache);
+    options
+}
+
+/// Flushes the memtable of a seldom read space once reads have sorted much of it: a memtable that is being
+/// flushed is sorted once, not for each read. If the flush can't be started, reads are only slower.
+fn prepare(database: &Database, space: Space) {
+    if !options::is_seldom_read(space) {
+        return;
+    }
+    let family = database.family(space);
+    let unsorted = database.db().property_int_value_cf(family, NUM_ENTRIES_ACTIVE_MEM_TABLE);
+    let Ok(Some(unsorted)) = unsorted else { return };
+    let sorted = database.sorted().fetch_add(unsorted, Ordering::Relaxed) + unsorted;
+    if sorted <= options::MOST_SORTED || !has_caught_up(database, family) || !has_room(database) {
+        return;
+    }
+    database.sorted().store(0, Ordering::Relaxed);
+    let mut options = FlushOptions::default();
+    options.set_wait(false);
+    if let Err(error) = database.db().flush_cf_opt(family, &options) {
+        tracing::warn!(%error, space = space.name(), "a memtable could not be sent to a file");
+    }
+}
+
+/// Whether earlier memtables are flushed and few files wait for compaction: a flush must neither wait for
+/// another one nor bring RocksDB near the point where it slows writes down.
+fn has_caught_up(database: &Database, family: &impl AsColumnFamilyRef) -> bool {
+    const MOST_FILES: u64 = 8;
+    let db = database.db();
+    let waiting = db.property_int_value_cf(family, NUM_IMMUTABLE_MEM_TABLE);
+    let files = db.property_value_cf(family, num_files_at_level(0)).ok().flatten();
+    let files = files.and_then(|files| files.parse::<u64>().ok());
+    matches!(waiting, Ok(Some(0))) && files.is_some_and(|files| files < MOST_FILES)
+}
+
+/// Whether the disk has room for one more file: on a full disk RocksDB would refuse all later writes.
+fn has_room(database: &Database) -> bool {
+    const ROOM_BYTES: u64 = 256 << 20;
+    rustix::fs::statvfs(database.db().path())
+        .is_ok_and(|found| found.f_bavail.saturating_mul(found.f_frsize) >= ROOM_BYTES)
+}
+
+/// Looks a key up with [`memory_only`] options.
+pub(super) fn get_cached(
+    database: &Database,
+    space: Space,
+    key: &[u8],
+    options: &ReadOptions,
+) -> Result<Cached, ReadError> {
+    if options::is_seldom_read(space) {
+        return Ok(Cached::Miss);
+    }
+    match database.db().get_pinned_cf_opt(database.family(space), key, options) {
+        Ok(value) => Ok(Cached::Hit(value.as_deref().map(Bytes::copy_from_slice))),
+        Err(error) if error.kind() == ErrorKind::Incomplete => Ok(Cached::Miss),
+        Err(error) => Err(read_error(database, space, &error)),
+    }
+}
+
+/// Looks a key up; may wait for the disk.
+pub(super) fn get(
+    database: &Database,
+    space: Space,
+    key: &[u8],
+) -> Result<Option<Bytes>, ReadError> {
+    prepare(database, space);
+    let value = database
+        .db()
+        .get_pinned_cf_opt(database.family(space), key, &checked())
+        .map_err(|error| read_error(database, space, &error))?;
+    Ok(value.as_deref().map(Bytes::copy_from_slice))
+}
+
+/// Reads one page over several ranges; may wait for the disk.
+///
+/// The records beside a range may be large. So a range of one bucket touches no data file that has nothing of it, by what
+/// the filters say, and no range touches what stands behind its end, but for what shares a block with its last record.
+pub(super) fn walk(
+    database: &Database,
+    space: Space,
+    ranges: &[KeyRange],
+    order: Order,
+    limit: ScanLimit,
+) -> Result<Page, ReadError> {
+    walk_at(database, None, space, ranges, order, limit)
+}
+
+/// Like [`walk`], in a snapshot if there is one.
+pub(super) fn walk_at(
+    database: &Database,
+    snapshot: Option<&rocksdb::Snapshot<'_>>,
+    space: Space,
+    ranges: &[KeyRange],
+    order: Order,
+    limit: ScanLimit,
+) -> Result<Page, ReadError> {
+    let mut page = PageBuilder::new(limit);
+    prepare(database, space);
+    for range in ranges.iter().filter(|range| !range.is_empty()) {
+        let mut options = checked();
+        snapshot.inspect(|snapshot| options.set_snapshot(snapshot));
+        // A walk over everything must not push the hot blocks out of the cache.
+        options.fill_cache(false);
+        options.set_iterate_lower_bound(range.start.clone());
+        range.end.iter().for_each(|end| options.set_iterate_upper_bound(end.clone()));
+        options.set_total_order_seek(order == Order::Descending || !is_in_one_bucket(range));
+        let mut entries = database.db().raw_iterator_cf_opt(database.family(space), options);
+        match order {
+            Order::Ascending => entries.seek(&range.start),
+            // Below the upper bound.
+            Order::Descending => entries.seek_to_last(),
+        }
+        while let Some((key, value)) = entries.item() {
+            if !page.push(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)) {
+                return Ok(page.finish());
+            }
+            match order {
+                Order::Ascending => entries.next(),
+                Order::Descending => entries.prev(),
+            }
+        }
+        // The end of the range and a failure look alike to the loop.
+        entries.status().map_err(|error| read_error(database, space, &error))?;
+    }
+    Ok(page.finish())
+}
+
+/// Whether all keys that a range can have begin with the same bucket.
+fn is_in_one_bucket(KeyRange { start, end }: &KeyRange) -> bool {
+    let Some(bucket) = begin_with_bucket(start) else { return false };
+    let behind = KeyRange::prefix(Bytes::copy_from_slice(bucket)).end;
+    end.as_ref().is_some_and(|end| end.starts_with(bucket) || Some(end) == behind.as_ref())
+}
+
+/// Reads whole ranges until `enough` entries are found; may wait for the disk.
+pub(super) fn scan_each(
+    database: &Database,
+    space: Space,
+    ranges: &[KeyRange],
+    enough: usize,
+    mut options: ReadOptions,
+) -> Result<Vec<Entries>, ReadError> {
+    prepare(database, space);
+    options.fill_cache(false);
+    // One iterator for all: making one costs more than a short range.
+    let mut iterator = database.db().raw_iterator_cf_opt(database.family(space), options);
+    let (mut read, mut count) = (Vec::new(), 0);
+    for range in ranges {
+        if count >= enough {
+            break;
+        }
+        let mut entries = Entries::new();
+        iterator.seek(&range.start);
+        while let Some((key, value)) = iterator.item().filter(|(key, _)| range.contains(key)) {
+            entries.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            iterator.next();
+        }
+        iterator.status().map_err(|error| read_error(database, space, &error))?;
+        count += entries.len();
+        read.push(entries);
+    }
+    Ok(read)
+}
+
+fn read_error(database: &Database, space: Space, error: &rocksdb::Error) -> ReadError {
+    let cause = EngineError::new(error);
+    if let Some(file) = damaged_file(error) {
+        let broken = Broken { cause: cause.clone(), damaged: Some(file) };
+        database.damaged().store(Some(Arc::new(broken)));
+    }
+    match error.kind() {
+        ErrorKind::Corruption => ReadError::Corrupt { space, cause },
+        _ => ReadError::Io { space, cause },
+    }
+}
+
+/// Runs a read on a thread that may block, at most as many at once as `slots` has permits. A read whose
+/// caller has gone holds its permit until it ends.
+pub(super) async fn blocking<T: Send + 'static>(
+    slots: Arc<Semaphore>,
+    read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, ReadError> {
+    let slot = slots.acquire_owned().await.map_err(|_| ReadError::Closed)?;
+    let task = tokio::task::spawn_blocking(move || {
+        let answer = read();
+        drop(slot);
+        answer
+    });
+    match task.await {
+        Ok(answer) => answer,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down.
+        Err(_) => Err(ReadError::Closed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+    use super::super::open::open;
+    use super::super::options::{RocksOptions, SharedOptions};
+    use super::*;
+    use starling_storage::schema::{bucket_range, record_key};
+    use starling_types::{Bucket, Key, KeyPath, PartitionId, ReplicationFactor, VnodeId};
+
+    #[test]
+    fn a_bucket_is_listed_without_most_of_the_large_values_beside_it() {
+        const VNODES: u32 = 24;
+        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let shared = SharedOptions::new(&options);
+        let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
+        let vnode = |partition| VnodeId {
+            table: ReplicationFactor::new(3).expect("a factor"),
+            partition: PartitionId::new(partition),
+        };
+        let bucket = |name: &str| Bucket::new(name).expect("valid");
+        let records = database.family(Space::Records);
+        let put = |partition, name: &str, value: &[u8]| {
+            let path = KeyPath { bucket: bucket(name), key: Key::new("k").expect("valid") };
+            let stored = database.db().put_cf(records, record_key(vnode(partition), &path), value);
+            stored.expect("it is stored");
+        };
+        let large: Vec<u8> =
+            (0..1_u32 << 18).flat_map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
+        for partition in 0..VNODES {
+            put(partition, "files", &large);
+            if partition % 2 == 0 {
+                put(partition, "few", b"small");
+            }
+        }
+        database.db().flush_cf(records).expect("it is flushed");
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        for (name, there, most_read) in
+            [("none", 0, 64 << 10), ("few", VNODES as u64 / 2, 13 << 20)]
+        {
+            let ranges: Vec<KeyRange> =
+                (0..VNODES).map(|i| bucket_range(vnode(i), &bucket(name))).collect();
+            let mut context = PerfContext::default();
+            context.reset();
+            let limit = ScanLimit { entries: 1_000, bytes: 64 << 20 };
+            let page = walk(&database, Space::Records, &ranges, Order::Ascending, limit);
+            assert_eq!(page.expect("it can be read").entries.len() as u64, there, "{name}");
+            let read = context.metric(PerfMetric::BlockReadByte);
+            assert!(read < most_read, "{name}: {read} bytes");
+        }
+        set_perf_stats(PerfStatsLevel::Disable);
+    }
+}

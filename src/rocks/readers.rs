@@ -1,0 +1,262 @@
+//! Reads of single keys that the cache could not answer.
+//!
+//! Mostly the system still has the blocks in memory, and a read takes less time than waking a thread for
+//! it. So one thread serves all waiting reads in turn. Others join it once reads wait for the disk itself,
+//! or when too many wait.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use starling_storage::{ReadError, Space};
+
+/// A read that takes longer has waited for the disk.
+const SLOW: Duration = Duration::from_micros(200);
+/// If a read has waited this long and all threads are busy, one more thread is started: a thread may be hanging.
+pub(super) const PATIENCE: Duration = Duration::from_millis(1);
+/// How many quick reads may wait for one thread.
+const QUICK_READS: usize = 16;
+
+/// [`HitRate`] is the mean of about this many lookups.
+const LOOKS: u32 = 64;
+/// Below this hit rate, lookups in memory cost more than they save.
+const WORTHWHILE: u32 = u32::MAX / 4;
+/// However low the rate is, one of this many reads looks in memory: the rate may change.
+const LOOKS_AT_LEAST: u32 = 16;
+
+/// How often a lookup in the blocks in memory has found a record lately.
+///
+/// A miss costs a walk through filters and indexes, which the read from disk then repeats.
+#[derive(Default)]
+pub(super) struct HitRate {
+    /// The share of misses, in proportion to [`u32::MAX`].
+    misses: AtomicU32,
+    reads: AtomicU32,
+}
+
+impl HitRate {
+    pub(super) fn is_worth_a_look(&self) -> bool {
+        u32::MAX - self.misses.load(Ordering::Relaxed) > WORTHWHILE
+            || self.reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(LOOKS_AT_LEAST)
+    }
+
+    /// Counts a lookup. Two at the same time may count as one.
+    pub(super) fn count(&self, has_found: bool) {
+        let before = self.misses.load(Ordering::Relaxed);
+        let now = if has_found { 0 } else { u32::MAX / LOOKS };
+        self.misses.store(before - before / LOOKS + now, Ordering::Relaxed);
+    }
+}
+
+/// What a read found.
+pub(super) type ValueRead = Result<Option<Bytes>, ReadError>;
+
+/// A key that somebody waits for.
+pub(super) struct Wanted {
+    pub(super) space: Space,
+    pub(super) key: Bytes,
+    pub(super) done: oneshot::Sender<ValueRead>,
+}
+
+/// The reads that wait, and the threads that serve them.
+#[derive(Default)]
+pub(super) struct Readers {
+    state: Mutex<ReadersState>,
+}
+
+#[derive(Default)]
+struct ReadersState {
+    waiting: VecDeque<Wanted>,
+    /// Threads that were called and have not ended.
+    called: usize,
+    /// Those of them that are reading.
+    reading: usize,
+    /// Whether the last read has waited for the disk.
+    is_slow: bool,
+}
+
+impl ReadersState {
+    /// Whether one more thread is worth waking. If so, it counts as called.
+    fn calls(&mut self) -> bool {
+        let coming = self.called - self.reading;
+        let waiting = self.waiting.len();
+        let wanted = if self.is_slow { waiting } else { waiting / QUICK_READS };
+        let calls = waiting > 0 && (self.called == 0 || coming < wanted);
+        self.called += usize::from(calls);
+        calls
+    }
+}
+
+impl Readers {
+    /// Queues a read. If one more thread is needed, returns a `Shift` for the caller to run on it.
+    pub(super) fn push(self: &Arc<Self>, wanted: Wanted) -> Option<Shift> {
+        let mut state = self.lock();
+        state.waiting.push_back(wanted);
+        state.calls().then(|| Shift::new(self))
+    }
+
+    /// To be called for a read that has waited for [`PATIENCE`]. If all threads are busy, returns the shift
+    /// for one more.
+    pub(super) fn hurry(self: &Arc<Self>) -> Option<Shift> {
+        let mut state = self.lock();
+        let calls = !state.waiting.is_empty() && state.called == state.reading;
+        state.called += usize::from(calls);
+        calls.then(|| Shift::new(self))
+    }
+
+    /// Nothing panics under the lock half way through a change.
+    fn lock(&self) -> MutexGuard<'_, ReadersState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The work of one thread, until no read waits. If the last shift is dropped early, the reads that wait
+/// fail instead of hanging.
+pub(super) struct Shift {
+    readers: Arc<Readers>,
+    is_reading: bool,
+    is_over: bool,
+}
+
+impl Shift {
+    fn new(readers: &Arc<Readers>) -> Self {
+        Self { readers: Arc::clone(readers), is_reading: false, is_over: false }
+    }
+
+    /// The next read, or `None`, which ends the shift.
+    pub(super) fn next(&mut self) -> Option<Wanted> {
+        let mut state = self.readers.lock();
+        // Skips reads whose callers have given up.
+        let next = std::iter::from_fn(|| state.waiting.pop_front()).find(|w| !w.done.is_closed());
+        match next {
+            Some(_) => state.reading += 1,
+            None => state.called -= 1,
+        }
+        (self.is_reading, self.is_over) = (next.is_some(), next.is_none());
+        next
+    }
+
+    /// Notes that the read has ended, and how long it took. If one more thread is worth waking, returns the
+    /// shift for it.
+    pub(super) fn ended(&mut self, took: Duration) -> Option<Self> {
+        let mut state = self.readers.lock();
+        state.reading -= 1;
+        self.is_reading = false;
+        state.is_slow = took > SLOW;
+        state.calls().then(|| Self::new(&self.readers))
+    }
+}
+
+impl Drop for Shift {
+    fn drop(&mut self) {
+        if self.is_over {
+            return;
+        }
+        let mut state = self.readers.lock();
+        state.called -= 1;
+        state.reading -= usize::from(self.is_reading);
+        if state.called == 0 {
+            // Dropping the senders tells the callers.
+            state.waiting.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUICK: Duration = Duration::ZERO;
+
+    fn wanted() -> (Wanted, oneshot::Receiver<ValueRead>) {
+        let (done, found) = oneshot::channel();
+        (Wanted { space: Space::Records, key: Bytes::new(), done }, found)
+    }
+
+    /// Queues this many reads. Returns the shifts to run, and the receivers of the answers.
+    fn push(
+        readers: &Arc<Readers>,
+        reads: usize,
+    ) -> (Vec<Shift>, Vec<oneshot::Receiver<ValueRead>>) {
+        let (wanted, waiting): (Vec<_>, Vec<_>) = (0..reads).map(|_| wanted()).unzip();
+        (wanted.into_iter().filter_map(|wanted| readers.push(wanted)).collect(), waiting)
+    }
+
+    #[test]
+    fn few_look_where_nothing_is_found_until_something_is() {
+        let rate = HitRate::default();
+        let looks = |found| {
+            let looks = |_: &u32| rate.is_worth_a_look().then(|| rate.count(found)).is_some();
+            (0..LOOKS * LOOKS_AT_LEAST).filter(looks).count() as u32
+        };
+        assert_eq!(looks(true), LOOKS * LOOKS_AT_LEAST);
+        looks(false);
+        assert_eq!(looks(false), LOOKS);
+        looks(true);
+        assert_eq!(looks(true), LOOKS * LOOKS_AT_LEAST);
+    }
+
+    #[test]
+    fn one_thread_takes_all_quick_reads_and_is_called_again_after_them() {
+        let readers = Arc::<Readers>::default();
+        let (mut shifts, _waiting) = push(&readers, QUICK_READS - 1);
+        assert_eq!(shifts.len(), 1);
+        for _ in 1..QUICK_READS {
+            assert!(shifts[0].next().is_some());
+            assert!(shifts[0].ended(QUICK).is_none());
+        }
+        assert!(shifts[0].next().is_none());
+        assert_eq!(push(&readers, 1).0.len(), 1);
+    }
+
+    #[test]
+    fn others_join_when_too_many_wait() {
+        let readers = Arc::<Readers>::default();
+        assert_eq!(push(&readers, 3 * QUICK_READS).0.len(), 3);
+    }
+
+    #[test]
+    fn each_read_has_a_thread_while_they_wait_for_the_disk() {
+        let readers = Arc::<Readers>::default();
+        let (mut first, _waiting) = push(&readers, 3);
+        first[0].next();
+        let second = first[0].ended(2 * SLOW);
+        assert!(second.is_some(), "two wait, and the first takes one of them");
+        first[0].next();
+        let (third, _waiting) = push(&readers, 1);
+        assert_eq!(third.len(), 1);
+    }
+
+    #[test]
+    fn one_more_is_called_past_a_read_that_hangs() {
+        let readers = Arc::<Readers>::default();
+        let (mut hanging, _waiting) = push(&readers, 2);
+        assert!(readers.hurry().is_none(), "a thread is on its way");
+        assert!(hanging[0].next().is_some());
+        let mut other = readers.hurry().expect("the other one waits for a thread that is busy");
+        assert!(readers.hurry().is_none());
+        assert!(other.next().is_some());
+        assert!(readers.hurry().is_none(), "nothing waits");
+    }
+
+    #[test]
+    fn what_nobody_waits_for_is_not_read() {
+        let readers = Arc::<Readers>::default();
+        let (mut shifts, waiting) = push(&readers, 3);
+        drop(waiting);
+        assert!(shifts[0].next().is_none());
+    }
+
+    #[test]
+    fn nobody_waits_for_a_thread_that_never_came() {
+        let readers = Arc::<Readers>::default();
+        let (wanted, mut found) = wanted();
+        drop(readers.push(wanted).expect("the first one"));
+        assert!(matches!(found.try_recv(), Err(oneshot::error::TryRecvError::Closed)));
+        assert_eq!(push(&readers, 1).0.len(), 1, "the next one is called again");
+    }
+}

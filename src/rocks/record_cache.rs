@@ -1,0 +1,346 @@
+//! The records that were read or written last, in memory.
+//!
+//! To find a key RocksDB walks a skip list or the blocks of files, which costs ten times as much as this
+//! cache; and a write reads its key's record more than once on each replica.
+//!
+//! The cache never differs from what a read of the database shows. While a write of a key is under way, the
+//! key's whole set answers nothing, because only the database knows when the write is visible. What a
+//! reader found in the database is cached only if no write to the set has begun since before it looked.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use starling_storage::{Batch, BatchEntry, Space};
+
+/// The most that one set holds. Its keys are searched one by one, so a larger set is slower.
+const SET_BYTES: usize = 8 << 10;
+/// The most that one entry takes. A few large ones would leave no room for others, and the lookup is a
+/// small part of their cost.
+const MOST_BYTES: usize = SET_BYTES / 2;
+/// What an entry takes beside its key and value, about.
+const ENTRY_BYTES: usize = 128;
+
+/// A bounded number of records, in sets by the hashes of their keys; each set forgets what was used
+/// longest ago.
+pub(super) struct RecordCache {
+    sets: Box<[Mutex<Set>]>,
+}
+
+#[derive(Default)]
+struct Set {
+    /// In the order of their last use, the latest last.
+    entries: Vec<Entry>,
+    bytes: usize,
+    /// Counts the changes that have begun, and the calls of [`RecordCache::forget`].
+    begun: u64,
+    /// Changes that have begun and not ended.
+    under_way: u32,
+}
+
+struct Entry {
+    hash: u64,
+    key: Bytes,
+    /// `None`: the database has none.
+    value: Option<Bytes>,
+}
+
+/// What the cache knows of a key.
+pub(super) enum Known {
+    /// What the database holds.
+    Value(Option<Bytes>),
+    /// Only the database knows.
+    Nothing(Moment),
+}
+
+/// When a read of the database began, as the set's count of changes; `None` during a change.
+pub(super) struct Moment(Option<u64>);
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+impl RecordCache {
+    /// A cache of at most this many bytes.
+    pub(super) fn new(bytes: usize) -> Self {
+        Self { sets: (0..(bytes / SET_BYTES).max(1)).map(|_| Mutex::default()).collect() }
+    }
+
+    /// What the cache knows of a key now.
+    pub(super) fn get(&self, key: &[u8]) -> Known {
+        let hash = xxh3_64(key);
+        let mut set = self.set(hash);
+        if set.under_way > 0 {
+            return Known::Nothing(Moment(None));
+        }
+        match set.use_entry(hash, key) {
+            Some(entry) => Known::Value(entry.value.clone()),
+            None => Known::Nothing(Moment(Some(set.begun))),
+        }
+    }
+
+    /// Caches what a read of the database found, for a key that was not cached.
+    pub(super) fn keep(&self, since: &Moment, key: &[u8], value: Option<&Bytes>) {
+        let hash = xxh3_64(key);
+        let mut set = self.set(hash);
+        if since.0 == Some(set.begun) {
+            set.put(hash, key, value.cloned());
+        }
+    }
+
+    /// Drops a key, or all of them, and keeps reads under way from caching what they found: the disk may be
+    /// damaged.
+    pub(super) fn forget(&self, key: Option<&[u8]>) {
+        match key {
+            Some(key) => {
+                let hash = xxh3_64(key);
+                let mut set = self.set(hash);
+                set.remove(hash, key);
+                set.begun += 1;
+            }
+            None => self.sets.iter().for_each(|set| {
+                let mut set = lock(set);
+                set.clear();
+                set.begun += 1;
+            }),
+        }
+    }
+
+    /// Runs `write`, which writes these batches to the database, and updates the cached records. It must
+    /// return only when readers see the changes, or when it has failed.
+    pub(super) fn change<'a, T, E>(
+        &self,
+        batches: impl Iterator<Item = &'a Batch> + Clone,
+        write: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let changes = || batches.clone().flat_map(Batch::changes);
+        if changes()
+            .any(|change| matches!(change, BatchEntry::DeleteRange { space: Space::Records, .. }))
+        {
+            // This drops whole vnodes, often many at once: clearing all sets is cheaper than searching for
+            // their keys.
+            self.sets.iter().for_each(|set| lock(set).begin());
+            let written = write();
+            self.sets.iter().for_each(|set| {
+                let mut set = lock(set);
+                set.clear();
+                set.end();
+            });
+            return written;
+        }
+        let records = || {
+            changes().filter_map(|change| match change {
+                BatchEntry::Put { space: Space::Records, key, value } => Some((key, Some(value))),
+                BatchEntry::Delete { space: Space::Records, key } => Some((key, None)),
+                _ => None,
+            })
+        };
+        records().for_each(|(key, _)| self.set(xxh3_64(key)).begin());
+        let written = write();
+        for (key, value) in records() {
+            let hash = xxh3_64(key);
+            let mut set = self.set(hash);
+            match written {
+                Ok(_) => set.put_copy(hash, key, value),
+                // The write may or may not have been applied.
+                Err(_) => set.remove(hash, key),
+            }
+            set.end();
+        }
+        written
+    }
+
+    fn set(&self, hash: u64) -> MutexGuard<'_, Set> {
+        lock(&self.sets[(hash % self.sets.len() as u64) as usize])
+    }
+}
+
+/// Nothing panics under the lock half way through a change.
+fn lock(set: &Mutex<Set>) -> MutexGuard<'_, Set> {
+    set.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Set {
+    fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        self.entries.iter().position(|entry| entry.hash == hash && entry.key == key)
+    }
+
+    fn use_entry(&mut self, hash: u64, key: &[u8]) -> Option<&Entry> {
+        let at = self.position(hash, key)?;
+        self.entries[at..].rotate_left(1);
+        self.entries.last()
+    }
+
+    fn put(&mut self, hash: u64, key: &[u8], value: Option<Bytes>) {
+        self.remove(hash, key);
+        let entry = Entry { hash, key: Bytes::copy_from_slice(key), value };
+        if entry.bytes() > MOST_BYTES {
+            return;
+        }
+        self.bytes += entry.bytes();
+        self.entries.push(entry);
+        while self.bytes > SET_BYTES {
+            self.bytes -= self.entries.remove(0).bytes();
+        }
+    }
+
+    fn remove(&mut self, hash: u64, key: &[u8]) {
+        if let Some(at) = self.position(hash, key) {
+            self.bytes -= self.entries.remove(at).bytes();
+        }
+    }
+
+    /// Caches a copy of the value, which may be a small part of a large buffer.
+    fn put_copy(&mut self, hash: u64, key: &[u8], value: Option<&Bytes>) {
+        match value {
+            Some(value) if value.len() > MOST_BYTES => self.remove(hash, key),
+            value => self.put(hash, key, value.map(|value| Bytes::copy_from_slice(value))),
+        }
+    }
+
+    fn clear(&mut self) {
+        self.entries.clear();
+        self.bytes = 0;
+    }
+
+    fn begin(&mut self) {
+        self.begun += 1;
+        self.under_way += 1;
+    }
+
+    fn end(&mut self) {
+        self.under_way -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAILED: Result<(), ()> = Err(());
+
+    fn put(key: &'static str, value: impl Into<Bytes>) -> Batch {
+        let mut batch = Batch::new();
+        batch.put(Space::Records, key, value);
+        batch
+    }
+
+    fn value_of(cache: &RecordCache, key: &str) -> Option<Option<Bytes>> {
+        match cache.get(key.as_bytes()) {
+            Known::Value(value) => Some(value),
+            Known::Nothing(_) => None,
+        }
+    }
+
+    fn change(cache: &RecordCache, batch: &Batch) {
+        let _ = cache.change([batch].into_iter(), || Ok::<_, ()>(()));
+    }
+
+    #[test]
+    fn what_was_written_is_known_once_it_is_visible() {
+        let cache = RecordCache::new(0);
+        let (first, second) = (put("k", "1"), put("k", "2"));
+        change(&cache, &first);
+        assert_eq!(value_of(&cache, "k"), Some(Some("1".into())));
+        let written = cache.change([&first, &second].into_iter(), || {
+            assert_eq!(value_of(&cache, "k"), None, "only the database knows which it shows");
+            Ok::<_, ()>(())
+        });
+        assert_eq!(written, Ok(()));
+        assert_eq!(value_of(&cache, "k"), Some(Some("2".into())));
+    }
+
+    #[test]
+    fn of_a_failed_write_nothing_is_known() {
+        let cache = RecordCache::new(0);
+        change(&cache, &put("k", "1"));
+        assert_eq!(cache.change([&put("k", "2")].into_iter(), || FAILED), FAILED);
+        assert_eq!(value_of(&cache, "k"), None);
+    }
+
+    #[test]
+    fn a_reader_that_was_overtaken_by_a_write_leaves_nothing() {
+        let cache = RecordCache::new(0);
+        let found = Bytes::from_static(b"old");
+        let Known::Nothing(before) = cache.get(b"k") else { panic!("nothing is known yet") };
+        let _ = cache.change([&put("k", "new")].into_iter(), || {
+            let Known::Nothing(amid) = cache.get(b"k") else { panic!("nobody knows now") };
+            cache.keep(&amid, b"k", Some(&found));
+            cache.keep(&before, b"k", Some(&found));
+            FAILED
+        });
+        cache.keep(&before, b"k", Some(&found));
+        assert_eq!(value_of(&cache, "k"), None);
+        let Known::Nothing(after) = cache.get(b"k") else { panic!("nothing was kept") };
+        cache.keep(&after, b"k", Some(&found));
+        assert_eq!(value_of(&cache, "k"), Some(Some(found)));
+    }
+
+    #[test]
+    fn deletes_are_known_too() {
+        let cache = RecordCache::new(1 << 20);
+        for key in ["a", "b", "c"] {
+            change(&cache, &put(key, "1"));
+        }
+        let mut batch = Batch::new();
+        batch.delete(Space::Records, "c");
+        change(&cache, &batch);
+        assert_eq!(value_of(&cache, "b"), Some(Some("1".into())));
+        assert_eq!(value_of(&cache, "c"), Some(None));
+        let mut batch = Batch::new();
+        batch.put(Space::Records, "b", "2");
+        batch.delete_range(Space::Records, "a", "b");
+        change(&cache, &batch);
+        for key in ["a", "b", "c"] {
+            assert_eq!(value_of(&cache, key), None, "{key}");
+        }
+        change(&cache, &put("a", "3"));
+        assert_eq!(value_of(&cache, "a"), Some(Some("3".into())), "it goes on after that");
+    }
+
+    #[test]
+    fn what_may_be_damaged_is_forgotten() {
+        let cache = RecordCache::new(1 << 20);
+        for key in ["a", "b", "c"] {
+            change(&cache, &put(key, "1"));
+        }
+        cache.forget(Some(b"a"));
+        assert_eq!(value_of(&cache, "a"), None);
+        assert!(value_of(&cache, "b").is_some());
+        for key in [Some(&b"d"[..]), None] {
+            let Known::Nothing(before) = cache.get(b"d") else { panic!("nothing is known yet") };
+            cache.forget(key);
+            cache.keep(&before, b"d", Some(&Bytes::from_static(b"read before")));
+            assert_eq!(value_of(&cache, "d"), None);
+        }
+        assert_eq!(value_of(&cache, "b"), None);
+        assert!(cache.sets.iter().all(|set| lock(set).bytes == 0));
+    }
+
+    #[test]
+    fn other_spaces_are_not_in_it() {
+        let cache = RecordCache::new(0);
+        let mut batch = Batch::new();
+        batch.put(Space::Trees, "k", "1");
+        change(&cache, &batch);
+        assert_eq!(value_of(&cache, "k"), None);
+    }
+
+    #[test]
+    fn a_set_is_bounded_and_forgets_what_was_used_longest_ago() {
+        let cache = RecordCache::new(0);
+        let keys = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+        for key in keys {
+            change(&cache, &put(key, vec![0; SET_BYTES / 8]));
+            assert!(value_of(&cache, "a").is_some(), "it is used all the time");
+        }
+        assert_eq!(value_of(&cache, "b"), None);
+        assert!(value_of(&cache, "i").is_some());
+        assert!(cache.set(0).bytes <= SET_BYTES);
+        change(&cache, &put("large", vec![0; SET_BYTES / 2]));
+        assert_eq!(value_of(&cache, "large"), None);
+    }
+}

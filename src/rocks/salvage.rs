@@ -1,0 +1,252 @@
+//! Replaces damaged data files by what can be read of them, before a store is opened.
+//!
+//! Removing a file loses more than its own values: older values that it had overwritten or deleted become
+//! visible again. So there are three steps, each safe to repeat after a crash:
+//!
+//! 1. Everything readable in the file's key range is copied into new files that take precedence over all others. Reads still
+//!    return the same values.
+//! 2. The range is durably noted as doubtful: values in it may be missing or outdated. The node finds out
+//!    which, and then calls `forget_doubts`.
+//! 3. The file is removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use rocksdb::{
+    ColumnFamilyDescriptor, DB, IngestExternalFileOptions, LiveFile, Options, SstFileWriter,
+};
+use serde::{Deserialize, Serialize};
+
+use starling_storage::{Doubtful, EngineError, OpenError, Space, frame};
+
+use super::manifest::{self, Removed};
+use super::monitor;
+use super::open::{Database, io_error, sync_dir};
+use super::options::{self, SharedOptions};
+use super::readable::Readable;
+
+/// Holds the ranges that are doubtful.
+pub(super) const DOUBTS_FILE: &str = "DOUBTS";
+
+const DOUBTS_FORMAT: u8 = 1;
+
+/// Name prefix of new files until the database has imported them.
+const NEW_FILE: &str = "salvaged";
+
+/// A [`Doubtful`] range as it is kept.
+#[derive(Serialize, Deserialize)]
+struct KeptDoubt {
+    space: String,
+    first: Bytes,
+    last: Bytes,
+}
+
+/// Replaces damaged files of an open database, and closes it. Other files that turn out to be damaged on
+/// the way are replaced, too.
+pub(super) fn replace(
+    dir: &Path,
+    database: Database,
+    shared: &SharedOptions,
+    damaged: BTreeSet<u64>,
+) -> Result<(), OpenError> {
+    clear(dir).map_err(|error| io_error(dir, &error))?;
+    let live = database.db().live_files().map_err(|error| engine_error(dir, &error))?;
+    let (mut open, mut replaced) = (damaged, BTreeMap::new());
+    while let Some(number) = open.pop_first() {
+        // It may be gone: compacted after all, or replaced before a crash.
+        let Some(file) = live.iter().find(|file| number_of(file) == Some(number)) else { continue };
+        let doubt = doubt_of(dir, file)?;
+        check_room(dir, &database, number)?;
+        tracing::warn!(
+            file = number,
+            space = doubt.space.name(),
+            "a data file is damaged; what can be read of it is saved"
+        );
+        let saved = save(dir, &database, shared, &doubt);
+        // Delete the partial files: they use the space that the next attempt needs.
+        let found = saved.inspect_err(|_| drop(clear(dir)))?;
+        replaced.insert(number, file);
+        open.extend(found.into_iter().filter(|number| !replaced.contains_key(number)));
+    }
+    drop(database);
+    take_out(dir, replaced.into_values())
+}
+
+/// Removes the files of an interrupted attempt. Never reuse such a file: the database may already have it under a second
+/// name.
+pub(super) fn clear(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name.to_str().is_some_and(|it| it.starts_with(NEW_FILE) && it.ends_with(".sst")) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails where the disk would be full before all is saved.
+fn check_room(dir: &Path, database: &Database, number: u64) -> Result<(), OpenError> {
+    let needed = bytes_beside(database, number);
+    let free = monitor::free_bytes(dir).map_err(|error| io_error(dir, &error))?;
+    if free >= needed {
+        return Ok(());
+    }
+    let what =
+        format!("a data file is damaged; to replace it takes {needed} bytes, and {free} are free");
+    Err(OpenError::Io { dir: dir.into(), cause: EngineError::new(&what) })
+}
+
+/// How many bytes of data files lie in a file's range, itself included: [`replace`] copies at most so much.
+pub(super) fn bytes_beside(database: &Database, number: u64) -> u64 {
+    let live = database.db().live_files().unwrap_or_default();
+    let Some(file) = live.iter().find(|file| number_of(file) == Some(number)) else { return 0 };
+    let is_beside = |other: &&LiveFile| {
+        other.column_family_name == file.column_family_name
+            && other.start_key <= file.end_key
+            && file.start_key <= other.end_key
+    };
+    live.iter().filter(is_beside).map(|other| other.size as u64).sum()
+}
+
+/// How many bytes it takes to replace a damaged file. `None`: it is gone, or holds the node's own metadata, which no other
+/// data can replace: until a restart the node goes on by what it has in memory.
+pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
+    let live = database.db().live_files().unwrap_or_default();
+    let file = live.iter().find(|file| number_of(file) == Some(number))?;
+    let is_own = file.column_family_name == Space::Meta.name();
+    (!is_own).then(|| bytes_beside(database, number))
+}
+
+/// Removes a file that keeps the database from being opened at all: nothing of it can be read.
+pub(super) fn give_up(dir: &Path, shared: &SharedOptions, number: u64) -> Result<(), OpenError> {
+    let mut lenient = Options::default();
+    lenient.set_paranoid_checks(false);
+    let (level, _) = super::marker::known_in(dir);
+    let families = (Space::ALL.into_iter().filter(|space| space.since() <= level))
+        .map(|space| ColumnFamilyDescriptor::new(space.name(), options::family(space, shared)));
+    let live = DB::open_cf_descriptors_read_only(&lenient, dir, families, false)
+        .and_then(|database| database.live_files())
+        .map_err(|error| engine_error(dir, &error))?;
+    let file = live.iter().find(|file| number_of(file) == Some(number));
+    tracing::warn!(file = number, "a data file can't be opened, and is given up");
+    take_out(dir, file)
+}
+
+/// Notes the files' ranges as doubtful, and removes the files from the closed database.
+fn take_out<'a>(
+    dir: &Path,
+    files: impl IntoIterator<Item = &'a LiveFile>,
+) -> Result<(), OpenError> {
+    let families =
+        DB::list_cf(&Options::default(), dir).map_err(|error| engine_error(dir, &error))?;
+    let (mut doubts, mut removed) = (Vec::new(), Vec::new());
+    for file in files {
+        doubts.push(doubt_of(dir, file)?);
+        // Column families are listed in the order of their numbers, and none is ever dropped.
+        let family = families.iter().position(|name| *name == file.column_family_name);
+        let (family, number) = family.zip(number_of(file)).expect("a live file has both");
+        removed.push(Removed { family: family as u32, level: file.level as u32, number });
+    }
+    note(dir, doubts)
+        .and_then(|()| manifest::remove_files(dir, &removed))
+        .map_err(|error| io_error(dir, &error))
+}
+
+/// The range of a damaged file. Fails for the node's own metadata, which no other data can replace.
+fn doubt_of(dir: &Path, file: &LiveFile) -> Result<Doubtful, OpenError> {
+    let space = Space::ALL.into_iter().find(|space| space.name() == file.column_family_name);
+    let bound = |key: &Option<Vec<u8>>| Bytes::from(key.clone().unwrap_or_default());
+    match space {
+        Some(space) if space != Space::Meta => {
+            Ok(Doubtful { space, first: bound(&file.start_key), last: bound(&file.end_key) })
+        }
+        _ => {
+            let cause = EngineError::new(&format!("the node's own metadata in {}", file.name));
+            Err(OpenError::Corrupt { dir: dir.into(), cause })
+        }
+    }
+}
+
+fn number_of(file: &LiveFile) -> Option<u64> {
+    file.name.trim_start_matches('/').strip_suffix(".sst")?.parse().ok()
+}
+
+/// Writes what can be read of a range into new files of the database. Returns which files could not be read.
+fn save(
+    dir: &Path,
+    database: &Database,
+    shared: &SharedOptions,
+    doubt: &Doubtful,
+) -> Result<BTreeSet<u64>, OpenError> {
+    let failed = |error: rocksdb::Error| engine_error(dir, &error);
+    let family = database.family(doubt.space);
+    let mut readable = Readable::new(database, doubt.space);
+    let options = options::family(doubt.space, shared);
+    let mut files: Vec<PathBuf> = Vec::new();
+    for (first, last) in readable.parts_of(&doubt.first, &doubt.last) {
+        let path = dir.join(format!("{NEW_FILE}-{}.sst", files.len()));
+        let mut writer = SstFileWriter::create(&options);
+        writer.open(&path).map_err(failed)?;
+        let (mut copied, mut is_empty) = (Ok(()), true);
+        readable.walk(&first, &last, |key, value| {
+            copied = std::mem::replace(&mut copied, Ok(())).and_then(|()| writer.put(key, value));
+            is_empty = false;
+        });
+        if is_empty {
+            // The part could be read a moment ago. RocksDB takes no file without entries.
+            continue;
+        }
+        copied.and_then(|()| writer.finish()).map_err(failed)?;
+        files.push(path);
+    }
+    if !files.is_empty() {
+        let mut ingesting = IngestExternalFileOptions::default();
+        ingesting.set_move_files(true);
+        database.db().ingest_external_file_cf_opts(family, &ingesting, files).map_err(failed)?;
+    }
+    Ok(readable.into_damaged())
+}
+
+/// Adds to the ranges that are doubtful.
+fn note(dir: &Path, more: Vec<Doubtful>) -> io::Result<()> {
+    let mut doubts = doubts(dir)?;
+    doubts.extend(more.into_iter().filter(|doubt| !doubts.contains(doubt)).collect::<Vec<_>>());
+    let keep = |doubt: Doubtful| KeptDoubt {
+        space: doubt.space.name().into(),
+        first: doubt.first,
+        last: doubt.last,
+    };
+    let kept: Vec<KeptDoubt> = doubts.into_iter().map(keep).collect();
+    let (path, new) = (dir.join(DOUBTS_FILE), dir.join(DOUBTS_FILE).with_extension("dbtmp"));
+    let mut file = File::create(&new)?;
+    file.write_all(&frame::encode(DOUBTS_FORMAT, &kept))?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    sync_dir(dir)
+}
+
+/// The ranges that are doubtful.
+pub(super) fn doubts(dir: &Path) -> io::Result<Vec<Doubtful>> {
+    let stored = match fs::read(dir.join(DOUBTS_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        stored => stored?,
+    };
+    let kept: Vec<KeptDoubt> = frame::decode(&stored, DOUBTS_FORMAT).map_err(io::Error::other)?;
+    let doubt = |kept: KeptDoubt| {
+        let space = Space::ALL.into_iter().find(|space| space.name() == kept.space)?;
+        Some(Doubtful { space, first: kept.first, last: kept.last })
+    };
+    Ok(kept.into_iter().filter_map(doubt).collect())
+}
+
+fn engine_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
+    let (dir, cause) = (dir.into(), EngineError::new(error));
+    match error.kind() {
+        rocksdb::ErrorKind::Corruption => OpenError::Corrupt { dir, cause },
+        _ => OpenError::Io { dir, cause },
+    }
+}

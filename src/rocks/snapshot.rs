@@ -1,0 +1,44 @@
+//! Snapshots of the database. The database keeps them itself, so that one which is still held does not keep it open.
+
+use std::sync::Arc;
+
+use super::{Inner, read};
+use starling_storage::{BoxFuture, KeyRange, Page, ReadError, ScanLimit, Snapshot, Space};
+use starling_types::Order;
+
+/// Names a snapshot that the database keeps, and releases it when it is dropped.
+pub(super) struct RocksSnapshot {
+    inner: Arc<Inner>,
+    number: u64,
+}
+
+impl RocksSnapshot {
+    pub(super) fn take(inner: &Arc<Inner>) -> Result<Self, ReadError> {
+        let number = inner.database.load().as_ref().ok_or(ReadError::Closed)?.take_snapshot();
+        Ok(Self { inner: Arc::clone(inner), number })
+    }
+}
+
+impl Snapshot for RocksSnapshot {
+    fn scan(
+        &self,
+        space: Space,
+        range: KeyRange,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        let (inner, number) = (Arc::clone(&self.inner), self.number);
+        Box::pin(read::blocking(Arc::clone(&self.inner.slots), move || {
+            let database = inner.database.load_full().ok_or(ReadError::Closed)?;
+            let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;
+            read::walk_at(&database, Some(&snapshot), space, &[range], Order::Ascending, limit)
+        }))
+    }
+}
+
+impl Drop for RocksSnapshot {
+    fn drop(&mut self) {
+        if let Some(database) = self.inner.database.load().as_ref() {
+            database.release_snapshot(self.number);
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! What holds of every store, run against each implementation, and what a restart finds.
+
+mod crash;
+mod damage;
+mod directory;
+mod model;
+mod process;
+mod suite;
+
+use std::path::Path;
+
+use crate::{RocksOptions, RocksStore};
+use starling_storage::Durability;
+
+fn open(dir: &Path, durability: Durability) -> RocksStore {
+    let options = RocksOptions { durability, ..RocksOptions::default() };
+    RocksStore::open(dir, &options).expect("a healthy directory")
+}

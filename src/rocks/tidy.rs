@@ -1,0 +1,226 @@
+//! Looks after the data files: frees the space of deleted data and of replaced files without waiting for new
+//! writes, and notices a failed compaction before a client's write does.
+//!
+//! RocksDB frees deleted data when it compacts the file with the deletion into those with the data. Files
+//! of mostly deletions are compacted by themselves (see `options::family`), but a memtable is flushed only
+//! when it is full. So a memtable with many deletions is flushed once no more of them come.
+//!
+//! A file that was still being read when a compaction had replaced it is deleted by the next flush or
+//! compaction. While a full disk refuses writes there is none, and such files could be what fills it.
+//!
+//! Dropped vnodes and full disks need more than that: see [`dropped`] and [`cramped`].
+
+mod compactions;
+mod cramped;
+mod dropped;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use rocksdb::FlushOptions;
+use rocksdb::properties::{ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE};
+
+use starling_storage::Space;
+
+use super::monitor::Monitor;
+use super::open::Database;
+use cramped::Cramped;
+
+/// How often it looks.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// A memtable is flushed early if it has at least one deletion for this many keys. Fewer hold less space
+/// than overwritten values take anyway.
+const KEYS_FOR_EACH_DELETION: u64 = 20;
+
+/// The property with the size of the data files that wait to be deleted (`DB::Properties::kObsoleteSstFilesSize`).
+const REPLACED_BYTES: &str = "rocksdb.obsolete-sst-files-size";
+
+/// The thread that looks; ends when it is stopped.
+pub(super) struct Tidying {
+    database: Arc<Database>,
+    stop: Arc<Stop>,
+    thread: JoinHandle<()>,
+}
+
+#[derive(Default)]
+struct Stop {
+    is_stopped: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Stop {
+    /// Waits for this time; true if stopped.
+    fn wait(&self, time: Duration) -> bool {
+        let is_stopped = self.is_stopped.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self.changed.wait_timeout_while(is_stopped, time, |stopped| !*stopped);
+        *waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.wait(Duration::ZERO)
+    }
+}
+
+impl Tidying {
+    /// With less than `floor` bytes of free space, the disk counts as full.
+    pub(super) fn start(
+        database: &Arc<Database>,
+        monitor: &Arc<Monitor>,
+        floor: u64,
+    ) -> std::io::Result<Self> {
+        let stop = Arc::<Stop>::default();
+        let mut looks = Looks {
+            database: Arc::clone(database),
+            monitor: Arc::clone(monitor),
+            stop: Arc::clone(&stop),
+            deletions: 0,
+            replaced_bytes: 0,
+            failures: 0,
+            ranges: 0,
+            cleared_ranges: None,
+            cramped: Cramped::new(floor),
+        };
+        let look = move || {
+            while !looks.stop.wait(LOOK_EVERY) {
+                looks.look();
+            }
+        };
+        let thread = thread::Builder::new().name("store-tidy".into()).spawn(look)?;
+        Ok(Self { database: Arc::clone(database), stop, thread })
+    }
+
+    /// Ends the thread, and all flushes and compactions of the database for good.
+    pub(super) fn join(self) {
+        *self.stop.is_stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.stop.changed.notify_all();
+        // The thread may be waiting for a compaction that takes minutes.
+        self.database.db().cancel_all_background_work(false);
+        // A panic was printed by its thread.
+        let _ = self.thread.join();
+    }
+}
+
+/// What the thread remembers from look to look.
+struct Looks {
+    database: Arc<Database>,
+    monitor: Arc<Monitor>,
+    stop: Arc<Stop>,
+    /// How many deletions of records are in the memtable.
+    deletions: u64,
+    /// The size of the files that compactions have replaced.
+    replaced_bytes: u64,
+    /// How many flushes and compactions have failed.
+    failures: u64,
+    /// How many ranges were deleted since the start.
+    ranges: u64,
+    /// How many of them are cleared away. `None`: not even those from before the start.
+    cleared_ranges: Option<u64>,
+    cramped: Cramped,
+}
+
+impl Looks {
+    fn look(&mut self) {
+        self.deletions = give_back(&self.database, self.deletions);
+        self.replaced_bytes = delete_replaced(&self.database, self.replaced_bytes);
+        let failures = compactions::failures(&self.database);
+        if std::mem::replace(&mut self.failures, failures) != failures {
+            self.monitor.suspect();
+        }
+        self.clear_ranges();
+        self.cramped.look(&self.database, &self.monitor, &self.stop);
+    }
+
+    /// Clears deleted ranges away once no more of them come.
+    fn clear_ranges(&mut self) {
+        let ranges = self.database.deleted_ranges().load(Ordering::Relaxed);
+        let are_more = std::mem::replace(&mut self.ranges, ranges) != ranges;
+        if are_more || self.cleared_ranges == Some(ranges) {
+            return;
+        }
+        match dropped::clear(&self.database, &mut self.cramped, &self.stop) {
+            Ok(()) => self.cleared_ranges = Some(ranges),
+            Err(error) => tracing::warn!(%error, "the space of dropped data can't be freed yet"),
+        }
+    }
+}
+
+/// Counts the deletions of records in the memtable. If they are many, and still as many as `before`, all
+/// memtables are flushed, so that the log can go, too.
+fn give_back(database: &Database, before: u64) -> u64 {
+    let records = database.family(Space::Records);
+    let count = |property| database.db().property_int_value_cf(records, property);
+    let (Ok(Some(deletions)), Ok(Some(keys))) =
+        (count(NUM_DELETES_ACTIVE_MEM_TABLE), count(ESTIMATE_NUM_KEYS))
+    else {
+        return 0;
+    };
+    let are_many = deletions > 0 && deletions.saturating_mul(KEYS_FOR_EACH_DELETION) >= keys;
+    if !are_many || deletions != before {
+        return deletions;
+    }
+    let mut options = FlushOptions::default();
+    options.set_wait(false);
+    let families = database.families();
+    if let Err(error) = database.db().flush_cfs_opt(&families, &options) {
+        tracing::warn!(%error, "the space of deleted data can't be given back yet");
+    }
+    0
+}
+
+/// Deletes the files that compactions have replaced, if as many bytes of them were there `before`. Returns how
+/// many are there.
+fn delete_replaced(database: &Database, before: u64) -> u64 {
+    let found = database.db().property_int_value(REPLACED_BYTES);
+    let bytes = found.ok().flatten().unwrap_or_default();
+    if bytes == 0 || bytes != before {
+        return bytes;
+    }
+    // Deletions were never disabled, but this call alone looks for such files.
+    if let Err(error) = database.db().enable_file_deletions() {
+        tracing::warn!(%error, "replaced data files can't be deleted yet");
+    }
+    0
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::super::open::open;
+    use super::super::options::{RocksOptions, SharedOptions};
+    use super::*;
+
+    /// A read that ends at the wrong moment keeps the files as well.
+    #[test]
+    fn replaced_files_are_deleted_without_another_write() {
+        let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+        let shared = SharedOptions::new(&options);
+        let (database, _) = open(dir.path(), &options, &shared, [].into()).expect("it opens");
+        let (db, records) = (database.db(), database.family(Space::Records));
+        db.disable_file_deletions().expect("it can be asked for");
+        // Files whose keys don't overlap would only be moved.
+        for keys in ["ac", "bd"] {
+            for key in keys.chars() {
+                db.put_cf(records, key.to_string(), "value").expect("it is stored");
+            }
+            db.flush_cf(records).expect("it is flushed");
+        }
+        db.compact_range_cf(records, None::<&[u8]>, None::<&[u8]>);
+        let data_files = || {
+            let files = fs::read_dir(dir.path()).expect("it is there");
+            files.filter(|file| file.as_ref().is_ok_and(|file| is_data_file(&file.path()))).count()
+        };
+        assert_eq!(data_files(), 3);
+        let replaced_bytes = delete_replaced(&database, 0);
+        assert!(replaced_bytes > 0);
+        assert_eq!(delete_replaced(&database, replaced_bytes), 0);
+        assert_eq!(data_files(), 1);
+    }
+
+    fn is_data_file(path: &std::path::Path) -> bool {
+        path.extension().is_some_and(|extension| extension == "sst")
+    }
+}

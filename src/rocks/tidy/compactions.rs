@@ -1,0 +1,86 @@
+//! How RocksDB's compactions are steered.
+//!
+//! The result of a compaction is written before its inputs are deleted, so it needs free space even if it frees
+//! space in the end. RocksDB starts compactions without looking at the free space. Once one has met a full disk,
+//! RocksDB goes to the other extreme: it starts only those whose inputs would fit into the free space twice, however
+//! much of them is deleted. It goes back when the disk has as much free space as the inputs of the last compaction
+//! that it started, which may be never.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rocksdb::properties::{BACKGROUND_ERRORS, NUM_RUNNING_COMPACTIONS};
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
+
+use starling_storage::Space;
+use starling_storage::schema::MetaKey;
+
+use super::super::open::Database;
+use super::Stop;
+
+/// How often to look whether the compactions that run have ended.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// How long to wait for them.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Whether RocksDB was told to start no compactions by itself.
+pub(super) fn are_held(database: &Database) -> bool {
+    database.is_held().load(Ordering::Relaxed)
+}
+
+/// Tells RocksDB to start no compactions by itself, or to go on. Those that run go on in any case. While they are held,
+/// writes are not held back because of many files.
+pub(super) fn hold(database: &Database, is_held: bool) {
+    if database.is_held().swap(is_held, Ordering::Relaxed) == is_held {
+        return;
+    }
+    let options = [("disable_auto_compactions", if is_held { "true" } else { "false" })];
+    for space in database.spaces() {
+        // RocksDB applies an option before it writes the file with all options, for which a full disk has no room.
+        if let Err(error) = database.db().set_options_cf(database.family(space), &options) {
+            tracing::debug!(%error, space = space.name(), "the options can't be written");
+        }
+    }
+}
+
+/// Waits until no compaction runs. False if that takes too long, or if the store is being closed.
+pub(super) fn have_ended(database: &Database, stop: &Stop) -> bool {
+    let looks = PATIENCE.as_millis() / LOOK_EVERY.as_millis();
+    (0..looks).any(|_| {
+        let running = database.db().property_int_value(NUM_RUNNING_COMPACTIONS);
+        matches!(running, Ok(Some(0))) || stop.wait(LOOK_EVERY)
+    }) && !stop.is_stopped()
+}
+
+/// How many flushes and compactions have failed since the start, or were not started for lack of space.
+pub(super) fn failures(database: &Database) -> u64 {
+    database.db().property_int_value(BACKGROUND_ERRORS).ok().flatten().unwrap_or_default()
+}
+
+/// Compacts the files with keys from `first` to `last`. Returns whether no flush or compaction has failed meanwhile.
+pub(super) fn compact<K: AsRef<[u8]>>(
+    database: &Database,
+    space: Space,
+    first: Option<K>,
+    last: Option<K>,
+) -> bool {
+    let before = failures(database);
+    database.db().compact_range_cf(database.family(space), first, last);
+    failures(database) == before
+}
+
+/// Ends RocksDB's caution after a full disk: a tiny compaction is started even then, and from the next look on, 5 s
+/// later at most, its size is all that RocksDB demands.
+pub(super) fn end_caution(database: &Database) {
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+    // Written once, when the directory was new. A key in a memtable would be flushed first, which may have to wait
+    // for the very compactions that RocksDB refuses.
+    let key = MetaKey::Format.to_bytes();
+    let meta = database.family(Space::Meta);
+    database.db().compact_range_cf_opt(meta, Some(&key), Some(&key), &options);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Frees the space of deleted data while the disk is full.
+//!
+//! Clients can only delete on a full disk. The space of deleted data is free once the deletions have come down to the last
+//! level, and RocksDB takes them there only when much more has been written. So this compacts one data file after the
+//! other, in steps that need little space. Below the floor of free space RocksDB starts no compactions by itself: one that
+//! meets a full disk fails, and writes fail with it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rocksdb::properties::NUM_ENTRIES_ACTIVE_MEM_TABLE;
+use rocksdb::{FlushOptions, LiveFile};
+use tokio::time::Instant;
+
+use starling_storage::{Space, least_free_bytes};
+
+use super::super::monitor::Monitor;
+use super::super::open::Database;
+use super::super::statistics;
+use super::{KEYS_FOR_EACH_DELETION, Stop, compactions};
+
+/// Where RocksDB keeps most data. No file lies below it, so nothing in it is deleted.
+const LAST_LEVEL: i32 = 6;
+
+/// The pause after a failure. Each further failure doubles it.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The longest pause after failures. Each attempt may fill the disk for a moment.
+const LONGEST_PAUSE: Duration = Duration::from_secs(40);
+
+/// For a few deletions, the work is done again after a rest that is so many times as long as the work.
+const REST: u32 = 10;
+
+/// See the module's head.
+pub(super) struct Cramped {
+    /// See [`least_free_bytes`].
+    floor: u64,
+    /// How many flushes and compactions had failed at the last look.
+    failures: u64,
+    /// The pause after the last failure. `None` once a compaction has succeeded.
+    pause: Option<Duration>,
+    /// When the pause is over.
+    retry_at: Instant,
+    /// When the rest is over.
+    rested_at: Instant,
+}
+
+impl Cramped {
+    pub(super) fn new(floor: u64) -> Self {
+        let now = Instant::now();
+        Self { floor, failures: 0, pause: None, retry_at: now, rested_at: now }
+    }
+
+    /// Ends the rest: a few deletions may cover much.
+    pub(super) fn hurry(&mut self) {
+        self.rested_at = Instant::now();
+    }
+
+    /// Looks at the free space, and frees some if it is short.
+    pub(super) fn look(&mut self, database: &Database, monitor: &Monitor, stop: &Stop) {
+        let failures = compactions::failures(database);
+        if std::mem::replace(&mut self.failures, failures) != failures {
+            self.begin_pause();
+        }
+        let free = || monitor.free_bytes();
+        let needed = || least_free_bytes(self.floor, statistics::compaction_bytes(database));
+        compactions::hold(database, free() < self.floor || self.pause.is_some());
+        let begun = Instant::now();
+        if (free() >= needed() && self.pause.is_none()) || begun < self.retry_at {
+            return;
+        }
+        if begun < self.rested_at && !has_much_to_merge(database) {
+            return;
+        }
+        // Beyond what is needed, or the disk would soon be full again.
+        let is_short = || free() < needed().max(2 * self.floor);
+        match merge(database, || is_short() && !stop.is_stopped()) {
+            true => self.pause = None,
+            false => {
+                self.begin_pause();
+                compactions::end_caution(database);
+            }
+        }
+        self.failures = compactions::failures(database);
+        self.rested_at = Instant::now() + begun.elapsed() * REST;
+    }
+
+    fn begin_pause(&mut self) {
+        let pause = self.pause.map_or(FIRST_PAUSE, |pause| (pause * 2).min(LONGEST_PAUSE));
+        self.pause = Some(pause);
+        self.retry_at = Instant::now() + pause;
+    }
+}
+
+/// Compacts one data file after the other into the last level, as long as `goes_on`. Returns whether all went well.
+fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
+    let families = database.families();
+    if let Err(error) = database.db().flush_cfs_opt(&families, &FlushOptions::default()) {
+        tracing::warn!(%error, "the space of deleted data can't be freed yet");
+        return false;
+    }
+    let mut is_well = true;
+    for space in database.spaces() {
+        let mut merged = BTreeSet::new();
+        while let Some(file) = next_to_merge(database, space, &merged) {
+            // Files of level 0 overlap, so its first key is enough to have them all compacted.
+            let end = if file.level == 0 { &file.start_key } else { &file.end_key };
+            if !compactions::compact(database, space, file.start_key.as_ref(), end.as_ref()) {
+                // The other spaces may need less room.
+                is_well = false;
+                break;
+            }
+            if !goes_on() {
+                return is_well;
+            }
+            merged.insert(file.name);
+        }
+    }
+    is_well
+}
+
+/// The next data file with deletions that may cover data below it: the highest first, as it has the latest ones.
+fn next_to_merge(database: &Database, space: Space, merged: &BTreeSet<String>) -> Option<LiveFile> {
+    let files = database.db().live_files().unwrap_or_default();
+    let files = files.into_iter().filter(|file| {
+        file.column_family_name == space.name()
+            && file.level < LAST_LEVEL
+            && !merged.contains(&file.name)
+    });
+    files.min_by_key(|file| file.level)
+}
+
+/// Whether many of the records were changed since the last levels were compacted.
+fn has_much_to_merge(database: &Database) -> bool {
+    let records = database.family(Space::Records);
+    let in_memory = database.db().property_int_value_cf(records, NUM_ENTRIES_ACTIVE_MEM_TABLE);
+    let mut changed = in_memory.ok().flatten().unwrap_or_default();
+    let mut all = changed;
+    for file in database.db().live_files().unwrap_or_default() {
+        if file.column_family_name == Space::Records.name() {
+            all += file.num_entries;
+            changed += if file.level < LAST_LEVEL { file.num_entries } else { 0 };
+        }
+    }
+    changed > 0 && changed.saturating_mul(KEYS_FOR_EACH_DELETION) >= all
+}

@@ -1,0 +1,512 @@
+//! A node on a real machine: its files, its sockets, its signals. This crate puts `node`, `rocks`, `peer` and
+//! `http` together.
+//!
+//! This crate must never contain a rule of replication: the simulator does not run it.
+
+mod admin_token;
+pub mod backup;
+mod census;
+mod controls;
+mod data_directory;
+mod freed_memory;
+pub mod invited;
+mod observer;
+mod peer_port;
+mod pid_file;
+mod samples;
+mod security;
+mod service_manager;
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Context;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::admin_token::AdminTokenFile;
+use self::backup::NodeCheckpoints;
+use self::census::register_census;
+pub use self::controls::Controls;
+use self::data_directory::{empty, open_again, open_store, renew};
+pub use self::freed_memory::return_freed_memory;
+use self::observer::ProcessObserver;
+use self::peer_port::PeerPort;
+use self::pid_file::PidFile;
+use self::samples::{
+    register_certificate_samples, register_memory_samples, register_repair_samples,
+    register_samples, register_time_samples,
+};
+use self::security::{open_credentials, peer_options, warn_of_open_ports};
+use starling_config::Settings;
+use starling_http::{HttpLimits, Observer, Opening, Origins, Port};
+use starling_node::operation::Service;
+use starling_node::{
+    AdminFile, Instruments, Node, Phase, Process, Randomness, Seams, StartError, SystemClock,
+};
+use starling_peer::Transport;
+use starling_peer::http::{HttpTransport, PeerListener, PeerServer};
+pub use starling_protocol::cluster::renewal::NewCluster;
+use starling_rocks::{Recovery, RocksStore};
+use starling_storage::{Broken, OpenError, Store, priority};
+use starling_telemetry::{Metrics, Outbox, Tracer};
+use starling_tls::Credentials;
+use starling_types::Release;
+
+/// How long requests that were begun may take once a stop was asked for. With the node's own drain
+/// this stays below the 10 s that a stop may take in all.
+const REQUESTS_DRAIN: Duration = Duration::from_secs(3);
+
+/// How long open connections can still send a request at the end of `shutdown_delay`. Part of [`REQUESTS_DRAIN`].
+const LAST_REQUESTS: Duration = Duration::from_millis(500);
+
+/// How long a stop waits for the disk of the audit log.
+const LAST_AUDIT_LINES: Duration = Duration::from_millis(250);
+
+/// What is left for answers to peers once the node has stopped.
+const PEERS_DRAIN: Duration = Duration::from_millis(500);
+
+/// What to do with what is in the data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// Go on from it.
+    GoOn,
+    /// Empty it, and take everything in from the peers.
+    Rebuild,
+    /// Begin a new cluster with it, unless that was done under this name.
+    NewCluster(NewCluster),
+}
+
+/// Runs a node until `stop` is done, then stops it cleanly. If its store has to be reopened to take writes
+/// again, the node is restarted in this process.
+///
+/// # Errors
+/// What keeps the node from starting, in words that say what to do.
+pub async fn run(
+    settings: Settings,
+    start: Start,
+    controls: Arc<Controls>,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> anyhow::Result<()> {
+    let settings = Arc::new(settings);
+    warn_of_open_ports(&settings);
+    if let Start::NewCluster(asked) = &start {
+        renew(&settings, asked).await?;
+    }
+    let credentials = open_credentials(&settings).await?;
+    let listeners = Listeners::open(&settings, credentials.as_ref())?;
+    let pid_file = settings.pid_file.as_deref().map(PidFile::write).transpose()?;
+    let credentials = credentials.as_ref();
+    let ended = run_listening(&settings, credentials, listeners, start, &controls, stop).await;
+    if let Some(audit) = &controls.audit {
+        audit.close(LAST_AUDIT_LINES).await;
+    }
+    if let (Err(error), Some(file)) = (&ended, pid_file)
+        && matches!(error.downcast_ref(), Some(OpenError::Locked { .. }))
+    {
+        // The node runs already.
+        file.put_back();
+    }
+    ended
+}
+
+async fn run_listening(
+    settings: &Arc<Settings>,
+    credentials: Option<&Arc<Credentials>>,
+    mut listeners: Listeners,
+    start: Start,
+    controls: &Arc<Controls>,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> anyhow::Result<()> {
+    tokio::pin!(stop);
+    let opening = async {
+        if start == Start::Rebuild {
+            empty(settings).await?;
+        }
+        open_store(settings, None).await
+    };
+    let opened = answering(&listeners, opening, stop.as_mut()).await?;
+    let Some(mut store) = opened else { return Ok(()) };
+    let mut rests = Rests::default();
+    // Matters until the node has its first cluster state, also if its store is opened anew before.
+    let rebuild = start == Start::Rebuild;
+    loop {
+        let opening = async { Ok(Running::open(settings, credentials, &store, rebuild).await) };
+        let opened = answering(&listeners, opening, stop.as_mut()).await?;
+        let Some(running) = opened else { return Ok(()) };
+        let ended = match running {
+            Ok(running) => running.serve(listeners, controls, stop.as_mut(), rests.next()).await,
+            Err(error) => {
+                // The ports are bound again below.
+                drop(listeners.clients);
+                listeners.peers.close(PEERS_DRAIN).await;
+                Err(error)
+            }
+        };
+        let broken = match (ended, store.is_damaged()) {
+            (Ok(NodeEnd::Stopped), _) => return Ok(()),
+            (Ok(NodeEnd::StoreBroken(broken)), _) => Some(broken),
+            // A start reads all indexes, and RocksDB may meet a damaged file as soon as it is open.
+            (Err(_), Some(broken)) => Some(broken),
+            (Err(error), None)
+                if matches!(error.downcast_ref(), Some(StartError::Behind { .. })) =>
+            {
+                None
+            }
+            (Err(error), None) => return Err(error),
+        };
+        if let Some(broken) = &broken {
+            tracing::warn!(cause = %broken.cause, "the store can't go on as it is; it is opened anew");
+        }
+        listeners = Listeners::open(settings, credentials)?;
+        let opening = async {
+            if let Err(error) = store.close().await {
+                tracing::warn!(%error, "closing the store failed");
+            }
+            open_again(settings, broken.and_then(|broken| broken.damaged), &listeners.answers).await
+        };
+        let opened = answering(&listeners, opening, stop.as_mut()).await?;
+        let Some(again) = opened else { return Ok(()) };
+        store = again;
+    }
+}
+
+/// Opens a store while clients get answers: the disk may hang, the log be long, or a damaged file large. `None`: `stop`
+/// was done before.
+async fn answering<T>(
+    Listeners { answers, clients, .. }: &Listeners,
+    opening: impl Future<Output = anyhow::Result<T>>,
+    stop: Pin<&mut impl Future<Output = ()>>,
+) -> anyhow::Result<Option<T>> {
+    tokio::select! {
+        opened = opening => Ok(Some(opened?)),
+        () = stop => Ok(None),
+        never = answers.answer_clients(clients) => match never {},
+    }
+}
+
+/// What answers clients while there is no node.
+fn answers_of(settings: &Settings) -> anyhow::Result<Arc<Opening>> {
+    Ok(Arc::new(Opening {
+        origins: origins(settings),
+        clock: Arc::new(SystemClock),
+        random: Randomness::from_system().context("the system gives no randomness")?,
+        trouble: Mutex::default(),
+    }))
+}
+
+/// How long a node goes on serving reads before it reopens a broken store. Longer each time, if the last
+/// reopening did not help for long.
+#[derive(Default)]
+struct Rests {
+    last: Option<(Instant, Duration)>,
+}
+
+impl Rests {
+    fn next(&mut self) -> Duration {
+        const HELPED: Duration = Duration::from_secs(600);
+        const FIRST: Duration = Duration::from_secs(10);
+        const LONGEST: Duration = Duration::from_secs(300);
+        let rest = match self.last {
+            Some((begun, rest)) if begun.elapsed() < HELPED => (rest * 2).clamp(FIRST, LONGEST),
+            _ => Duration::ZERO,
+        };
+        self.last = Some((Instant::now(), rest));
+        rest
+    }
+}
+
+/// How many threads a node needs for requests, and for what it does in the background: half as many as
+/// there are processors, one at least. The store's own threads need the others.
+pub fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).max(1))
+}
+
+/// Threads for repair and streams.
+struct Background(Option<Runtime>);
+
+impl Background {
+    fn start() -> std::io::Result<Self> {
+        let lower = priority::below_this_thread();
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(threads())
+            .thread_name("background")
+            .on_thread_start(move || priority::take(lower, "repair and streams"))
+            .enable_all()
+            .build()?;
+        Ok(Self(Some(runtime)))
+    }
+
+    fn handle(&self) -> &Handle {
+        self.0.as_ref().expect("there until it is dropped").handle()
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // What still reads or writes must not keep the process from ending.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// How long a store that is broken takes to say so.
+const STILL_BROKEN: Duration = Duration::from_secs(3);
+
+struct Listeners {
+    clients: Port,
+    peers: PeerPort,
+    /// Responds on both ports until the node exists.
+    answers: Arc<Opening>,
+}
+
+impl Listeners {
+    /// Binds both ports before anything else, so that a port in use is reported at once.
+    fn open(settings: &Settings, credentials: Option<&Arc<Credentials>>) -> anyhow::Result<Self> {
+        let clients = Self::for_clients(settings, credentials)?;
+        let answers = answers_of(settings)?;
+        let peers = PeerPort::serve(Self::for_peers(settings, credentials)?, &answers);
+        Ok(Self { clients, peers, answers })
+    }
+
+    fn for_clients(
+        settings: &Settings,
+        credentials: Option<&Arc<Credentials>>,
+    ) -> anyhow::Result<Port> {
+        let listener = starling_http::listen(settings.http)
+            .with_context(|| taken("clients", settings.http))?;
+        Ok(Port::new(listener, credentials.cloned()))
+    }
+
+    fn for_peers(
+        settings: &Settings,
+        credentials: Option<&Arc<Credentials>>,
+    ) -> anyhow::Result<PeerListener> {
+        HttpTransport::bind(settings.peer, peer_options(settings, credentials))
+            .with_context(|| taken("peers", settings.peer))
+    }
+}
+
+fn taken(what: &str, address: SocketAddr) -> String {
+    format!("can't listen for {what} on {address}; is another node running there?")
+}
+
+fn origins(settings: &Settings) -> Origins {
+    let (own_host, _) = settings.advertise_http.host_and_port();
+    Origins::new(own_host, settings.cors_origins.iter().cloned())
+}
+
+struct Running {
+    settings: Arc<Settings>,
+    node: Arc<Node>,
+    store: Arc<RocksStore>,
+    checkpoints: Arc<NodeCheckpoints>,
+    transport: Arc<HttpTransport>,
+    metrics: Arc<Metrics>,
+    /// The spans of traces; `None`: nothing is traced.
+    outbox: Option<Outbox>,
+    /// Its threads end with it.
+    _background: Background,
+}
+
+/// Why a node no longer runs.
+enum NodeEnd {
+    /// It was asked to stop.
+    Stopped,
+    /// Its store has to be reopened.
+    StoreBroken(Broken),
+}
+
+impl Running {
+    async fn open(
+        settings: &Arc<Settings>,
+        credentials: Option<&Arc<Credentials>>,
+        store: &Arc<RocksStore>,
+        rebuild: bool,
+    ) -> anyhow::Result<Self> {
+        let random = Randomness::from_system().context("the system gives no randomness")?;
+        let options = peer_options(settings, credentials);
+        let transport = Arc::new(HttpTransport::new(options, random.u64()));
+        let background = Background::start().context("can't start threads")?;
+        let metrics = Arc::new(Metrics::new());
+        register_samples(&metrics, store, &transport);
+        register_census(&metrics, Arc::clone(store) as Arc<dyn Store>, background.handle());
+        if let Some(credentials) = credentials {
+            register_certificate_samples(&metrics, credentials);
+        }
+        let (tracer, outbox) = open_traces(settings, &metrics, background.handle()).unzip();
+        let of_system = Randomness::from_system().context("the system gives no randomness")?;
+        // Without room for the file, the node still serves reads.
+        let admin = AdminTokenFile::open(&settings.data_dir, of_system).inspect_err(|error| {
+            tracing::error!(error = format!("{error:#}"), "this node has no token of its own");
+        });
+        let seams = Seams {
+            has_lost_data: *store.recovery() != Recovery::Whole,
+            doubts: store.doubts().to_vec(),
+            store: Arc::clone(store) as Arc<dyn Store>,
+            transport: Arc::clone(&transport) as Arc<dyn Transport>,
+            clock: Arc::new(SystemClock),
+            random,
+            metrics: Arc::clone(&metrics),
+            tracer,
+            admin: admin.ok().map(|file| Arc::new(file) as Arc<dyn AdminFile>),
+            process: Process::with_background(background.handle().clone()),
+            release: Release::claimed(),
+            instruments: Instruments::default(),
+            rebuild,
+        };
+        let node = Node::open(Arc::clone(settings), seams).await?;
+        register_repair_samples(&metrics, &node);
+        register_memory_samples(&metrics, &node);
+        register_time_samples(&metrics, &node);
+        let checkpoints =
+            NodeCheckpoints::open(&node, store, &settings.data_dir, background.handle()).await;
+        let (settings, store) = (Arc::clone(settings), Arc::clone(store));
+        Ok(Self {
+            settings,
+            node,
+            store,
+            checkpoints,
+            transport,
+            metrics,
+            outbox,
+            _background: background,
+        })
+    }
+
+    /// Serves until `stop` is done or the store is broken. Unless a damaged data file keeps it from writing, serves
+    /// on for `rest` after that.
+    async fn serve(
+        mut self,
+        listeners: Listeners,
+        controls: &Arc<Controls>,
+        mut stop: Pin<&mut impl Future<Output = ()>>,
+        rest: Duration,
+    ) -> anyhow::Result<NodeEnd> {
+        tokio::spawn(service_manager::report(Arc::downgrade(&self.node)));
+        let peers = listeners.peers.hand_to(&self.node);
+        let (stopping, stopped) = tokio::sync::watch::channel(false);
+        let wait = |mut stopped: tokio::sync::watch::Receiver<bool>| async move {
+            // An error means that the sender is gone, which is a stop too.
+            drop(stopped.wait_for(|stopped| *stopped).await);
+        };
+        let observer = ProcessObserver::new(
+            &self.settings.id,
+            &self.metrics,
+            &self.node,
+            controls,
+            &self.checkpoints,
+        );
+        let clients = tokio::spawn(starling_http::serve(
+            listeners.clients,
+            Arc::new(Arc::clone(&self.node)) as Arc<dyn Service>,
+            Arc::new(observer) as Arc<dyn Observer>,
+            self.limits(),
+            origins(&self.settings),
+            wait(stopped),
+        ));
+        let living = async {
+            self.node.start().await?;
+            if let Err(error) = self.forget_losses().await {
+                tracing::error!(%error, "the note on damaged files stays: the next start mends again");
+            }
+            Err(self.node.must_end().await.into())
+        };
+        let ended = tokio::select! {
+            failed = living => failed,
+            () = stop.as_mut() => Ok(NodeEnd::Stopped),
+            broken = self.broken(rest) => Ok(NodeEnd::StoreBroken(broken)),
+        };
+        if ended.is_ok() {
+            tracing::info!("stopping");
+        }
+        self.shut_down(stopping, clients, peers).await;
+        ended
+    }
+
+    async fn broken(&self, rest: Duration) -> Broken {
+        loop {
+            let broken = self.store.broken().await;
+            let refuses_writes = self.store.is_broken().is_some();
+            if broken.damaged.is_some() && refuses_writes {
+                return broken;
+            }
+            sleep(rest).await;
+            // RocksDB may have recovered by itself meanwhile, or compacted what was damaged.
+            if let Ok(broken) = timeout(STILL_BROKEN, self.store.broken()).await {
+                return broken;
+            }
+        }
+    }
+
+    async fn shut_down(
+        &mut self,
+        stopping: tokio::sync::watch::Sender<bool>,
+        clients: tokio::task::JoinHandle<()>,
+        peers: PeerServer,
+    ) {
+        stopping.send_replace(true);
+        if timeout(REQUESTS_DRAIN, clients).await.is_err() {
+            tracing::warn!("some requests were not done in time");
+        }
+        self.node.stop().await;
+        let last_spans = async {
+            if let Some(outbox) = self.outbox.take() {
+                outbox.close(PEERS_DRAIN).await;
+            }
+        };
+        tokio::join!(peers.shutdown(PEERS_DRAIN), last_spans);
+        self.transport.shutdown();
+        tracing::info!("stopped");
+    }
+
+    /// Stops the store from reporting its losses at later starts: by now they are on disk as incomplete
+    /// vnodes and damaged keys.
+    async fn forget_losses(&self) -> anyhow::Result<()> {
+        let is_marked = self.node.phase().borrow().clone() == Phase::Serving;
+        let has_lost = *self.store.recovery() != Recovery::Whole || !self.store.doubts().is_empty();
+        if is_marked && has_lost {
+            let store = Arc::clone(&self.store);
+            let are_settled = self.node.has_settled_doubts();
+            let forget = move || {
+                store.forget_cut()?;
+                if are_settled { store.forget_doubts() } else { Ok(()) }
+            };
+            tokio::task::spawn_blocking(forget).await??;
+        }
+        Ok(())
+    }
+
+    fn limits(&self) -> HttpLimits {
+        HttpLimits {
+            max_value_bytes: self.settings.max_value_bytes,
+            max_connections: self.settings.max_connections,
+            max_requests: self.settings.max_requests,
+            max_watchers: self.settings.max_watchers,
+            header_timeout: self.settings.header_timeout,
+            body_timeout: self.settings.body_timeout,
+            idle_timeout: self.settings.idle_timeout,
+            last_requests: LAST_REQUESTS.min(self.settings.shutdown_delay),
+            slow_request: self.settings.log.slow_requests,
+            ..HttpLimits::default()
+        }
+    }
+}
+
+/// What traces requests, if the settings name a collector. A node that can't send traces serves all the same.
+fn open_traces(
+    settings: &Settings,
+    metrics: &Metrics,
+    background: &Handle,
+) -> Option<(Tracer, Outbox)> {
+    let opened = Outbox::open(&settings.traces, &settings.id, background);
+    let (tracer, outbox) = opened.unwrap_or_else(|error| {
+        tracing::error!(%error, "requests are not traced");
+        None
+    })?;
+    metrics.register_samples(outbox.samples());
+    Some((tracer, outbox))
+}

@@ -1,0 +1,72 @@
+//! The targets of log lines.
+//!
+//! A target is the path of a module. Users know the public path, such as `starling::peer::http`. `tracing` takes the path
+//! inside the crate, such as `starling_peer::http`. So filters are translated one way, and lines the other way.
+
+/// The name of each crate that a node runs, and its public path.
+const CRATES: [(&str, &str); 14] = [
+    ("starling_api", "starling::api"),
+    ("starling_cli", "starling::cli"),
+    ("starling_config", "starling::config"),
+    ("starling_http", "starling::http"),
+    ("starling_load", "starling::load"),
+    ("starling_node", "starling::node"),
+    ("starling_peer", "starling::peer"),
+    ("starling_protocol", "starling::protocol"),
+    ("starling_rocks", "starling::storage::rocks"),
+    ("starling_server", "starling::server"),
+    ("starling_storage", "starling::storage"),
+    ("starling_telemetry", "starling::telemetry"),
+    ("starling_tls", "starling::tls"),
+    ("starling_types", "starling::types"),
+];
+
+/// Returns the public path of a target; `None` if the target needs no translation.
+pub(crate) fn public_target(target: &str) -> Option<String> {
+    let (name, _) = target.split_once("::").unwrap_or((target, ""));
+    let (_, public) = CRATES.iter().find(|(known, _)| *known == name)?;
+    Some(format!("{public}{}", &target[name.len()..]))
+}
+
+/// Adds directives for the crates to a filter that names public paths.
+pub(crate) fn filter_for_crates(filter: &str) -> String {
+    let split = |directive| {
+        let directive: &str = directive;
+        directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()))
+    };
+    let mut directives: Vec<(&str, &str)> = filter.split(',').map(split).collect();
+    // `starling` matches the names of all crates as it is.
+    directives.retain(|(target, _)| target.starts_with("starling::"));
+    // The longest target wins. Two targets can have the same translation, and then the last one wins.
+    directives.sort_by_key(|(target, _)| target.len());
+    let mut translated = filter.to_owned();
+    for (target, rest) in directives {
+        for (name, public) in CRATES {
+            // A target matches every path that begins with it.
+            let inside =
+                if public.starts_with(target) { Some("") } else { target.strip_prefix(public) };
+            if let Some(inside) = inside {
+                translated.push_str(&format!(",{name}{inside}{rest}"));
+            }
+        }
+    }
+    translated
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn every_crate_that_a_node_runs_has_a_public_path() {
+        let folders = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).expect("readable");
+        let crates = folders.flatten().filter(|folder| folder.path().join("Cargo.toml").exists());
+        let mut names: Vec<String> =
+            crates.map(|folder| format!("starling_{}", folder.file_name().display())).collect();
+        names.retain(|name| name != "starling_sim" && name != "starling_fuzz");
+        names.sort();
+        assert_eq!(names, CRATES.map(|(name, _)| name));
+    }
+}

@@ -1,0 +1,49 @@
+//! Names and numbers of the domain, parsed once at the edge.
+//!
+//! A value of one of these types is valid by construction: private fields, checked constructors.
+//!
+//! This crate must never contain I/O, a clock, randomness, or a dependency on another crate of Starling.
+
+mod access;
+mod certificate;
+mod ids;
+mod key;
+mod level;
+mod names;
+mod range;
+mod release;
+mod ring;
+mod separator;
+mod stamp;
+pub mod text;
+mod trace_parent;
+mod ttl;
+mod web_origin;
+mod weight;
+
+pub use access::{
+    AuthMode, BucketPattern, BucketPatternError, CallerName, Right, RightError, Rights, RightsError,
+};
+pub use certificate::{ClientCertificate, Serial, SerialError};
+pub use ids::{
+    ActorId, BackupId, BootNumber, ClusterId, DataIncarnation, Epoch, GroupId, InvitationId,
+    LayoutVersion, OperationId, PurgeNumber, RecoveryNumber, RequestId, RequestIdError, TokenId,
+};
+pub use key::{Key, KeyError, KeyPath, MAX_KEY_BYTES};
+pub use level::{Level, LevelError, ReadLevel, WriteLevel};
+pub use names::{Bucket, NameError, NodeId, Zone};
+pub use range::{KeyRange, Order};
+pub use release::{
+    ACCESS_SINCE, CENSUS_SINCE, CHANGES_SINCE, EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION,
+    FeatureLevel, MessageVersions, MessageVersionsError, RENEWAL_SINCE, Release, STARTS_SINCE,
+};
+pub use ring::{
+    PartitionCount, PartitionCountError, PartitionId, ReplicationFactor, ReplicationFactorError,
+    Token, VnodeId,
+};
+pub use separator::{Separator, SeparatorError};
+pub use stamp::HlcStamp;
+pub use trace_parent::TraceParent;
+pub use ttl::{Expiring, Lifespan, Ttl, TtlError};
+pub use web_origin::{WebOrigin, WebOriginError};
+pub use weight::{Weight, WeightError};
