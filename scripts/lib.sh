@@ -11,8 +11,9 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$CACHE_DIR/target}"
 TOOLS_DIR="$CACHE_DIR/tools"
 export PATH="/usr/lib/ccache:$TOOLS_DIR/bin:$HOME/.cargo/bin:$PATH"
 
-# Compiling RocksDB needs a C++ compiler and libclang (its bindings are generated).
-readonly BUILD_PACKAGES=(g++ clang libclang-dev ccache pkg-config curl git ca-certificates python3)
+# RocksDB needs a C++ compiler, and libclang for its bindings. jemalloc needs make. With ccache, all profiles share one
+# build of RocksDB.
+readonly BUILD_PACKAGES=(g++ make clang libclang-dev ccache pkg-config curl git ca-certificates python3)
 
 say() { printf '%s\n' "$*"; }
 heading() { printf '\n== %s\n' "$*"; }
@@ -35,10 +36,47 @@ is_installed() {
     [[ "$(dpkg-query -W -f='${db:Status-Status}' "$1" 2>/dev/null)" == installed ]]
 }
 
-# Installs those of the named Debian packages that are missing.
+has_libclang() {
+    # Where the crate that loads it looks.
+    [[ -n "$(find "${LIBCLANG_PATH:-/usr/lib}" /usr/lib64 /usr/local/lib "$(llvm-config --libdir 2>/dev/null)" \
+        -maxdepth 4 -name 'libclang*.so*' ! -name 'libclang-cpp*' ! -name 'libclang_rt*' -print -quit 2>/dev/null)" ]]
+}
+
+# Prints the tool of a Debian package if this system lacks it, under a name that other systems know too.
+missing_tool_of() {
+    local tool="$1"
+    case "$1" in
+        libclang-dev) has_libclang || say libclang ;;
+        python3-venv) python3 -c 'import ensurepip, venv' 2>/dev/null || say "the module venv of Python" ;;
+        # Part of every system that has curl.
+        ca-certificates) ;;
+        *)
+            case "$1" in
+                gcc) tool=cc ;;
+                g++) tool=c++ ;;
+                binutils) tool="strip" ;;
+                chromium-driver) tool=chromedriver ;;
+                dpkg-dev) tool=dpkg-shlibdeps ;;
+                qemu-user) tool=qemu-x86_64 ;;
+                systemd-container) tool=systemd-nspawn ;;
+                iproute2) tool=ip ;;
+            esac
+            command -v "$tool" >/dev/null || say "$tool"
+            ;;
+    esac
+}
+
+# Ends the script if tools of the named Debian packages are missing.
+require_tools_of() {
+    local missing package
+    missing="$(for package in "$@"; do missing_tool_of "$package"; done)"
+    [[ -z "$missing" ]] ||
+        die "this system lacks: ${missing//$'\n'/, }. It has no apt, so install them with its package manager, and start again"
+}
+
+# Installs those of the named Debian packages that are missing. Without apt, it only checks that their tools are there.
 ensure_packages() {
-    command -v apt-get >/dev/null ||
-        die "this is no Debian system: install a C++ compiler, libclang, ccache, pkg-config, curl, git and python3 by hand, then run cargo build --release"
+    command -v apt-get >/dev/null || { require_tools_of "$@" && return; }
     local missing=() package
     for package in "$@"; do
         is_installed "$package" || missing+=("$package")
@@ -53,7 +91,7 @@ ensure_packages() {
 # Finds promtool, or unpacks it from Debian's package: installing that would start a server.
 ensure_promtool() {
     command -v promtool >/dev/null && return
-    command -v apt-get >/dev/null || die "promtool is missing: install Prometheus"
+    command -v apt-get >/dev/null || require_tools_of promtool
     say "fetching promtool into $TOOLS_DIR"
     local folder
     folder="$(mktemp -d)"
@@ -68,6 +106,7 @@ ensure_promtool() {
 # Finds a server such as nginx, or unpacks it from Debian's package of that name: installing the package would start it.
 ensure_server_program() {
     command -v "$1" >/dev/null && return
+    command -v apt-get >/dev/null || require_tools_of "$1"
     say "fetching $1 into $TOOLS_DIR"
     local folder libraries
     folder="$(mktemp -d)"
@@ -145,9 +184,9 @@ build() {
     local profile="$1" folder="$1" flags=()
     if [[ "$profile" == dev ]]; then folder=debug; else flags=(--profile "$profile"); fi
     if [[ -z "$(find "$CARGO_TARGET_DIR/$folder/build" -name 'librocksdb.a' -print -quit 2>/dev/null)" ]]; then
-        say "the first build compiles RocksDB and takes long (README.md has the time); later ones are quick"
+        say "the first build takes minutes (README.md has the time); later ones are quick"
     fi
-    (cd "$ROOT" && cargo build --locked "${flags[@]}" --bin starling)
+    (cd "$ROOT" && cargo build --locked "${flags[@]}" --package starling --bin starling)
     # shellcheck disable=SC2034 # for the script that sources this
     BINARY="$CARGO_TARGET_DIR/$folder/starling"
 }

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Uses the packages as an operator does. scripts/check-packages.sh runs this in a fresh Debian 12, in the folder of the packages.
+# Uses the packages as an operator does. tests/checks/check-packages.sh runs this in a fresh Debian 12, in the folder of the packages.
 set -euo pipefail
 export DEBIAN_FRONTEND=noninteractive
 readonly KEY=http://localhost:7070/v1/kv/users/ada
 readonly SETTINGS=/etc/starling/starling.toml
 
 [[ "$(systemd-detect-virt --container)" == systemd-nspawn ]] || {
-    echo "this script installs and removes packages: run scripts/check-packages.sh instead" >&2
+    echo "this script installs and removes packages: run tests/checks/check-packages.sh instead" >&2
     exit 2
 }
 trap 'echo "failed in line $LINENO: $BASH_COMMAND"; journalctl --no-pager --unit starling --lines 30' ERR

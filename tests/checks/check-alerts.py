@@ -16,7 +16,7 @@ from typing import Any
 from prometheus_client.parser import text_string_to_metric_families
 from ruamel.yaml import YAML
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 PROMETHEUS = ROOT / "deploy/prometheus"
 RULES, TESTS = PROMETHEUS / "alerts.yaml", PROMETHEUS / "alerts.test.yaml"
 PAGE, METRICS_PAGE = "docs/alerts.md", "docs/monitoring.md"

@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 with open(sys.argv[1], encoding="utf-8") as file:
     families = list(text_string_to_metric_families(file.read()))
 
-page = (Path(__file__).parent.parent / "docs/monitoring.md").read_text("utf-8")
+page = (Path(__file__).resolve().parents[2] / "docs/monitoring.md").read_text("utf-8")
 described = set(re.findall(r"`(starling_[a-z0-9_]+)", page))
 
 wrong = []

@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Checks how scripts/test.sh chooses and reports steps, and what scripts/lib.sh does on a system without apt.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
+
+WORK="$(mktemp -d)"
+trap 'rm -rf "$WORK"' EXIT
+
+# expect CODE PATTERN COMMAND...: the command has to end with this code, and its output has to match.
+expect() {
+    local status=0 output
+    output="$("${@:3}" 2>&1)" || status=$?
+    # shellcheck disable=SC2053 # a pattern
+    [[ $status -eq $1 && "$output" == $2 ]] || die "'${*:3}' ended with $status, not $1, or did not print '$2': $output"
+}
+
+# A copy of test.sh, with steps that take no time.
+mkdir -p "$WORK/scripts" "$WORK/tests/checks"
+cp "$ROOT"/scripts/{test,lib}.sh "$WORK/scripts"
+cat >"$WORK/tests/checks/steps.sh" <<'STEPS'
+STEPS="\
+first  quick,default  passes
+second default        passes
+broken slow           fails halfway
+last   slow           passes"
+step_first() { say "        PASS [   2.500s] (1/2) crate long_test" >>"$TEST_LOG"; }
+step_second() { say "test short_test ... ok <0.300s>" >>"$TEST_LOG"; }
+step_broken() { false; say "went on"; }
+step_last() { :; }
+STEPS
+TEST="$WORK/scripts/test.sh"
+expect 0 '*2.5 s*long_test*0.3 s*short_test*first*passed*second*passed*all steps passed*' "$TEST"
+expect 0 $'*== summary\nfirst  *passed * s\nall steps passed*' "$TEST" quick first
+expect 1 $'*== broken\n\n== last*broken*FAILED*last*passed*failed: broken' "$TEST" full
+expect 0 '*broken*left out*Left out: broken' "$TEST" slow --without broken
+expect 0 '*Left out: second broken' "$TEST" --without=broken,second full
+expect 2 "*no size or step 'fast'*" "$TEST" fast
+expect 2 "*no step 'slow'*" "$TEST" full --without slow
+
+# shellcheck source=tests/checks/steps.sh
+source "$ROOT/tests/checks/steps.sh"
+expect 0 "$(compgen -A function step_ | sed 's/^step_//; s/_/-/g' | sort)" sort <(cut -d' ' -f1 <<<"$STEPS")
+
+mkdir "$WORK/bin"
+ln -s "$(type -P true)" "$WORK/bin/c++"
+without_apt() { PATH="$WORK/bin" ensure_packages "$@"; }
+expect 0 '' without_apt g++ ca-certificates
+expect 1 '*lacks: make, ccache. It has no apt*' without_apt g++ make ccache

@@ -1,0 +1,382 @@
+"""Looks at the page /ui in a real browser, while its cluster is well, lacks a node, is at risk, and changes.
+
+The cluster is one of its own, of five nodes, and is gone afterwards; a gate before it asks for a token.
+With --node it is another one, which asks by itself: then only that is looked at. Needs Debian's packages
+chromium and chromium-driver, and selenium.
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import tempfile
+import threading
+import time
+import urllib.request
+from pathlib import Path
+
+from browser import Browser
+from gate import PREFIX, Gate
+from selenium.webdriver.common.keys import Keys
+from token_check import TokenCheck
+
+SCRIPT = Path(__file__).resolve().parents[2] / "scripts/cluster.sh"
+DESKTOP, PHONE = 1360, 360
+HOSTILE = "<img src=x onerror=alert(1)><script>document.title = 'run'</script>"
+
+
+class Cluster:
+    """A cluster of this check's own."""
+
+    def __init__(self, folder: str, base_port: int) -> None:
+        self.base_port = base_port
+        place = {"CLUSTER_DIR": f"{folder}/cluster", "CLUSTER_BASE_PORT": str(base_port)}
+        # So slow that a change lasts until the page was looked at.
+        pace = {"STARLING_STREAMING_MAX_BYTES_PER_SECOND": "60000"}
+        self.environment = {**os.environ, **place, **pace}
+
+    def begin(self, *arguments: str) -> subprocess.Popen[bytes]:
+        """Begins a command of cluster.sh."""
+        return subprocess.Popen([SCRIPT, *arguments], env=self.environment, stdout=subprocess.DEVNULL)
+
+    def run(self, *arguments: str) -> None:
+        """Runs a command of cluster.sh."""
+        assert self.begin(*arguments).wait() == 0, f"cluster.sh {' '.join(arguments)} failed"
+
+    def url(self, node: int, path: str) -> str:
+        """The URL of a path at a node."""
+        return f"http://127.0.0.1:{self.base_port + 10 * (node - 1)}{path}"
+
+    def ask(self, method: str, path: str, body: str | None = None, **headers: str) -> str:
+        """Asks node 1."""
+        named = {name.replace("_", "-"): value for name, value in headers.items()}
+        data = None if body is None else body.encode()
+        request = urllib.request.Request(self.url(1, path), data, named, method=method)
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(request, timeout=20) as answer:
+            return str(answer.read().decode())
+
+    def write_many(self, start: int, count: int) -> None:
+        """Writes keys in one batch, and reads as many."""
+        keys = [f"book-{number}" for number in range(start, start + count)]
+        writes = [{"method": "PUT", "bucket": "books", "key": key, "text": key * 50} for key in keys]
+        reads = [{"method": "GET", "bucket": "books", "key": key} for key in keys]
+        for operations in (writes, reads):
+            body = json.dumps({"operations": operations})
+            self.ask("POST", "/v1/batch", body, Content_Type="application/json")
+
+
+class Clients:
+    """Some traffic, while the check runs."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.is_over = threading.Event()
+        self.thread = threading.Thread(target=self.work, daemon=True)
+        self.thread.start()
+
+    def work(self) -> None:
+        """Writes and reads a key again and again; what fails while nodes are down is left."""
+        number = 0
+        while not self.is_over.wait(0.02):
+            number += 1
+            path = f"/v1/kv/visits/{number % 500}"
+            try:
+                self.cluster.ask("PUT", path, str(number))
+                self.cluster.ask("GET", path)
+                self.cluster.ask("GET", path)
+            except OSError:
+                time.sleep(0.02)
+
+    def stop(self) -> None:
+        """Ends the traffic."""
+        self.is_over.set()
+        self.thread.join()
+
+
+class Check:
+    """The page, and what is asked of it."""
+
+    def __init__(self, browser: Browser, cluster: Cluster, pictures: Path | None) -> None:
+        self.browser = browser
+        self.cluster = cluster
+        self.pictures = pictures
+        self.started = time.monotonic()
+
+    def say(self, text: str) -> None:
+        """Says how far the check is."""
+        print(f"{time.monotonic() - self.started:5.0f} s  {text}", flush=True)
+
+    def situation(self, name: str, sentence: str, *, is_dark: bool = False) -> None:
+        """Checks what holds in every situation, on a desk and on a phone, by day and by night."""
+        browser = self.browser
+        browser.wait_for("#say", sentence, 60)
+        # Read at once: some situations pass by themselves.
+        heading, title = browser.run("return [document.querySelector('#say').textContent, document.title]")
+        assert title.endswith(heading), f"the title is {title!r}, and the heading {heading!r}"
+        self.say(heading)
+        # The squares follow the sentence.
+        browser.wait("squares", lambda: browser.run("return document.querySelectorAll('#map path').length"))
+        for width in (DESKTOP, PHONE):
+            for night in (not is_dark, is_dark):
+                browser.show(width, is_dark=night)
+                where = f"{name}, {width} pixels wide, {'dark' if night else 'light'}"
+                assert not browser.is_too_wide(), f"{where}: the page scrolls sideways"
+                assert not (faint := browser.faint()), f"{where}: hard to read: {faint}"
+            assert not (roles := browser.nameless()), f"{where}: without a name: {roles}"
+            if self.pictures:
+                suffix = "" if width == DESKTOP else "-phone"
+                browser.save(self.pictures / f"{name}{suffix}.png")
+                assert sentence in browser.text("#say"), (
+                    f"{where}: it has passed before the picture was taken"
+                )
+        browser.show(DESKTOP, is_dark=False)
+
+    def is_calm(self) -> None:
+        """The heading is said aloud whenever it is touched: nothing touches it while its words stay."""
+        browser = self.browser
+        browser.run(
+            "window.touched = 0; new MutationObserver(() => { window.touched += 1; })"
+            ".observe(document.querySelector('#say'), {childList: true, subtree: true, characterData: true})"
+        )
+        times = {browser.text("#who")}
+
+        def has_asked_again() -> bool:
+            times.add(browser.text("#who"))
+            return len(times) > 3
+
+        browser.wait("newer answers", has_asked_again)
+        assert browser.run("return window.touched") == 0
+
+    def find(self, text: str) -> None:
+        """Types into the field for keys, and presses Enter."""
+        field = self.browser.driver.find_element("id", "path")
+        field.clear()
+        field.send_keys(text, Keys.ENTER)
+
+    def keys_of_any_bytes(self) -> None:
+        """What is stored is shown as text, whatever it is."""
+        browser = self.browser
+        self.cluster.ask("PUT", "/v1/kv64/notes/Li4v_w", HOSTILE, Content_Type="text/html")
+        self.find("notes/../%FF")
+        browser.wait_for("#summary", "notes/../%FF has one value")
+        assert browser.text("#found pre") == HOSTILE
+        assert browser.run("return document.querySelectorAll('#found :is(img, script)').length") == 0
+        self.find("notes/")
+        browser.wait_for("#found", "notes/../%FF")
+        self.find("notes/%")
+        browser.wait_for("#summary", "%25")
+        self.find("notes/none")
+        browser.wait_for("#summary", "has no value")
+
+    def changing_key(self) -> None:
+        """The key that is shown follows its writes, its deletion and its expiry."""
+        browser, cluster = self.browser, self.cluster
+        self.find("notes/live")
+        browser.wait_for("#summary", "notes/live has no value")
+        for text in ("first", "second"):
+            cluster.ask("PUT", "/v1/kv/notes/live", text)
+            browser.wait_for("#found pre", text)
+        cluster.ask("DELETE", "/v1/kv/notes/live")
+        browser.wait_for("#summary", "has no value")
+        cluster.ask("PUT", "/v1/kv/notes/live", "third")
+        browser.wait_for("#found pre", "third")
+        cluster.ask("PUT", "/v1/kv/notes/live?ttl=1s", "brief")
+        browser.wait_for("#summary", "has no value")
+        self.say("The page follows a key.")
+
+    def exact_key(self) -> None:
+        """A key of an exact bucket is shown with its leader and its revision."""
+        self.cluster.ask("PUT", "/v1/buckets/stock", '{"exact": true}', Content_Type="application/json")
+        self.cluster.ask("PUT", "/v1/kv/stock/tea", "3")
+        self.find("stock/tea")
+        self.browser.wait_for("#summary", "stock/tea has one value")
+        shown = self.browser.text("#found")
+        assert "Its bucket is exact" in shown and "leader" in shown and "revision " in shown, shown
+
+    def fetches(self) -> int:
+        """How often the page has asked for a value since it was opened."""
+        urls = self.browser.run("return performance.getEntriesByType('resource').map(entry => entry.name)")
+        return sum("/v1/kv64/" in url and "?wait=" not in url for url in urls)
+
+    def large_value(self) -> None:
+        """Of a large value the beginning is shown, and it is not fetched again when a node goes or comes."""
+        browser, cluster = self.browser, self.cluster
+        browser.driver.get(cluster.url(1, "/ui"))
+        browser.run("performance.setResourceTimingBufferSize(10000)")
+        cluster.ask("PUT", "/v1/kv/films/reel", "frame " * 1_300_000, Content_Type="text/plain")
+        self.find("films/reel")
+        browser.wait_for("#summary", "films/reel has one value")
+        assert "7.8 MB" in browser.text("#found"), browser.text("#found")
+        assert len(browser.text("#found pre")) < 3000
+        cluster.run("kill", "5")
+        browser.wait_for("#say", "Start node-5 again.", 60)
+        cluster.run("restart", "5")
+        browser.wait_for("#say", "Nothing to do.", 60)
+        assert self.fetches() == 1, f"the value was fetched {self.fetches()} times"
+        self.say("A large value is shown, and fetched once.")
+
+    def tab_to(self, name: str) -> None:
+        """Presses Tab until something has the focus, and checks that the focus can be seen on the way."""
+        seen = []
+        for _ in range(60):
+            self.browser.press(Keys.TAB)
+            seen.append(self.browser.focused())
+            style = "return getComputedStyle(document.activeElement).outlineStyle"
+            assert not seen[-1] or self.browser.run(style) != "none", f"nothing shows the focus on {seen[-1]}"
+            if seen[-1].startswith(name):
+                return
+        raise AssertionError(f"Tab does not lead to {name!r}, only to {seen}")
+
+    def siblings_by_keyboard(self) -> None:
+        """Finds a key with two values, with the keyboard alone."""
+        browser, cluster = self.browser, self.cluster
+        for name in ("Countess of Lovelace", "Ada Lovelace"):
+            headers = {"Starling_Context": "none", "Content_Type": "text/x-name", "Starling_Meta_by": "check"}
+            cluster.ask("PUT", "/v1/kv/users/ada", name, **headers)
+        browser.driver.get(cluster.url(1, "/ui"))
+        browser.wait_for("#say", "All data is safe.")
+        self.tab_to("node-2")
+        self.tab_to("Partitions, those with the fewest copies first")
+        browser.press(Keys.ARROW_DOWN, Keys.ARROW_RIGHT)
+        browser.wait_for("#chosen", "Partition ")
+        self.tab_to("Bucket and key")
+        browser.press("users/ada", Keys.ENTER)
+        browser.wait_for("#summary", "has 2 versions")
+
+    def keep_one(self) -> None:
+        """Chooses between siblings with the keyboard alone: once with second thoughts, then for good."""
+        browser, cluster = self.browser, self.cluster
+        self.tab_to("Keep this one: Ada Lovelace")
+        browser.press(Keys.ENTER)
+        browser.wait_for("#question", "users/ada")
+        browser.press(Keys.ESCAPE)
+        assert browser.focused() == "Keep this one: Ada Lovelace"
+        browser.press(Keys.ENTER)
+        self.tab_to("Keep it")
+        browser.press(Keys.ENTER)
+        browser.wait_for("#summary", "users/ada has one value")
+        assert browser.text("#found pre") == "Ada Lovelace"
+        assert "text/x-name, by: check" in browser.text("#found")
+        assert cluster.ask("GET", "/v1/kv/users/ada") == "Ada Lovelace"
+
+    def dead_node(self) -> None:
+        """The page outlives its node: it says so, and leads to the others."""
+        browser = self.browser
+        self.cluster.run("kill", "1")
+        browser.wait_for("#say", "Not known. node-1 does not answer: open another node.")
+        browser.driver.find_element("css selector", "#more a").click()
+        browser.wait_for("#who", "as node-2 sees it")
+        browser.wait_for("#say", "Start node-1 again.", 60)
+
+    def token(self) -> None:
+        """Looks at the page through a gate that asks for a token, under a path of its own."""
+        port = self.cluster.base_port + 5
+        gate = Gate(port, self.cluster.base_port)
+        try:
+            TokenCheck(
+                self.browser, f"http://127.0.0.1:{port}{PREFIX}/ui/", gate.token, gate.weak_token
+            ).all()
+        finally:
+            gate.close()
+        self.say("The page asks for a token, and works with it.")
+        self.browser.driver.get(self.cluster.url(1, "/ui#users/ada"))
+        self.browser.wait_for("#summary", "has 2 versions")
+
+    def all(self) -> None:
+        """Goes through all situations."""
+        cluster = self.cluster
+        self.siblings_by_keyboard()
+        if self.pictures:
+            # Until there are requests to be seen.
+            time.sleep(40)
+        self.situation("all-well", "All data is safe. Nothing to do.")
+        self.token()
+        self.is_calm()
+        self.large_value()
+        browser = self.browser
+        browser.driver.get(cluster.url(1, "/ui#users/ada"))
+        browser.wait_for("#summary", "has 2 versions")
+        cluster.run("kill", "4")
+        self.situation("node-down", "All data is safe. Start node-4 again.", is_dark=True)
+        cluster.run("kill", "2")
+        self.situation("at-risk", "Data is at risk. Start node-2 or node-4 now.")
+        cluster.run("restart", "2")
+        cluster.run("restart", "4")
+        self.browser.wait_for("#say", "Nothing to do.", 60)
+        change = cluster.begin("add")
+        self.situation("change", "All data is safe. node-6 is joining, nothing to do.")
+        self.keep_one()
+        self.keys_of_any_bytes()
+        assert change.wait() == 0, "node-6 was not taken in"
+        self.changing_key()
+        self.exact_key()
+        # The browser itself notes each refusal, and each 404 of a key that the page waits for.
+        noted = self.browser.complaints()
+        complaints = [text for text in noted if " 503 " not in text and "?wait=" not in text]
+        assert not complaints, complaints
+        self.dead_node()
+        self.say("all is well")
+
+
+def check_single_node(browser: Browser, cluster: Cluster) -> None:
+    """Looks at a cluster of one node, which has all the copies that it can have."""
+    cluster.run("up", "1")
+    try:
+        browser.driver.get(cluster.url(1, "/ui"))
+        browser.wait_for("#legend", "with 1 of 1 copies up")
+        assert "refused" not in browser.text("#legend")
+        assert "Each is kept on 1 node." in browser.text("#ring-about")
+        assert not (complaints := browser.complaints()), complaints
+    finally:
+        # The page would go on asking.
+        browser.driver.get("about:blank")
+        cluster.run("down")
+
+
+def check_node(node: str, token_file: Path, weak_token_file: Path | None) -> None:
+    """Looks at the page of a node that asks for a token."""
+    token = token_file.read_text().strip()
+    weak_token = weak_token_file.read_text().strip() if weak_token_file else None
+    browser = Browser()
+    try:
+        TokenCheck(browser, f"{node.rstrip('/')}/ui", token, weak_token).all()
+    finally:
+        browser.close()
+    print("the page asks for a token, and works with it")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--base-port", type=int, default=17570, help="of the cluster (%(default)s)")
+    parser.add_argument("--pictures", type=Path, metavar="DIR", help="write pictures there")
+    parser.add_argument("--node", metavar="URL", help="a node that asks for a token")
+    parser.add_argument(
+        "--token-file", type=Path, metavar="FILE", help="a token for it that may do everything"
+    )
+    parser.add_argument("--weak-token-file", type=Path, metavar="FILE", help="one that may not read keys")
+    arguments = parser.parse_args()
+    if arguments.node:
+        if not arguments.token_file:
+            parser.error("--node needs --token-file")
+        return check_node(arguments.node, arguments.token_file, arguments.weak_token_file)
+    if arguments.pictures:
+        arguments.pictures.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="starling-ui-") as folder:
+        cluster = Cluster(folder, arguments.base_port)
+        browser = Browser()
+        try:
+            check_single_node(browser, Cluster(f"{folder}/single", arguments.base_port + 70))
+            cluster.run("up", "5")
+            for start in range(0, 5000, 500):
+                cluster.write_many(start, 500)
+            clients = Clients(cluster)
+            Check(browser, cluster, arguments.pictures).all()
+            clients.stop()
+        finally:
+            browser.close()
+            cluster.run("down")
+
+
+if __name__ == "__main__":
+    main()

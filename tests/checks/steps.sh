@@ -1,0 +1,370 @@
+# shellcheck shell=bash
+# The steps of scripts/test.sh. Each is a function step_NAME that installs and builds what it needs, so that it can run alone.
+# test.sh provides WORK, a folder for the run, and TEST_LOG, from which it takes the times of tests.
+set -euo pipefail
+
+# The name, the sizes that have the step, and what it checks.
+# shellcheck disable=SC2034 # for test.sh
+readonly STEPS="\
+format             quick,default  the format of the Rust code
+quick-lints        quick          clippy on the crates without RocksDB
+quick-tests        quick          the tests of those crates, except a few long ones
+quick-seeds        quick          a few seeds of the simulator
+lints              default        clippy on all crates
+scripts            default        the shell and Python scripts
+tests              default        all Rust tests, except those of the next step
+simulator          default        that runs of the simulator repeat, and that it finds each planted bug
+seeds              default        the seeds of this commit, and those that once failed
+python             default        the Python client
+pages              default        the commands and the references of the manual, on a cluster
+shipped            slow           clippy and rustdoc on the code without the simulator
+licenses           slow           the licences and sources of dependencies
+determinism        slow           that more runs of the simulator repeat
+openapi            slow           openapi.json, and a client that is generated from it
+monitoring         slow           the metrics, the alerts and the dashboard
+upgrade            slow           an upgrade under load
+python-oldest      slow           the Python client with the oldest packages that it allows
+typescript         slow           the TypeScript client
+python-cluster     slow           the Python client against real nodes
+typescript-cluster slow           the TypeScript client against real nodes
+rust-cluster       slow           the Rust client against real nodes
+patterns           slow           the programs of docs/patterns.md, while nodes die
+proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
+s3                 slow           backups in S3
+browser            slow           the web UI, and pages that use the TypeScript client
+processors         slow           the binary on old x86-64 processors
+packages           slow           the Debian package and the tarball, in a fresh Debian 12
+cargo-install      slow           cargo install, and the Rust client from a crate and from git"
+
+readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
+
+# Cargo builds dependencies again for each set of features. So all steps select one of these two sets of packages.
+readonly ALL_CRATES=(--locked --workspace --features starling/sim)
+readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-cli --exclude starling-server --exclude starling-rocks)
+readonly OPTIMISED=(--config "$ROOT/.cargo/simulator.toml")
+
+# `quick` leaves these to `default`. They play an hour of virtual time or many rounds, and take as long as all others together.
+readonly LONG_TESTS=(
+    a_bucket_that_moves_takes_its_dates_along
+    a_counted_hint_outlives_any_age_and_others_do_not
+    a_long_repair_does_not_keep_other_replicas_from_being_compared
+    a_thousand_unclean_restarts_leave_tokens_within_their_bound
+    deleted_keys_are_gone_for_good_once_all_replicas_agree_and_not_before
+    expired_keys_are_purged_and_leave_nothing_behind
+    lost_and_damaged_digests_are_made_anew
+    of_two_changes_at_once_one_is_decided_and_its_asker_is_told_so
+    what_has_expired_is_purged_while_disks_are_full
+)
+
+# ---- What steps need
+
+ensure_rust_component() {
+    cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"
+}
+
+# The crates without RocksDB need only a C compiler.
+ensure_quick_tools() {
+    ensure_packages gcc curl git ca-certificates
+    ensure_rust
+}
+
+# ensure_venv FOLDER PIP_ARGUMENT...
+ensure_venv() {
+    if [[ ! -x "$1/bin/pip" ]]; then
+        python3 -c 'import ensurepip' 2>/dev/null || ensure_packages python3 python3-venv
+        python3 -m venv --clear "$1"
+    fi
+    "$1/bin/pip" install --quiet --disable-pip-version-check "${@:2}"
+}
+
+ensure_python_tools() {
+    ensure_venv "$VENV" mypy openapi-python-client openapi-spec-validator prometheus-client ruamel.yaml ruff selenium
+}
+
+# Sets CLIENT_VENV.
+ensure_python_client() {
+    CLIENT_VENV="$TOOLS_DIR/python-client"
+    ensure_venv "$CLIENT_VENV" --editable "$ROOT/clients/python[test]"
+}
+
+ensure_typescript_client() {
+    if ! command -v npm >/dev/null || ! version_at_least "$(node --version | tr -d v)" 20.12; then
+        die "this step needs Node.js 20.12 or newer, with npm: install it, or leave the step out with --without"
+    fi
+    (cd clients/typescript && npm ci --no-audit --no-fund)
+}
+
+# install_from_conda_forge PROGRAM SPECIFICATION: fails without micromamba.
+install_from_conda_forge() {
+    command -v micromamba >/dev/null || return 1
+    say "installing $1 into $TOOLS_DIR"
+    rm -rf "${TOOLS_DIR:?}/$1"
+    timeout 300 micromamba create --yes --quiet --prefix "$TOOLS_DIR/$1" --channel conda-forge "$2" || return 1
+    mkdir -p "$TOOLS_DIR/bin"
+    ln -sf "$TOOLS_DIR/$1/bin/$1" "$TOOLS_DIR/bin/$1"
+    hash -r
+}
+
+# Builds the binary that the Rust tests use, and sets CLUSTER_BINARY.
+build_binary() {
+    ensure_build_tools
+    cargo test "${ALL_CRATES[@]}" --no-run --quiet --test e2e
+    export CLUSTER_BINARY="$CARGO_TARGET_DIR/debug/starling"
+}
+
+# Starts three nodes, and sets NODE to the first. test.sh stops them after the step.
+start_cluster() {
+    build_binary
+    ./scripts/cluster.sh up 3
+    NODE="http://127.0.0.1:$CLUSTER_BASE_PORT"
+}
+
+# rust_tests CARGO_ARGUMENT... -- FILTER...: nextest is quicker, but the checks don't compile it where it is missing.
+rust_tests() {
+    if command -v cargo-nextest >/dev/null; then
+        cargo nextest run --no-fail-fast --color never "$@"
+    else
+        # The variable lets the test programs print their times. As a runner, it does not reach the compiler.
+        cargo test --no-fail-fast --config "target.'cfg(all())'.runner = ['env', 'RUSTC_BOOTSTRAP=1']" \
+            "$@" -Z unstable-options --report-time
+    fi 2>&1 | tee -a "$TEST_LOG"
+}
+
+# python_tests VENV ARGUMENT...
+python_tests() {
+    "$1/bin/pytest" -q -p no:cacheprovider --durations 20 "${@:2}" | tee -a "$TEST_LOG"
+}
+
+# play_seeds COUNT ARGUMENT...: each commit has its own seeds. A fifth as many play an exact bucket.
+play_seeds() {
+    local simulator="$CARGO_TARGET_DIR/debug/sim" commit
+    commit="$(git rev-parse HEAD 2>/dev/null | cut -c1-12)" || true
+    "$simulator" --seeds "$1" --from "$((16#${commit:-0}))" "${@:2}"
+    "$simulator" --exact --seeds "$(($1 / 5))" --from "$((16#${commit:-0}))"
+}
+
+# ---- quick
+
+step_format() {
+    ensure_quick_tools
+    ensure_rust_component fmt rustfmt
+    cargo fmt --all --check
+}
+
+step_quick_lints() {
+    ensure_quick_tools
+    ensure_rust_component clippy clippy
+    local packages
+    packages="$(cargo tree "${QUICK_CRATES[@]}" --prefix none)"
+    [[ "$packages" != *librocksdb-sys* ]] || die "only rocks, server and cli may depend on RocksDB. See: cargo tree --workspace --invert rocksdb"
+    cargo clippy "${QUICK_CRATES[@]}" --all-targets --test simulator -- -D warnings
+}
+
+step_quick_tests() {
+    ensure_quick_tools
+    local name skipped=()
+    for name in "${LONG_TESTS[@]}"; do skipped+=(--skip "$name"); done
+    rust_tests "${QUICK_CRATES[@]}" --tests -- "${skipped[@]}"
+}
+
+step_quick_seeds() {
+    ensure_quick_tools
+    cargo test "${QUICK_CRATES[@]}" --no-run --quiet --test simulator
+    play_seeds 5
+}
+
+# ---- default
+
+step_lints() {
+    ensure_build_tools
+    ensure_rust_component clippy clippy
+    cargo clippy "${ALL_CRATES[@]}" --all-targets --test simulator -- -D warnings
+}
+
+step_scripts() {
+    ensure_packages shellcheck
+    ensure_python_tools
+    local shell_scripts python_scripts
+    mapfile -t shell_scripts < <(find scripts benches tests -type f -name '*.sh')
+    mapfile -t python_scripts < <(find scripts benches tests -type f -name '*.py')
+    shellcheck -x "${shell_scripts[@]}" deploy/debian/{postinst,prerm,postrm} .ci/run
+    "$VENV/bin/ruff" check examples "${python_scripts[@]}"
+    "$VENV/bin/ruff" format --check examples "${python_scripts[@]}"
+    "$VENV/bin/mypy" --strict "${python_scripts[@]}"
+    "$CHECKS/check-scripts.sh"
+}
+
+step_tests() {
+    ensure_build_tools
+    rust_tests "${ALL_CRATES[@]}" --tests --
+    cargo test "${ALL_CRATES[@]}" --doc --quiet
+}
+
+step_simulator() {
+    ensure_build_tools
+    rust_tests "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --test simulator --
+}
+
+step_seeds() {
+    ensure_build_tools
+    cargo test "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --no-run --quiet --test simulator
+    play_seeds "${SIMULATOR_SEEDS:-300}" --file tests/simulator/seeds.txt
+}
+
+step_python() {
+    ensure_python_client
+    MYPYPATH=examples:clients/python/src:clients/python/tests \
+        "$CLIENT_VENV/bin/mypy" --strict examples/*.py examples/tests/*.py
+    cd clients/python
+    "$CLIENT_VENV/bin/ruff" check .
+    "$CLIENT_VENV/bin/ruff" format --check .
+    "$CLIENT_VENV/bin/mypy"
+    python_tests "$CLIENT_VENV"
+}
+
+step_pages() {
+    start_cluster
+    local page wrong=()
+    for page in README.md docs/{tour,exact-buckets,changes,alerts}.md; do
+        python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
+            wrong+=("$page")
+    done
+    python3 "$CHECKS/check-reference.py" "$NODE"
+    [[ ${#wrong[@]} -eq 0 ]] || die "commands of these pages have failed: ${wrong[*]}"
+}
+
+# ---- slow
+
+step_shipped() {
+    ensure_build_tools
+    ensure_rust_component clippy clippy
+    cargo clippy --locked -- -D warnings
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps
+    cargo clippy --locked --package starling-client --no-default-features -- -D warnings
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --package starling-client --no-default-features
+}
+
+step_licenses() {
+    ensure_quick_tools
+    # Compiling it takes minutes. A target folder of its own leaves the project's as it is.
+    command -v cargo-deny >/dev/null || install_from_conda_forge cargo-deny cargo-deny ||
+        CARGO_TARGET_DIR="$CACHE_DIR/tools-target" cargo install cargo-deny --locked --root "$TOOLS_DIR"
+    cargo deny --workspace check licenses bans sources
+}
+
+step_determinism() {
+    ensure_build_tools
+    rust_tests "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --test simulator -- --ignored determinism::
+}
+
+step_openapi() {
+    ensure_python_tools
+    start_cluster
+    fetch "$NODE/openapi.json" -o "$WORK/openapi.json"
+    "$VENV/bin/python" -m openapi_spec_validator "$WORK/openapi.json"
+    "$VENV/bin/python" "$CHECKS/check-client.py" "$NODE"
+}
+
+step_monitoring() {
+    ensure_python_tools
+    ensure_promtool
+    start_cluster
+    # Some metrics appear only after requests and failures.
+    python3 "$CHECKS/check-readme.py" docs/tour.md --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")"
+    fetch "$NODE/metrics" -o "$WORK/metrics.txt"
+    "$VENV/bin/python" "$CHECKS/check-metrics.py" "$WORK/metrics.txt"
+    "$VENV/bin/python" "$CHECKS/check-alerts.py" "$WORK/metrics.txt"
+}
+
+# Upgrades the cluster to a program that claims to be the next release, and finishes that.
+step_upgrade() {
+    start_cluster
+    local next="$WORK/starling-next"
+    printf '#!/bin/sh\nSTARLING_CLAIMS=next exec "%s" "$@"\n' "$CLUSTER_BINARY" >"$next"
+    chmod +x "$next"
+    ./scripts/upgrade.sh "$next"
+    "$next" cluster upgrade --finish --node "$NODE"
+    "$next" put --node "$NODE" upgrades finished yes
+}
+
+step_python_oldest() {
+    local venv="$TOOLS_DIR/python-client-oldest"
+    cd clients/python
+    ensure_venv "$venv" --editable . pytest --constraint tests/oldest.txt
+    python_tests "$venv"
+}
+
+step_typescript() {
+    ensure_typescript_client
+    cd clients/typescript
+    npm run check
+    npm test
+}
+
+step_python_cluster() {
+    ensure_python_client
+    build_binary
+    cd clients/python
+    python_tests "$CLIENT_VENV" -m cluster
+}
+
+step_typescript_cluster() {
+    ensure_typescript_client
+    build_binary
+    cd clients/typescript
+    npm run test:cluster
+}
+
+step_rust_cluster() {
+    build_binary
+    rust_tests "${ALL_CRATES[@]}" --test behaviours -- cluster::
+}
+
+step_patterns() {
+    ensure_python_client
+    build_binary
+    python_tests "$CLIENT_VENV" examples/tests
+}
+
+step_proxies() {
+    ensure_build_tools
+    ensure_server_program nginx
+    ensure_server_program haproxy
+    NEXTEST_TEST_THREADS=1 RUST_TEST_THREADS=1 rust_tests "${ALL_CRATES[@]}" --test e2e -- --ignored proxies::
+}
+
+step_s3() {
+    ensure_build_tools
+    # `rclone serve s3` exists since 1.65, and Debian 12 has an older release.
+    [[ "$(rclone serve s3 --help 2>/dev/null)" == *--auth-key* ]] || install_from_conda_forge rclone 'rclone>=1.65' ||
+        die "this step needs rclone 1.65 or newer: install it or micromamba, or leave the step out with --without"
+    rust_tests "${ALL_CRATES[@]}" --test e2e -- --ignored backup::s3
+}
+
+# Starts its own clusters, on ports from 17570 and from 17670 on.
+step_browser() {
+    ensure_python_tools
+    ensure_packages chromium chromium-driver
+    build_binary
+    "$VENV/bin/python" "$CHECKS/check-ui.py"
+    "$VENV/bin/python" "$CHECKS/check-origins.py"
+}
+
+step_processors() {
+    [[ "$(uname -m)" == x86_64 && -z "${RUSTFLAGS+set}" ]] ||
+        die "this step needs the default build for x86-64, without RUSTFLAGS: leave it out with --without"
+    build_binary
+    "$CHECKS/check-processor.sh" "$CLUSTER_BINARY"
+}
+
+step_packages() {
+    (as_root unshare --mount --net --pid --fork true) 2>/dev/null ||
+        die "this step needs root or sudo, and a machine that allows containers: leave it out with --without"
+    build_binary
+    "$CHECKS/check-packages.sh" "$CLUSTER_BINARY"
+}
+
+step_cargo_install() {
+    ensure_build_tools
+    "$CHECKS/check-cargo.sh"
+}
