@@ -122,7 +122,8 @@ start_cluster() {
 # rust_tests CARGO_ARGUMENT... -- FILTER...: nextest is quicker, but the checks don't compile it where it is missing.
 rust_tests() {
     if command -v cargo-nextest >/dev/null; then
-        cargo nextest run --no-fail-fast --color never "$@"
+        # Many tests mostly wait for their nodes.
+        NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" cargo nextest run --no-fail-fast --color never "$@"
     else
         # The variable lets the test programs print their times. As a runner, it does not reach the compiler.
         cargo test --no-fail-fast --config "target.'cfg(all())'.runner = ['env', 'RUSTC_BOOTSTRAP=1']" \
