@@ -178,14 +178,25 @@ async fn open(fixture: &Fixture) -> Cluster {
     cluster
 }
 
+async fn assert_token_is_kept(cluster: &Cluster) {
+    // The fixture has no secrets, so the node makes a new token for its administrator.
+    let list = || async {
+        let secret = fs::read_to_string(cluster.nodes[0].data_dir().join("admin-token"));
+        let bearer = format!("Bearer {}", secret.unwrap_or_default().trim());
+        cluster.ask(0, Request::get("/v1/tokens").header("Authorization", bearer)).await
+    };
+    eventually("the new token is valid", PATIENCE, || async { list().await.status == 200 }).await;
+    let tokens = list().await.json();
+    let mut tokens = tokens["tokens"].as_array().expect("tokens").iter();
+    assert!(tokens.any(|token| token["name"] == "shop" && token["rights"] == json!(["read"])));
+}
+
 async fn assert_ordinary_buckets(cluster: &Cluster, fixture: &Fixture) {
     assert_values(cluster, "files").await;
     assert_values(cluster, "log").await;
     assert_siblings_and_properties(cluster).await;
     repeat_write(cluster, "pairs").await;
-    let tokens = get(cluster, "tokens").await.expect(200).json();
-    let mut tokens = tokens["tokens"].as_array().expect("tokens").iter();
-    assert!(tokens.any(|token| token["name"] == "shop" && token["rights"] == json!(["read"])));
+    assert_token_is_kept(cluster).await;
 
     let rest = get(cluster, &format!("keys/files?cursor={}", fixture.text("/cursor"))).await;
     let rest = rest.expect(200).json();
