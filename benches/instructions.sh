@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # What a request costs three nodes in instructions: all in one process, counted by callgrind. To be sourced after scripts/lib.sh.
 
-# build_counted PROFILE FILE [SOURCE]: builds the program that is counted, and copies it to FILE.
+# build_counted PROFILE FILE [SOURCE CARGO_ARGUMENT...]: builds the program that is counted, and copies it to FILE.
 build_counted() {
     local binary
-    binary="$(cd "${3:-$ROOT}" && cargo build --locked --profile "$1" --bench instructions \
+    binary="$(cd "${3:-$ROOT}" && cargo build --locked --profile "$1" --bench instructions "${@:4}" \
         --message-format=json-render-diagnostics |
         sed -n 's/.*"executable":"\([^"]*instructions-[^"]*\)".*/\1/p' | tail -n1)"
     [[ -n "$binary" ]] || die "the benchmark was not built"

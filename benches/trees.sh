@@ -15,11 +15,13 @@ trap 'rm -rf "$WORK"' EXIT
 build_counted bench "$WORK/with"
 # In a copy of the source, because the product must have no switch that turns its trees off.
 mkdir "$WORK/source"
-git -C "$ROOT" ls-files -z | tar --create --null --directory "$ROOT" --files-from - | tar --extract --touch --directory "$WORK/source"
+git -C "$ROOT" ls-files -z | tar --create --null --directory "$ROOT" --files-from - | tar --extract --directory "$WORK/source"
 IMPRINT="$WORK/source/src/node/replica/imprint.rs"
 sed -i 's/if record.is_absent() {/if true {/' "$IMPRINT"
 grep -q 'if true {' "$IMPRINT" || die "imprint.rs has changed: adjust this script"
-build_counted bench "$WORK/without" "$WORK/source"
+# Cargo names its files by their settings, not by the folder of the source. With a setting of its own, this node does not
+# replace the real one in the target folder.
+build_counted bench "$WORK/without" "$WORK/source" --config profile.bench.package.starling-node.debug=false
 with="$(count_request "$WORK/with" put 500 3000)"
 without="$(count_request "$WORK/without" put 500 3000)"
 say "a quorum PUT on all three nodes, its client with it: $with instructions"

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Cargo's C++ compiler (.cargo/config.toml). It compiles RocksDB as three large units: file by file, four fifths of the time
-# go into reading the same headers again. It acts only at opt-level 2, and passes all other calls on to c++.
+# go into reading the same headers again. It acts only at opt-level 2, and passes all other calls on unchanged.
 set -eu
 
 # Sets `unit` for a source file of RocksDB.
@@ -24,9 +24,13 @@ classify() {
     esac
 }
 
-case " $* " in
-    *" -O2 "*" -c rocksdb/"*) ;;
-    *) exec c++ "$@" ;;
+compiler=c++
+# Cross compilers have names such as aarch64-linux-gnu-g++.
+[ "${TARGET:-${HOST:-}}" = "${HOST:-}" ] || compiler="$(echo "$TARGET" | sed 's/-unknown//')-g++"
+
+case "${OPT_LEVEL:-} $* " in
+    "2 "*" -c rocksdb/"*) ;;
+    *) exec "$compiler" "$@" ;;
 esac
 
 # Splits the arguments into the source file, the object file and the flags.
@@ -52,7 +56,7 @@ done <rocksdb_lib_sources.txt
 
 # The object of a unit's last file holds the whole unit. The other objects are empty.
 if [ "$wanted" = none ] || [ "$source" != "${files##* }" ]; then
-    exec c++ -x assembler -c /dev/null -Wa,--noexecstack -o "$object"
+    exec "$compiler" -x assembler -c /dev/null -Wa,--noexecstack -o "$object"
 fi
 [ "$wanted" != cold ] || set -- "$@" -O0
 
@@ -60,5 +64,5 @@ fi
 # serves all of them from one compilation.
 trap 'rm -f "$object.ii"' EXIT
 # shellcheck disable=SC2086 # one line for each file
-printf '#include "rocksdb/%s"\n' $files | c++ "$@" -w -x c++ -E -P - -o "$object.ii"
-$(command -v ccache) c++ "$@" -w -c "$object.ii" -o "$object"
+printf '#include "rocksdb/%s"\n' $files | "$compiler" "$@" -w -x c++ -E -P - -o "$object.ii"
+$(command -v ccache) "$compiler" "$@" -w -c "$object.ii" -o "$object"

@@ -15,7 +15,7 @@ Usage: scripts/test.sh [SIZE | STEP]... [--without STEP,...]
 
 Sizes:
   quick     the crates that need no RocksDB: for use after each edit
-  default   what runs without arguments: for use before each commit
+  default   the size without arguments: for use before each commit
   slow      the steps that take long, or need a browser, Node.js, servers or root
   full      default and slow
 
@@ -137,7 +137,7 @@ WORK="$(mktemp -d)"
 TEST_LOG="$WORK/tests.log"
 # Far from the default ports, so that a cluster someone is working with is left alone.
 export CLUSTER_BASE_PORT="${CLUSTER_BASE_PORT:-17070}" CLUSTER_DIR="$WORK/cluster"
-# Tests of the clients use real nodes only if a step asks for that.
+# Tests of the clients use real nodes only in the steps that set this again.
 unset CLUSTER_BINARY
 trap 'stop_cluster; rm -rf "$WORK"' EXIT
 trap 'exit 130' INT TERM

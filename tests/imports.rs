@@ -1,7 +1,30 @@
-//! Imports between the parts of a node go one way (ARCHITECTURE.md, section 3).
+//! Imports go one way, between crates and between the parts of a node (ARCHITECTURE.md, section 3).
 
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// Each crate, and the crates of the server that its manifest may name.
+const LAYERS: [(&str, &str); 16] = [
+    ("types", ""),
+    ("tls", "types"),
+    ("protocol", "types"),
+    ("storage", "types protocol"),
+    ("rocks", "types protocol storage"),
+    ("peer", "types tls protocol"),
+    ("api", "types protocol"),
+    ("config", "types tls protocol storage peer"),
+    ("telemetry", "types tls config"),
+    ("node", "types protocol storage peer api config telemetry"),
+    ("sim", "types protocol storage peer config telemetry node fuzz"),
+    ("http", "types tls protocol api node"),
+    ("fuzz", "types tls protocol peer api telemetry node http"),
+    ("server", "types tls protocol storage rocks peer api config telemetry node http"),
+    ("load", "types tls"),
+    ("cli", "types tls api config telemetry server load client"),
+];
+
+/// Dependencies that `protocol` must not have.
+const IMPURE: [&str; 5] = ["tokio", "axum", "hyper", "rocksdb", "rand"];
 
 /// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
 /// parts put them together.
@@ -78,6 +101,33 @@ fn named_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
         .flat_map(|line| line.split(prefix).skip(1))
         .map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or(""))
         .collect()
+}
+
+/// The names under `[dependencies]` in a crate's manifest.
+fn dependencies(name: &str) -> Vec<String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../{name}/Cargo.toml"));
+    let manifest = fs::read_to_string(path).expect("readable");
+    let lines = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let lines = lines.take_while(|line| !line.starts_with('['));
+    lines.filter_map(|line| Some(line.split_once(['.', ' '])?.0.to_owned())).collect()
+}
+
+#[test]
+fn crates_use_only_those_below() {
+    for (name, allowed) in LAYERS {
+        let dependencies = dependencies(name);
+        assert!(!dependencies.is_empty(), "{name}");
+        for used in dependencies.iter().filter_map(|used| used.strip_prefix("starling-")) {
+            assert!(allowed.split(' ').any(|below| below == used), "{name} uses {used}");
+        }
+    }
+}
+
+#[test]
+fn the_protocol_uses_no_runtime_no_network_and_no_randomness() {
+    let mut used = dependencies("protocol");
+    used.retain(|name| IMPURE.iter().any(|impure| name.starts_with(impure)));
+    assert!(used.is_empty(), "{used:?}");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! [`Syncing::Later`]. Point reads first look in memory, on the caller's thread; those that need the disk
 //! run on a bounded number of blocking threads.
 //!
-//! This crate is the only one that names RocksDB. It must never contain knowledge of what a record means, or of other
+//! This crate is the only one that calls RocksDB, except for tests. It must never contain knowledge of what a record means, or of other
 //! nodes.
 
 mod checkpoint;

@@ -12,14 +12,14 @@ quick-tests        quick          the tests of those crates, except a few long o
 quick-seeds        quick          a few seeds of the simulator
 lints              default        clippy on all crates
 scripts            default        the shell and Python scripts
-tests              default        all Rust tests, except those of the next step
-simulator          default        that runs of the simulator repeat, and that it finds each planted bug
+tests              default        all Rust tests, except the simulator's
+simulator          default        the simulator's determinism, planted bugs and parsers
 seeds              default        the seeds of this commit, and those that once failed
 python             default        the Python client
 pages              default        the commands and the references of the manual, on a cluster
 shipped            slow           clippy and rustdoc on the code without the simulator
 licenses           slow           the licences and sources of dependencies
-determinism        slow           that more runs of the simulator repeat
+determinism        slow           the simulator's determinism, with more seeds
 openapi            slow           openapi.json, and a client that is generated from it
 monitoring         slow           the metrics, the alerts and the dashboard
 upgrade            slow           an upgrade under load
@@ -38,7 +38,7 @@ cargo-install      slow           cargo install, and the Rust client from a crat
 
 readonly CHECKS="$ROOT/tests/checks" VENV="$TOOLS_DIR/python"
 
-# Cargo builds dependencies again for each set of features. So all steps select one of these two sets of packages.
+# Cargo builds dependencies again for each set of features. So the steps that run tests select one of these two sets of packages.
 readonly ALL_CRATES=(--locked --workspace --features starling/sim)
 readonly QUICK_CRATES=(--locked --workspace --exclude starling --exclude starling-cli --exclude starling-server --exclude starling-rocks)
 readonly OPTIMISED=(--config "$ROOT/.cargo/simulator.toml")
@@ -56,7 +56,7 @@ readonly LONG_TESTS=(
     what_has_expired_is_purged_while_disks_are_full
 )
 
-# ---- What steps need
+# ---- Helpers
 
 ensure_rust_component() {
     cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"
@@ -119,6 +119,24 @@ start_cluster() {
     NODE="http://127.0.0.1:$CLUSTER_BASE_PORT"
 }
 
+# lint CARGO_ARGUMENT...
+lint() {
+    ensure_rust_component clippy clippy
+    cargo clippy "$@" --all-targets -- -D warnings
+    # `--all-targets` leaves out a test that runs only by name.
+    cargo clippy "$@" --test simulator -- -D warnings
+}
+
+# Runs the commands of the tested pages on the cluster.
+run_pages() {
+    local page wrong=()
+    for page in README.md docs/{tour,exact-buckets,changes,alerts}.md; do
+        python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
+            wrong+=("$page")
+    done
+    [[ ${#wrong[@]} -eq 0 ]] || die "commands of these pages have failed: ${wrong[*]}"
+}
+
 # rust_tests CARGO_ARGUMENT... -- FILTER...: nextest is quicker, but the checks don't compile it where it is missing.
 rust_tests() {
     if command -v cargo-nextest >/dev/null; then
@@ -154,11 +172,10 @@ step_format() {
 
 step_quick_lints() {
     ensure_quick_tools
-    ensure_rust_component clippy clippy
     local packages
     packages="$(cargo tree "${QUICK_CRATES[@]}" --prefix none)"
     [[ "$packages" != *librocksdb-sys* ]] || die "only rocks, server and cli may depend on RocksDB. See: cargo tree --workspace --invert rocksdb"
-    cargo clippy "${QUICK_CRATES[@]}" --all-targets --test simulator -- -D warnings
+    lint "${QUICK_CRATES[@]}"
 }
 
 step_quick_tests() {
@@ -178,8 +195,7 @@ step_quick_seeds() {
 
 step_lints() {
     ensure_build_tools
-    ensure_rust_component clippy clippy
-    cargo clippy "${ALL_CRATES[@]}" --all-targets --test simulator -- -D warnings
+    lint "${ALL_CRATES[@]}"
 }
 
 step_scripts() {
@@ -225,13 +241,8 @@ step_python() {
 
 step_pages() {
     start_cluster
-    local page wrong=()
-    for page in README.md docs/{tour,exact-buckets,changes,alerts}.md; do
-        python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
-            wrong+=("$page")
-    done
+    run_pages
     python3 "$CHECKS/check-reference.py" "$NODE"
-    [[ ${#wrong[@]} -eq 0 ]] || die "commands of these pages have failed: ${wrong[*]}"
 }
 
 # ---- slow
@@ -240,14 +251,13 @@ step_shipped() {
     ensure_build_tools
     ensure_rust_component clippy clippy
     cargo clippy --locked -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --workspace --exclude starling-sim --exclude starling-fuzz
     cargo clippy --locked --package starling-client --no-default-features -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --package starling-client --no-default-features
 }
 
 step_licenses() {
     ensure_quick_tools
-    # Compiling it takes minutes. A target folder of its own leaves the project's as it is.
+    # Compiling cargo-deny takes minutes. A target folder of its own leaves the project's as it is.
     command -v cargo-deny >/dev/null || install_from_conda_forge cargo-deny cargo-deny ||
         CARGO_TARGET_DIR="$CACHE_DIR/tools-target" cargo install cargo-deny --locked --root "$TOOLS_DIR"
     cargo deny --workspace check licenses bans sources
@@ -271,7 +281,7 @@ step_monitoring() {
     ensure_promtool
     start_cluster
     # Some metrics appear only after requests and failures.
-    python3 "$CHECKS/check-readme.py" docs/tour.md --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")"
+    run_pages
     fetch "$NODE/metrics" -o "$WORK/metrics.txt"
     "$VENV/bin/python" "$CHECKS/check-metrics.py" "$WORK/metrics.txt"
     "$VENV/bin/python" "$CHECKS/check-alerts.py" "$WORK/metrics.txt"

@@ -66,10 +66,10 @@ async fn a_directory_of_the_first_release_opens_whole() {
     assert!(cluster.sigterm(0).await.success());
 }
 
-/// What `tests/fixtures/make.py` has kept of a release.
+/// The files that `tests/fixtures/make.py` has written with a release.
 struct Fixture {
     folder: PathBuf,
-    /// What the nodes gave to clients, their ports, and when they were killed.
+    /// Contexts, a cursor and positions, the ports of the nodes, and the time at which they were killed.
     given: Value,
 }
 
