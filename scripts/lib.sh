@@ -48,8 +48,8 @@ missing_tool_of() {
     case "$1" in
         libclang-dev) has_libclang || say libclang ;;
         python3-venv) python3 -c 'import ensurepip, venv' 2>/dev/null || say "the module venv of Python" ;;
-        # Part of every system that has curl.
-        ca-certificates) ;;
+        # Certificates come with curl. A build works without the other two.
+        ca-certificates | ccache | pkg-config) ;;
         *)
             case "$1" in
                 gcc) tool=cc ;;

@@ -39,6 +39,7 @@ wrong_usage() {
 # Prints the steps that a size or the name of a step stands for.
 steps_of() {
     local name sizes
+    [[ "$1" =~ ^[a-z0-9-]+$ ]] || return 0
     while read -r name sizes _; do
         if [[ "$1" == "$name" || ",$sizes," == *",$1,"* || ("$1" == full && "$sizes" != quick) ]]; then
             say "$name"
@@ -61,7 +62,7 @@ parse_arguments() {
                 [[ -n "${2:-}" ]] || wrong_usage "--without needs the name of a step"
                 IFS=, read -r -a names <<<"$2"
                 for name in "${names[@]}"; do
-                    [[ "$(steps_of "$name")" == "$name" ]] || wrong_usage "there is no step '$name'"
+                    [[ -n "$name" && "$(steps_of "$name")" == "$name" ]] || wrong_usage "there is no step '$name'"
                     left_out+=("$name")
                 done
                 shift
@@ -76,6 +77,10 @@ parse_arguments() {
     for name in $(for size in "${asked[@]:-default}"; do steps_of "$size"; done); do
         is_among "$name" "${chosen[@]}" || chosen+=("$name")
     done
+    for name in "${chosen[@]}"; do
+        is_among "$name" "${left_out[@]}" || return 0
+    done
+    wrong_usage "--without leaves no step to run"
 }
 
 stop_cluster() {

@@ -4,6 +4,11 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "$(realpath "${BASH_SOURCE[0]}")")/../../scripts/lib.sh"
 
+if [[ $# -gt 0 ]]; then
+    say "Usage: tests/checks/check-cargo.sh" >&2
+    exit 2
+fi
+
 # Always the same place: cargo keeps a checkout and a build for each git address.
 WORK="$CARGO_TARGET_DIR/check-cargo"
 rm -rf "$WORK"

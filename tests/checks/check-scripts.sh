@@ -37,6 +37,9 @@ expect 0 '*broken*left out*Left out: broken' "$TEST" slow --without broken
 expect 0 '*Left out: second broken' "$TEST" --without=broken,second full
 expect 2 "*no size or step 'fast'*" "$TEST" fast
 expect 2 "*no step 'slow'*" "$TEST" full --without slow
+expect 2 "*no step ''*" "$TEST" --without ,first
+expect 2 "*no size or step 'quick,default'*" "$TEST" quick,default
+expect 2 '*leaves no step*' "$TEST" first --without first
 
 # shellcheck source=tests/checks/steps.sh
 source "$ROOT/tests/checks/steps.sh"
@@ -46,4 +49,4 @@ mkdir "$WORK/bin"
 ln -s "$(type -P true)" "$WORK/bin/c++"
 without_apt() { PATH="$WORK/bin" ensure_packages "$@"; }
 expect 0 '' without_apt g++ ca-certificates
-expect 1 '*lacks: make, ccache. It has no apt*' without_apt g++ make ccache
+expect 1 '*lacks: make, git. It has no apt*' without_apt g++ make ccache git
