@@ -21,7 +21,7 @@ Usage: benches/guard.sh [--short | --record]
 Measures what requests cost, prints it beside benches/recorded.tsv, and fails if something has become
 worse. To be run before a release, on a machine with nothing else to do; takes about 20 minutes.
 
-  --short   counts instructions of the build that tests use, and does not judge; some minutes
+  --short   counts instructions of the profile "release", and does not judge; some minutes
   --record  measures all, and writes it to benches/recorded.tsv
 USAGE
 }
@@ -78,7 +78,7 @@ compare() {
 }
 
 ensure_packages valgrind
-instructions dev 500 3500
+instructions release 500 3500
 if [[ $MODE == short ]]; then
     compare || say "not judged: a release is, by benches/guard.sh"
     exit 0
