@@ -1,7 +1,7 @@
 //! Refuses requests cheaply (load shedding).
 //!
 //! An overloaded node would spend most of its time on refusals if they did not cost next to
-//! nothing. So while it refuses requests for keys, [`wire`](super::wire) first shows this module
+//! nothing. So while it refuses requests for keys, `wire` first shows this module
 //! what arrives on an idle connection. If that is one whole request for a key and nothing else, it
 //! is refused before hyper sees it. The answer is the same as on the normal path: the same code
 //! makes it once a second, and each copy gets its own request id. Any request that is less simple
@@ -114,7 +114,7 @@ impl App {
     }
 }
 
-/// The place of its refusal in [`Refusals`], if these bytes are one whole request for a key, and the refusal
+/// The place of its refusal in `Refusals`, if these bytes are one whole request for a key, and the refusal
 /// depends on nothing else in it.
 pub fn simple_kind(came: &[u8]) -> Option<usize> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];

@@ -251,7 +251,7 @@ step_shipped() {
     ensure_build_tools
     ensure_rust_component clippy clippy
     cargo clippy --locked -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --workspace --exclude starling-sim --exclude starling-fuzz
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --keep-going --workspace --exclude starling-sim --exclude starling-fuzz
     cargo clippy --locked --package starling-client --no-default-features -- -D warnings
 }
 

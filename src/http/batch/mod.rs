@@ -38,7 +38,7 @@ const READS_AT_ONCE: usize = 128;
 /// Carries out a batch.
 ///
 /// # Errors
-/// `unsupported-media-type`, `invalid-parameter`, all of [`RequestBody::read`], and `invalid-request`, which names the
+/// `unsupported-media-type`, `invalid-parameter`, all of `RequestBody::read`, and `invalid-request`, which names the
 /// operation that can't be read. `not-ready` if all operations get it. Nothing of the batch was done then.
 pub async fn run(
     app: &App,
