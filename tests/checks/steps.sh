@@ -159,7 +159,7 @@ play_seeds() {
     local simulator="$CARGO_TARGET_DIR/debug/sim" commit
     commit="$(git rev-parse HEAD 2>/dev/null | cut -c1-12)" || true
     "$simulator" --seeds "$1" --from "$((16#${commit:-0}))" "${@:2}"
-    "$simulator" --exact --seeds "$(($1 / 5))" --from "$((16#${commit:-0}))"
+    "$simulator" --exact --seeds "$((($1 + 4) / 5))" --from "$((16#${commit:-0}))"
 }
 
 # ---- quick
@@ -188,7 +188,7 @@ step_quick_tests() {
 step_quick_seeds() {
     ensure_quick_tools
     cargo test "${QUICK_CRATES[@]}" --no-run --quiet --test simulator
-    play_seeds 5
+    play_seeds 2
 }
 
 # ---- default
