@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
@@ -53,12 +54,17 @@ fn write(database: &Database, bytes: usize) {
     db.flush_cf(records).expect("there is room");
 }
 
-/// Leaves so much of the disk free.
+/// Leaves so much of the disk free, and never more in between: RocksDB ends its caution when it sees enough space.
 fn leave(disk: &Path, bytes: usize) {
-    let ballast = disk.join("ballast");
-    let _ = fs::remove_file(&ballast);
+    let ballast = fs::File::options().create(true).append(true).open(disk.join("ballast"));
+    let mut ballast = ballast.expect("it opens");
     let free = super::super::super::monitor::free_bytes(disk).expect("it is known") as usize;
-    fs::write(ballast, vec![0; free - bytes]).expect("there is room");
+    if free >= bytes {
+        ballast.write_all(&vec![0; free - bytes]).expect("there is room");
+    } else {
+        let length = ballast.metadata().expect("it is there").len();
+        ballast.set_len(length - (bytes - free) as u64).expect("it shrinks");
+    }
 }
 
 #[test]
