@@ -196,7 +196,7 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// What the HTTP API needs of a node. [`crate::Node`] is the one implementation that serves
+/// The calls that the HTTP API makes on a node. [`crate::Node`] is the one implementation that serves
 /// clients; the API's own tests bring a scripted one, so that every error can be provoked.
 pub trait Service: Send + Sync + 'static {
     /// Reads a key.

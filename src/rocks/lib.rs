@@ -463,6 +463,10 @@ impl Store for RocksStore {
         Box::pin(marker::put(self, level))
     }
 
+    fn required(&self) -> FeatureLevel {
+        self.inner.database.load().as_deref().map(marker::highest).unwrap_or_default()
+    }
+
     fn last_sequence(&self) -> u64 {
         let database = self.inner.database.load();
         database.as_ref().map_or(0, |database| database.db().latest_sequence_number())

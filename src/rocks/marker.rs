@@ -8,6 +8,7 @@ use std::path::Path;
 use rocksdb::{ColumnFamilyDescriptor, DB, Options};
 
 use super::RocksStore;
+use super::open::Database;
 use super::options::unused;
 use starling_storage::{CommitError, EngineError, Space};
 use starling_types::{FeatureLevel, Release};
@@ -29,6 +30,14 @@ pub(super) fn known_in(dir: &Path) -> (FeatureLevel, Vec<ColumnFamilyDescriptor>
         }
     }
     (highest, markers)
+}
+
+/// The highest level that has its marker.
+pub(super) fn highest(database: &Database) -> FeatureLevel {
+    let is_marked = |level: &FeatureLevel| {
+        name(*level).is_some_and(|name| database.db().cf_handle(&name).is_some())
+    };
+    Release::claimed().level.up_to().filter(is_marked).max().unwrap_or_default()
 }
 
 /// Keeps releases out that do not support this level, and then creates the level's spaces.

@@ -359,6 +359,11 @@ pub trait Store: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// The highest level of a [`Store::require`] that has begun to keep older releases out, even if it was interrupted.
+    fn required(&self) -> FeatureLevel {
+        FeatureLevel::default()
+    }
+
     /// How many changes were ever committed: each change of a batch counts 1. Survives close and open; a
     /// store that lost writes reports less than before. 0 for a closed store.
     fn last_sequence(&self) -> u64;

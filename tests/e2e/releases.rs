@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
+use starling::storage::{RocksOptions, RocksStore, Store as _};
 use starling::types::Release;
 
 use crate::cluster::Cluster;
@@ -271,6 +272,31 @@ async fn a_cluster_of_the_third_release_opens_whole() {
     let replace = Request::put("/v1/kv/exact/2", "new").context(fixture.text("/exact_context"));
     assert!(revision(cluster.ask(0, replace.clone()).await.expect(204)) > old_revision);
     cluster.ask(0, replace).await.expect(412);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_finish_that_a_crash_interrupted_is_reported_and_then_completed() {
+    let fixture = Fixture::of(Release::THIRD);
+    let mut cluster = fixture.cluster().await;
+    // The first step of a promise. The node is killed before the second one.
+    let store = RocksStore::open(&cluster.nodes[0].data_dir(), &RocksOptions::default());
+    let store = store.expect("it opens");
+    store.require(Release::THIS.level).await.expect("it is stored");
+    store.close().await.expect("it closes");
+
+    let clock = fixture.clock(&cluster);
+    launch(&mut cluster, &[0, 1], &clock).await;
+    let view = || async { get(&cluster, "cluster").await.expect(200).json() };
+    eventually("the status names the node that can't go back", PATIENCE, || async {
+        view().await["upgrade"]["without_way_back"] == json!([cluster.nodes[0].id])
+    })
+    .await;
+    launch(&mut cluster, &[2], &clock).await;
+    eventually("the level rises", PATIENCE, || async {
+        get(&cluster, "cluster").await.json()["feature_level"] == Release::THIS.level.get()
+    })
+    .await;
+    assert_values(&cluster, "exact").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,12 +1,16 @@
 //! `starling cluster upgrade`.
 
+use anyhow::anyhow;
 use clap::Args;
 
 use crate::client::{NodeArgs, read};
-use crate::exit::Outcome;
-use crate::output;
+use crate::exit::{Outcome, in_one_line};
+use crate::output::{self, tell};
 use starling_api::changes::Upgraded;
 use starling_api::cluster::{ClusterView, UpgradeView};
+
+const UNFINISHED: &str =
+    "before you go back, check with `starling cluster upgrade` that all nodes still can";
 
 /// Shows how far the upgrade of the cluster is. It finishes by itself once all nodes run the new
 /// release and the time is over in which they can go back (upgrade_hold, 24 hours).
@@ -22,7 +26,9 @@ pub(crate) struct UpgradeArgs {
 pub(crate) async fn run(args: UpgradeArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     if args.finish {
-        let answer = client.post_json("/v1/cluster/upgrade", &serde_json::json!({})).await?;
+        tell!("asking all nodes to finish the upgrade");
+        let answer = client.post_json("/v1/cluster/upgrade", &serde_json::json!({})).await;
+        let answer = answer.map_err(|error| anyhow!("{}; {UNFINISHED}", in_one_line(&error)))?;
         let Upgraded { feature_level } = read(&answer)?;
         output::write(format!("finished: the feature level is {feature_level}\n").as_bytes())?;
         return Ok(Outcome::Done);

@@ -132,7 +132,7 @@ impl Upgrades {
                 return Err(Refusal::NotServing);
             }
             directory.promise_level(level).await.map_err(|error| {
-                tracing::error!(%error, %level, "a feature level could not be promised");
+                tracing::error!(%error, feature_level = %level, "a feature level could not be promised");
                 self.disk.look();
                 Refusal::StoreFailed
             })?;
@@ -368,7 +368,7 @@ impl Upgrades {
         });
         match proposed.await {
             Ok(state) => {
-                tracing::info!(%level, epoch = %state.epoch, "the cluster's feature level was raised");
+                tracing::info!(feature_level = %level, epoch = %state.epoch, "the cluster's feature level was raised");
                 Ok(())
             }
             Err(ProposeError::Change(_)) => Err(Obstacle::Transition),

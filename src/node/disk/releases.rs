@@ -38,8 +38,14 @@ impl Directory<'_> {
         Ok(Upgraded::at_start(kept, previous, this, now))
     }
 
-    /// The highest feature level that was promised.
+    /// The highest feature level that was promised. A promise that a crash interrupted counts, because older releases
+    /// already refuse the directory. [`Self::promise_level`] completes it.
     pub(crate) async fn promised_level(self) -> Result<FeatureLevel, DirectoryError> {
+        Ok(self.format_level().await?.max(self.store.required()))
+    }
+
+    /// The feature level that the directory's format allows.
+    async fn format_level(self) -> Result<FeatureLevel, DirectoryError> {
         let format = self.read::<u32>(&MetaKey::Format).await?.unwrap_or(FORMAT);
         Ok(FeatureLevel::new(u8::try_from(format.saturating_sub(FORMAT)).unwrap_or(u8::MAX)))
     }
@@ -47,8 +53,7 @@ impl Directory<'_> {
     /// Promises that no release will open the directory that does not support this level; fsynced. Has to
     /// come before anything of that level is stored.
     pub(crate) async fn promise_level(self, level: FeatureLevel) -> Result<(), CommitError> {
-        if level == FeatureLevel::default() || self.promised_level().await.is_ok_and(|l| l >= level)
-        {
+        if level == FeatureLevel::default() || self.format_level().await.is_ok_and(|l| l >= level) {
             return Ok(());
         }
         self.store.require(level).await?;
