@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each crate, and the crates of the server that its manifest may name.
-const LAYERS: [(&str, &str); 16] = [
+const LAYERS: [(&str, &str); 18] = [
     ("types", ""),
+    ("checkers", ""),
     ("tls", "types"),
     ("protocol", "types"),
     ("storage", "types protocol"),
@@ -15,12 +16,13 @@ const LAYERS: [(&str, &str); 16] = [
     ("config", "types tls protocol storage peer"),
     ("telemetry", "types tls config"),
     ("node", "types protocol storage peer api config telemetry"),
-    ("sim", "types protocol storage peer config telemetry node fuzz"),
+    ("sim", "types protocol storage peer config telemetry node fuzz checkers"),
     ("http", "types tls protocol api node"),
     ("fuzz", "types tls protocol peer api telemetry node http"),
     ("server", "types tls protocol storage rocks peer api config telemetry node http"),
     ("load", "types tls"),
-    ("cli", "types tls api config telemetry server load client"),
+    ("verify", "checkers"),
+    ("cli", "types tls api config telemetry server load verify client"),
 ];
 
 /// Dependencies that `protocol` must not have.

@@ -78,9 +78,38 @@ impl NodeArgs {
         self.client_of(node.http.as_ref().with_context(unknown)?)
     }
 
+    /// A client of one of [`Self::urls`] alone.
+    pub(super) fn client_at(&self, url: &str) -> anyhow::Result<Client> {
+        Client::with(url, &self.access)
+    }
+
+    /// The URLs of the nodes, each once.
+    pub(super) fn urls(&self) -> Vec<String> {
+        let mut seen = std::collections::HashSet::new();
+        let mut urls = urls_of(&self.node, &self.access);
+        urls.retain(|url| seen.insert(url.clone()));
+        urls
+    }
+
+    /// The nodes for requests that are never repeated, and never sent to another node.
+    pub(super) fn each_alone(&self) -> anyhow::Result<starling_verify::Nodes> {
+        let urls = self.urls();
+        let tls = if has_tls(&urls) { self.access.tls()? } else { starling_tls::trust::nobody() };
+        starling_verify::Nodes::new(urls, self.access.token()?, tls)
+    }
+
     pub(super) fn are_several(&self) -> bool {
         self.node.contains(',')
     }
+}
+
+fn urls_of(nodes: &str, access: &AccessArgs) -> Vec<String> {
+    let named = nodes.split(',').map(str::trim).filter(|node| !node.is_empty());
+    named.map(|node| access.url(node)).collect()
+}
+
+fn has_tls(urls: &[String]) -> bool {
+    urls.iter().any(|url| url.to_ascii_lowercase().starts_with("https://"))
 }
 
 /// A key as it was typed: any bytes but zero.
@@ -121,14 +150,13 @@ impl Client {
     }
 
     pub(super) fn with(nodes: &str, access: &AccessArgs) -> anyhow::Result<Self> {
-        let named = nodes.split(',').map(str::trim).filter(|node| !node.is_empty());
-        let urls: Vec<String> = named.map(|node| access.url(node)).collect();
+        let urls = urls_of(nodes, access);
         let mut client = starling_client::Client::builder(urls.join(",")).in_order();
         if let Some(token) = access.token()? {
             client = client.token(token);
         }
         // Reading what this machine trusts takes longer than most requests.
-        if urls.iter().any(|url| url.to_ascii_lowercase().starts_with("https://")) {
+        if has_tls(&urls) {
             client = client.tls(access.tls()?);
         }
         // Nothing else can be wrong.

@@ -1,7 +1,7 @@
 //! The command line: one file a subcommand.
 //!
 //! Values and tables go to stdout, everything else to stderr. Exit codes: 0 success, 1 failure,
-//! 2 wrong usage, 3 a `get` that found siblings, 4 and 5 `cluster status --check`.
+//! 2 wrong usage, 3 a `get` that found siblings, 4 and 5 `cluster status --check`, 4 a `verify` that proved nothing.
 //!
 //! This crate must never contain a call into a running node except through the HTTP API.
 
@@ -13,6 +13,7 @@ mod bench;
 mod bucket;
 mod bucket_contents;
 mod cert;
+mod chart;
 mod check_config;
 mod client;
 mod cluster;
@@ -39,6 +40,7 @@ mod table;
 mod token;
 mod top;
 mod touch;
+mod verify;
 mod watch;
 
 use std::pin::Pin;
@@ -101,6 +103,8 @@ enum Command {
     Log(log::LogArgs),
     /// Measure how many requests nodes answer, and how fast
     Bench(Box<bench::BenchArgs>),
+    /// Check that a cluster keeps its promises, for example while you cause faults
+    Verify(Box<verify::VerifyArgs>),
     /// Check a settings file without starting anything
     CheckConfig(check_config::CheckConfigArgs),
     /// Print the completions for a shell
@@ -150,6 +154,7 @@ async fn run_command(cli: Cli) -> ExitCode {
         Command::Top(args) => top::run(args).await,
         Command::Log(args) => log::run(args).await,
         Command::Bench(args) => bench::run(*args).await,
+        Command::Verify(args) => verify::run(*args).await,
         Command::CheckConfig(args) => check_config::run(&args),
         Command::Completions(args) => manuals::completions(&args, Cli::command()),
         Command::Man(args) => manuals::man(&args, Cli::command()),

@@ -1,8 +1,10 @@
-//! Writing to stdout, and lines for people to stderr.
+//! Writing to stdout and to files, and lines for people to stderr.
 
 use std::fmt::Arguments;
 use std::io::{ErrorKind, IsTerminal, Write};
+use std::path::Path;
 
+use anyhow::Context as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -53,6 +55,17 @@ pub(super) fn show<T: DeserializeOwned>(
         return Ok(write_json(answer)?);
     }
     Ok(write(render(&read(answer)?).as_bytes())?)
+}
+
+/// Checks that a file can be written before a long run begins. Creates a missing file, and leaves an existing one as it is.
+pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
+    let opened = std::fs::File::options().append(true).create(true).open(path);
+    opened.map(drop).with_context(|| format!("can't write {}", path.display()))
+}
+
+/// Writes a whole file.
+pub(super) fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+    std::fs::write(path, bytes).with_context(|| format!("can't write {}", path.display()))
 }
 
 /// Whether stdout takes colours: a terminal whose user has not said no (no-color.org).

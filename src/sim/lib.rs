@@ -25,7 +25,6 @@ pub mod exact;
 mod followers;
 mod history;
 pub mod levels;
-pub mod linearizability;
 mod log;
 mod machine;
 mod nemesis;
@@ -42,6 +41,7 @@ mod world;
 pub use disk::{DiskFaults, Ending, SimDisk};
 pub use evidence::Violation;
 pub use run::{Options, RunOutcome, run};
+pub use starling_checkers::linearizability;
 pub use trace::{Detail, Traced};
 pub use world::Selection;
 

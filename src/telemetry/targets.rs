@@ -65,7 +65,8 @@ mod tests {
         let crates = folders.flatten().filter(|folder| folder.path().join("Cargo.toml").exists());
         let mut names: Vec<String> =
             crates.map(|folder| format!("starling_{}", folder.file_name().display())).collect();
-        names.retain(|name| name != "starling_sim" && name != "starling_fuzz");
+        let tools = ["starling_checkers", "starling_fuzz", "starling_sim", "starling_verify"];
+        names.retain(|name| !tools.contains(&name.as_str()));
         names.sort();
         assert_eq!(names, CRATES.map(|(name, _)| name));
     }

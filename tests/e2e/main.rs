@@ -53,5 +53,6 @@ mod tokens;
 mod top;
 mod touch;
 mod tracing;
+mod verify;
 mod watch_command;
 mod whole_cluster;

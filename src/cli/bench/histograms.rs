@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
-use super::open_to_write;
+use crate::output::check_writable;
 use starling_load::run::{Part, Second};
 
 /// See the module.
@@ -31,7 +31,7 @@ const HEAD: &str = "#[Histogram log format version 1.3]
 impl HistogramLog {
     /// The file is made anew with the first second that is noted.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
-        open_to_write(path)?;
+        check_writable(path)?;
         Ok(Self { path: path.into(), file: None })
     }
 

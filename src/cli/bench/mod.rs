@@ -1,7 +1,6 @@
 //! `starling bench`: drives nodes with a workload, and shows the results.
 
 mod arguments;
-mod chart;
 mod compare;
 mod histograms;
 mod live;
@@ -19,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::arguments::BenchArgs;
 use self::histograms::HistogramLog;
 use self::live::Live;
+use super::chart;
 use super::client::{Client, json, send};
 use super::exit::Outcome;
 use super::output;
@@ -72,10 +72,13 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
         return Ok(Outcome::Interrupted);
     }
     if let Some(path) = &files.save {
-        write(path, serde_json::to_string_pretty(&report)?.as_bytes())?;
+        output::write_file(path, serde_json::to_string_pretty(&report)?.as_bytes())?;
     }
     if let Some(path) = &files.chart {
-        write(path, chart::render(&report)?.as_bytes())?;
+        let subtitle = &format!("{} · {}", report.software, report.begun);
+        let (points, text) = (&report.seconds, &summary::render(&report));
+        let page = chart::Page { title: "starling bench", subtitle, points, text };
+        output::write_file(path, chart::render(&page)?.as_bytes())?;
     }
     if args.json {
         output::write_json(&serde_json::to_value(&report)?)?;
@@ -170,19 +173,9 @@ struct Files {
 impl Files {
     fn of(args: &BenchArgs) -> anyhow::Result<Self> {
         for path in [&args.save, &args.chart].into_iter().flatten() {
-            open_to_write(path)?;
+            output::check_writable(path)?;
         }
         let histograms = args.histograms.as_deref().map(HistogramLog::create).transpose()?;
         Ok(Self { save: args.save.clone(), chart: args.chart.clone(), histograms })
     }
-}
-
-/// Sees whether a file can be written to, and makes it if there is none.
-fn open_to_write(path: &Path) -> anyhow::Result<()> {
-    let opened = std::fs::File::options().append(true).create(true).open(path);
-    opened.map(drop).with_context(|| format!("can't write {}", path.display()))
-}
-
-fn write(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    std::fs::write(path, bytes).with_context(|| format!("can't write {}", path.display()))
 }

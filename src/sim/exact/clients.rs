@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 
 use super::Stage;
+use starling_checkers::exact::{Deed, ExactCall, ExactResponse, ExactStep, SeenKey};
 use starling_node::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Get, GetAnswer, List,
     Mutation, Seen, Selection, Service, Terms, Write,
@@ -29,22 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a request with an `Idempotency-Key` is sent at most.
 const TRIES: usize = 500;
 
-/// A key as a response shows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeenKey {
-    /// Of its last write or removal; 0 if the response does not tell.
-    pub revision: u64,
-    pub value: Option<u64>,
-}
-
-/// What an operation does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed {
-    Get,
-    Put(u64),
-    Delete,
-}
-
 /// One operation of a transaction.
 #[derive(Clone, Debug)]
 pub struct PlannedOperation {
@@ -52,38 +37,6 @@ pub struct PlannedOperation {
     pub deed: Deed,
     /// `Some(None)`: the key must have no value. Otherwise the revision and the ETag that it must have.
     pub condition: Option<Option<(u64, EtagSet)>>,
-}
-
-/// What a client was told.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ExactResponse {
-    /// For each operation, its key afterwards.
-    Done(Vec<SeenKey>),
-    /// The places of the failed conditions.
-    Refused(Vec<usize>),
-    /// All keys with this prefix that have values.
-    Listed(&'static str, BTreeMap<String, SeenKey>),
-    /// What one member had of the key.
-    Stale(SeenKey),
-    /// A repeated request got another response than before.
-    Contradicted(String),
-    NotDone,
-    Unknown,
-}
-
-/// A request with its response. `begun` and `ended` count the events of all clients.
-#[derive(Clone, Debug)]
-pub struct ExactCall {
-    pub begun: u64,
-    pub ended: u64,
-    pub operations: Vec<PlannedOperation>,
-    pub response: ExactResponse,
-}
-
-impl ExactCall {
-    pub fn is_answered(&self) -> bool {
-        !matches!(self.response, ExactResponse::NotDone | ExactResponse::Unknown)
-    }
 }
 
 /// Whether the values of a key expire.
@@ -122,6 +75,11 @@ fn value_in(shown: &Shown) -> Option<u64> {
 impl PlannedOperation {
     fn of(key: &str, deed: Deed) -> Self {
         Self { key: key.into(), deed, condition: None }
+    }
+
+    fn to_step(&self) -> ExactStep {
+        let condition = self.condition.map(|value| value.map(|(revision, _)| revision));
+        ExactStep { key: self.key.clone(), deed: self.deed, condition }
     }
 
     fn to_atomic(&self, bucket: &Bucket) -> AtomicOperation {
@@ -177,7 +135,8 @@ impl ExactClients {
     ) -> bool {
         let (begun, trace) = (self.count(), &self.stage.world.common.trace);
         let response = work.await;
-        let call = ExactCall { begun, ended: self.count(), operations, response };
+        let steps = operations.iter().map(PlannedOperation::to_step).collect();
+        let call = ExactCall { begun, ended: self.count(), steps, response };
         trace.fine("client", &call.ended.to_be_bytes(), || format!("{call:?}"));
         let is_answered = call.is_answered();
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);

@@ -2,12 +2,11 @@
 //!
 //! | property | what must hold |
 //! |---|---|
-//! | E1 one history | one order of all commands explains every response (`check.rs`) |
+//! | E1 one history | one order of all commands explains every response (`checkers/exact.rs`) |
 //! | E2 failover | with one node down, hanging, cut off, or with a hanging disk, a write through another succeeds within a second |
 //! | E3 settling | after each episode the members are those of the ring, and the group was not founded again without need |
 //! | E4 equal members | in the end all members have the same rows, and no other node has any |
 
-mod check;
 mod clients;
 mod episodes;
 
@@ -26,6 +25,7 @@ use super::evidence::Violation;
 use super::run::{Options, RunOutcome, guarded, in_world};
 use super::scenario::{Following, Scenario, Weather};
 use super::world::{World, node_number};
+use starling_checkers::exact::{Contradiction, ExactCall, one_history};
 use starling_node::Node;
 use starling_node::operation::{BucketPatch, Service};
 use starling_protocol::cluster::groups::partition_of_exact;
@@ -58,13 +58,18 @@ pub fn run(seed: u64, options: &Options) -> RunOutcome {
             let calls = clients.calls();
             if violations.is_empty() {
                 violations.extend(
-                    check::one_history(&calls).err().map(|it| Violation::new(ONE_HISTORY, it)),
+                    one_history(&calls, clients::expires).err().map(|it| violation(&it, &calls)),
                 );
             }
             let succeeded = calls.iter().filter(|call| call.is_answered()).count();
             RunOutcome { violations, operations: calls.len(), succeeded, ..RunOutcome::default() }
         })
     })
+}
+
+fn violation(found: &Contradiction, calls: &[ExactCall]) -> Violation {
+    let calls: String = found.calls.iter().map(|at| format!("\n{:?}", calls[*at])).collect();
+    Violation::new(ONE_HISTORY, format!("{}{calls}", found.fault))
 }
 
 fn scenario(seed: u64, random: &mut StdRng) -> Scenario {

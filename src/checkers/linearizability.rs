@@ -34,6 +34,11 @@ pub trait Model {
 
     /// The object after a call, if the call returns from this state what it did return.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
+
+    /// Whether a call never changes the object. The search is quicker if it knows such calls.
+    fn only_reads(&self, _call: &Self::Call) -> bool {
+        false
+    }
 }
 
 /// Whether some order explains a history. Exponential in how many calls overlap.
@@ -78,7 +83,16 @@ impl<M: Ord + Copy, D: Model> Search<'_, M, D> {
             if self.is_done(&placed) {
                 return true;
             }
-            for call in self.candidates(&placed) {
+            let mut candidates = self.candidates(&placed);
+            // A read that fits here loses nothing by coming first.
+            let is_fitting_read = |call: &usize| {
+                let what = &self.calls[*call].what;
+                self.model.only_reads(what) && self.model.step(&state, what).is_some()
+            };
+            if let Some(read) = candidates.iter().copied().find(is_fitting_read) {
+                candidates = vec![read];
+            }
+            for call in candidates {
                 let Some(next) = self.model.step(&state, &self.calls[call].what) else { continue };
                 let step = (placed.with(call), next);
                 if seen.insert(step.clone()) {
@@ -140,4 +154,55 @@ impl<V: Clone + Eq + Hash> Model for Register<V> {
             },
         }
     }
+
+    fn only_reads(&self, call: &RegisterCall<V>) -> bool {
+        matches!(call, RegisterCall::Read(_))
+    }
+}
+
+/// Finds a few calls of a register that no order explains, and returns their places. `None` if the history is
+/// linearizable. Each write has to have a value of its own. Of several contradictions, a late one is returned.
+pub fn contradiction<M: Ord + Copy, V: Clone + Eq + Hash>(
+    calls: &[Call<M, RegisterCall<V>>],
+) -> Option<Vec<usize>> {
+    let fails = |places: &[usize]| {
+        let some: Vec<_> = places.iter().map(|at| calls[*at].clone()).collect();
+        !is_linearizable(&Register::default(), &some)
+    };
+    // A history stays linearizable without a read, and without a write that no read shows.
+    let is_unseen = |at: usize, places: &[usize]| {
+        let RegisterCall::Write(value) = &calls[at].what else { return false };
+        let shows = |read: &usize| matches!(&calls[*read].what, RegisterCall::Read(values) if values.contains(value));
+        !places.iter().any(shows)
+    };
+    let mut kept: Vec<usize> = (0..calls.len()).collect();
+    kept.sort_by_key(|at| calls[*at].begun);
+    // Each write that never returned doubles the search.
+    let all = kept.clone();
+    kept.retain(|at| calls[*at].ended.is_some() || !is_unseen(*at, &all));
+    if !fails(&kept) {
+        return None;
+    }
+    let kept = shrink(kept, |at| matches!(calls[at].what, RegisterCall::Read(_)), fails);
+    Some(shrink(kept.clone(), |at| is_unseen(at, &kept), fails))
+}
+
+/// Removes as many of the removable places as it can while `fails` holds: first long runs of them, then single ones.
+fn shrink(
+    mut kept: Vec<usize>,
+    is_removable: impl Fn(usize) -> bool,
+    fails: impl Fn(&[usize]) -> bool,
+) -> Vec<usize> {
+    let mut length = kept.len().next_power_of_two();
+    while length > 0 {
+        let removable: Vec<usize> = kept.iter().copied().filter(|at| is_removable(*at)).collect();
+        for run in removable.chunks(length) {
+            let rest: Vec<usize> = kept.iter().copied().filter(|at| !run.contains(at)).collect();
+            if fails(&rest) {
+                kept = rest;
+            }
+        }
+        length /= 2;
+    }
+    kept
 }

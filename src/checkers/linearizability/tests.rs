@@ -1,6 +1,6 @@
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, proptest};
 
-use super::{Call, Model, Register, RegisterCall, is_linearizable};
+use super::{Call, Model, Register, RegisterCall, contradiction, is_linearizable};
 
 type History = Vec<Call<u32, RegisterCall<u32>>>;
 
@@ -51,6 +51,15 @@ fn a_known_history_that_takes_backtracking() {
     assert!(!holds(&history), "1 was overwritten by 2 and there is one write of 1");
 }
 
+#[test]
+fn a_contradiction_has_only_the_calls_that_show_it() {
+    let mut history: History = (0..20).map(|i| write(10 * i, 10 * i + 1, i)).collect();
+    history.extend((0..20).map(|i| read(10 * i + 2, 10 * i + 3, i)));
+    assert_eq!(contradiction(&history), None);
+    history.push(read(84, 85, 7));
+    assert_eq!(contradiction(&history), Some(vec![7, 8, 40]));
+}
+
 /// Tries every order.
 fn naive(history: &History) -> bool {
     fn place(left: &[usize], state: Option<u32>, history: &History) -> bool {
@@ -87,5 +96,19 @@ proptest! {
     #[test]
     fn the_search_agrees_with_one_that_tries_every_order(history in calls()) {
         prop_assert_eq!(holds(&history), naive(&history));
+    }
+
+    #[test]
+    fn a_contradiction_is_found_exactly_if_no_order_exists(mut history in calls()) {
+        let mut written = std::collections::HashSet::new();
+        history.retain(|call| match call.what {
+            RegisterCall::Write(value) => written.insert(value),
+            RegisterCall::Read(_) => true,
+        });
+        let found = contradiction(&history);
+        prop_assert_eq!(found.is_none(), naive(&history));
+        if let Some(places) = found {
+            prop_assert_eq!(naive(&places.iter().map(|at| history[*at].clone()).collect()), false);
+        }
     }
 }

@@ -5,8 +5,6 @@ use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::{IntoDrawingArea, IntoLogRange, LineSeries, PathElement, SVGBackend};
 use plotters::style::{BLACK, Color, RGBColor, WHITE};
 
-use super::summary;
-use starling_load::Report;
 use starling_load::report::Point;
 
 const SIZE: (u32, u32) = (1_000, 320);
@@ -34,24 +32,33 @@ const LATENCY: [Line; 4] = [
     Line { name: "max", colour: RED, value: |point| point.latency.max_us / 1_000.0 },
 ];
 
-/// The page.
+/// The contents of a page.
+pub(super) struct Page<'a> {
+    pub title: &'static str,
+    pub subtitle: &'a str,
+    pub points: &'a [Point],
+    /// The report, which is shown below the charts.
+    pub text: &'a str,
+}
+
+/// Draws the page.
 ///
 /// # Errors
 /// A chart that the library can't draw.
-pub(super) fn render(report: &Report) -> anyhow::Result<String> {
-    let (throughput, latency) = (throughput(report)?, latency(report)?);
+pub(super) fn render(page: &Page<'_>) -> anyhow::Result<String> {
+    let (title, throughput, latency) =
+        (page.title, throughput(page.points)?, latency(page.points)?);
     let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     Ok(format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
-         <title>starling bench</title>\n\
+         <title>{title}</title>\n\
          <style>body{{font:14px sans-serif;max-width:1000px;margin:2em auto}}\
          pre{{background:#f6f6f6;padding:1em;overflow:auto}}svg{{width:100%;height:auto}}</style>\n\
-         </head><body>\n<h1>starling bench</h1>\n<p>{} · {}</p>\n\
+         </head><body>\n<h1>{title}</h1>\n<p>{}</p>\n\
          <h2>Operations a second</h2>\n{throughput}\n<h2>Latency, ms</h2>\n{latency}\n\
          <pre>{}</pre>\n</body></html>\n",
-        escape(&report.software),
-        escape(&report.begun),
-        escape(&summary::render(report)),
+        escape(page.subtitle),
+        escape(page.text),
     ))
 }
 
@@ -65,13 +72,12 @@ fn greatest(points: &[Point], lines: &[Line]) -> f64 {
     values.fold(0.0, f64::max)
 }
 
-fn throughput(report: &Report) -> anyhow::Result<String> {
-    let top = greatest(&report.seconds, &THROUGHPUT).max(1.0) * 1.05;
-    draw(&report.seconds, &THROUGHPUT, 0.0..top)
+fn throughput(points: &[Point]) -> anyhow::Result<String> {
+    let top = greatest(points, &THROUGHPUT).max(1.0) * 1.05;
+    draw(points, &THROUGHPUT, 0.0..top)
 }
 
-fn latency(report: &Report) -> anyhow::Result<String> {
-    let points = &report.seconds;
+fn latency(points: &[Point]) -> anyhow::Result<String> {
     let p50 = points.iter().map(|point| point.latency.p50_us / 1_000.0).filter(|ms| *ms > 0.0);
     let least = p50.fold(f64::INFINITY, f64::min).clamp(0.001, 1_000.0);
     let top = (greatest(points, &LATENCY) * 1.3).max(least * 10.0);
@@ -129,10 +135,10 @@ fn short(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::render;
-    use starling_load::report::{Latency, Point, Report};
+    use super::{Page, render};
+    use starling_load::report::{Latency, Point};
 
-    fn report(points: usize) -> Report {
+    fn page(points: usize, text: &str) -> String {
         let latency = Latency { p50_us: 400.0, p99_us: 2_000.0, max_us: 9e6, ..Latency::default() };
         let point = |number: usize| Point {
             start_seconds: number as f64,
@@ -140,13 +146,14 @@ mod tests {
             failed_per_second: 3.0,
             latency,
         };
-        Report { seconds: (0..points).map(point).collect(), ..Report::default() }
+        let points: &Vec<Point> = &(0..points).map(point).collect();
+        render(&Page { title: "a run", subtitle: text, points, text }).expect("a page")
     }
 
     #[test]
     fn a_page_stands_alone_whatever_there_is_to_draw() {
         for points in [0, 1, 60] {
-            let page = render(&report(points)).expect("a page");
+            let page = page(points, "");
             assert_eq!(page.matches("<svg").count(), 2, "{points}");
             for foreign in ["http://www.w3.org/2000/svg", "http", "src=", "<script"] {
                 let count = page.matches(foreign).count();
@@ -156,9 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_settings_say_is_no_markup() {
-        let mut report = report(1);
-        report.settings.insert("workload".into(), "<b>".into());
-        assert!(!render(&report).expect("a page").contains("<b>"));
+    fn texts_are_escaped() {
+        assert!(!page(1, "<b>").contains("<b>"));
     }
 }

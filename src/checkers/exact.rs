@@ -1,0 +1,379 @@
+//! One order of all writes explains every response of an exact bucket.
+//!
+//! Revisions name the order of the writes. The check replays the writes in that order on a plain map, and so gets all
+//! states that the bucket had. Every other response has to fit one of these states, and that state must not be earlier
+//! than the state of a request that had ended before.
+
+use std::collections::BTreeMap;
+
+#[cfg(test)]
+mod tests;
+
+/// A key as a response shows it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeenKey {
+    /// The revision of its last write or removal; 0 if the response does not tell.
+    pub revision: u64,
+    /// A number that no other write has.
+    pub value: Option<u64>,
+}
+
+/// What a step does with its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Deed {
+    Get,
+    Put(u64),
+    Delete,
+}
+
+/// One operation of a transaction.
+#[derive(Clone, Debug)]
+pub struct ExactStep {
+    /// The key.
+    pub key: String,
+    /// What is done with it.
+    pub deed: Deed,
+    /// `Some(None)`: the key must have no value. Otherwise the revision that its value must have.
+    pub condition: Option<Option<u64>>,
+}
+
+/// What a client was told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExactResponse {
+    /// For each step, its key afterwards.
+    Done(Vec<SeenKey>),
+    /// The places of the failed conditions.
+    Refused(Vec<usize>),
+    /// All keys with this prefix that have values.
+    Listed(&'static str, BTreeMap<String, SeenKey>),
+    /// What one member had of the key.
+    Stale(SeenKey),
+    /// A repeated request got another response than before.
+    Contradicted(String),
+    /// The request had no effect.
+    NotDone,
+    /// The request may have had an effect. Its last step has to write a key of its own under `done/`, so that the last
+    /// list shows whether and when it had.
+    Unknown,
+}
+
+/// A request with its response.
+#[derive(Clone, Debug)]
+pub struct ExactCall {
+    /// When it was sent, by a clock or a counter that all clients share.
+    pub begun: u64,
+    /// When it returned. Later than `begun`.
+    pub ended: u64,
+    /// Empty for a list.
+    pub steps: Vec<ExactStep>,
+    /// The response.
+    pub response: ExactResponse,
+}
+
+impl ExactCall {
+    /// Whether the response says something about the bucket.
+    pub fn is_answered(&self) -> bool {
+        !matches!(self.response, ExactResponse::NotDone | ExactResponse::Unknown)
+    }
+
+    fn writes(&self) -> impl Iterator<Item = &ExactStep> {
+        self.steps.iter().filter(|step| step.deed != Deed::Get)
+    }
+
+    /// What the response shows of a key.
+    fn seen(&self, key: &str) -> Option<SeenKey> {
+        match &self.response {
+            ExactResponse::Listed(prefix, listed) => {
+                key.starts_with(prefix).then(|| listed.get(key).copied().unwrap_or_default())
+            }
+            ExactResponse::Done(seen) => {
+                let mut results = self.steps.iter().zip(seen);
+                results.find(|(step, _)| step.key == key).map(|(_, seen)| *seen)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// How calls contradict each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts say it")]
+pub enum ExactFault {
+    #[error("the history does not end with a list of the bucket")]
+    NoLastList,
+    #[error("a value has not expired")]
+    NotExpired,
+    #[error("two writes have the same revision")]
+    SameRevision,
+    #[error("a value has vanished")]
+    Vanished,
+    #[error("a write does not fit the state before its revision")]
+    WriteDoesNotFit,
+    #[error("a write is ordered before a request that had already ended")]
+    OutOfOrder,
+    #[error("a read misses a write that was complete before it began")]
+    MissedWrite,
+    #[error("no state of the bucket explains a response")]
+    Unexplained,
+}
+
+/// The first calls that no order explains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contradiction {
+    /// What is wrong.
+    pub fault: ExactFault,
+    /// The key that shows it, if a single one does.
+    pub key: Option<String>,
+    /// The places of up to three calls. The last one is the call that does not fit.
+    pub calls: Vec<usize>,
+}
+
+impl Contradiction {
+    fn new(fault: ExactFault, key: Option<&str>, calls: impl IntoIterator<Item = usize>) -> Self {
+        let mut calls: Vec<usize> = calls.into_iter().collect();
+        calls.dedup();
+        Self { fault, key: key.map(str::to_owned), calls }
+    }
+}
+
+/// Says whether the values of a key have a `ttl` that ends before the last list.
+pub type Expires = fn(&str) -> bool;
+
+/// The last write of each key.
+type BucketModel = BTreeMap<String, SeenKey>;
+
+/// A change from one state to the next.
+enum Change<'a> {
+    /// A transaction that wrote, by its place among the calls.
+    Wrote(usize),
+    /// This call saw that the value of the key had expired.
+    Expired(usize, &'a str),
+}
+
+/// All states of the bucket. State 0 is the empty bucket.
+struct BucketHistory<'a> {
+    calls: &'a [ExactCall],
+    expires: Expires,
+    /// The writes of each key, each with the number of the first state that has it.
+    writes: BTreeMap<String, Vec<(usize, SeenKey)>>,
+    /// The state that each writing call has led to.
+    states: BTreeMap<usize, usize>,
+    /// For each state after the first, the call that shows its change.
+    causes: Vec<usize>,
+}
+
+/// Checks all calls. The last one is a list of the whole bucket.
+///
+/// # Errors
+/// The first contradiction.
+pub fn one_history(calls: &[ExactCall], expires: Expires) -> Result<(), Contradiction> {
+    let history = BucketHistory::replay(calls, expires)?;
+    let moments = calls.iter().enumerate().map(|(at, call)| [(call.begun, at), (call.ended, at)]);
+    let mut moments: Vec<(u64, usize)> = moments.flatten().collect();
+    moments.sort_unstable();
+    // The latest state of a call that has ended, and that call.
+    let (mut reached, mut reached_by) = (0, None);
+    let mut chosen = BTreeMap::new();
+    for (time, at) in moments {
+        let call = &calls[at];
+        if time == call.ended {
+            let state = chosen.remove(&at).filter(|_| call.is_answered()).unwrap_or(0);
+            if state > reached {
+                (reached, reached_by) = (state, Some(at));
+            }
+            continue;
+        }
+        let state = match (history.states.get(&at), &call.response) {
+            (Some(state), _) => Some(*state).filter(|state| *state > reached),
+            (None, ExactResponse::Stale(_)) => history.fits(call, 0).then_some(0),
+            (None, _) => (reached..=history.causes.len()).find(|state| history.fits(call, *state)),
+        };
+        chosen.insert(at, state.ok_or_else(|| history.explain(at, reached, reached_by))?);
+    }
+    Ok(())
+}
+
+/// The revision of the first write of a transaction that took effect.
+fn first_revision(call: &ExactCall, at_the_end: &BucketModel) -> Option<u64> {
+    match &call.response {
+        ExactResponse::Done(seen) => {
+            let mut results = call.steps.iter().zip(seen);
+            results.find(|(step, _)| step.deed != Deed::Get).map(|(_, seen)| seen.revision)
+        }
+        ExactResponse::Unknown => {
+            let own = call.steps.last().filter(|last| last.key.starts_with("done/"))?;
+            Some(at_the_end.get(&own.key)?.revision + 1 - call.writes().count() as u64)
+        }
+        _ => None,
+    }
+}
+
+/// All changes that the responses show, by their first revisions.
+fn changes(
+    calls: &[ExactCall],
+    expires: Expires,
+) -> Result<BTreeMap<u64, Change<'_>>, Contradiction> {
+    let Some(ExactResponse::Listed(_, at_the_end)) = calls.last().map(|call| &call.response) else {
+        return Err(Contradiction::new(ExactFault::NoLastList, None, []));
+    };
+    if let Some(key) = at_the_end.keys().find(|key| expires(key)) {
+        return Err(Contradiction::new(ExactFault::NotExpired, Some(key), [calls.len() - 1]));
+    }
+    let (mut changes, mut taken) = (BTreeMap::new(), BTreeMap::new());
+    for (at, call) in calls.iter().enumerate() {
+        let Some(first) = first_revision(call, at_the_end) else { continue };
+        for (revision, _) in (first..).zip(call.writes()) {
+            if let Some(other) = taken.insert(revision, at) {
+                return Err(Contradiction::new(ExactFault::SameRevision, None, [other, at]));
+            }
+        }
+        changes.insert(first, Change::Wrote(at));
+    }
+    for (at, call) in calls.iter().enumerate() {
+        let ExactResponse::Done(seen) = &call.response else { continue };
+        for (step, seen) in call.steps.iter().zip(seen) {
+            if seen.value.is_none() && seen.revision > 0 && !taken.contains_key(&seen.revision) {
+                changes.insert(seen.revision, Change::Expired(at, &step.key));
+            }
+        }
+    }
+    Ok(changes)
+}
+
+impl<'a> BucketHistory<'a> {
+    fn replay(calls: &'a [ExactCall], expires: Expires) -> Result<Self, Contradiction> {
+        let (writes, states) = (BTreeMap::new(), BTreeMap::new());
+        let mut history = Self { calls, expires, writes, states, causes: Vec::new() };
+        for (first, change) in changes(calls, expires)? {
+            let state = history.causes.len() + 1;
+            let (at, written) = match change {
+                Change::Expired(at, key) => {
+                    if !expires(key) || history.key(key, state).value.is_none() {
+                        let calls = history.writer(key, state).into_iter().chain([at]);
+                        return Err(Contradiction::new(ExactFault::Vanished, Some(key), calls));
+                    }
+                    (
+                        at,
+                        BucketModel::from([(key.into(), SeenKey { revision: first, value: None })]),
+                    )
+                }
+                Change::Wrote(at) => {
+                    history.states.insert(at, state);
+                    let written = history.perform(&calls[at], state, first);
+                    (at, written.ok_or_else(|| history.after_writers(at, state))?)
+                }
+            };
+            for (key, seen) in written {
+                history.writes.entry(key).or_default().push((state, seen));
+            }
+            history.causes.push(at);
+        }
+        Ok(history)
+    }
+
+    /// The last write of a key in a state, with the number of the first state that has it.
+    fn last_write(&self, key: &str, state: usize) -> Option<(usize, SeenKey)> {
+        let writes = self.writes.get(key)?;
+        Some(writes[writes.partition_point(|(since, _)| *since <= state).checked_sub(1)?])
+    }
+
+    fn key(&self, key: &str, state: usize) -> SeenKey {
+        self.last_write(key, state).map(|(_, seen)| seen).unwrap_or_default()
+    }
+
+    /// The call that wrote what a key has in a state.
+    fn writer(&self, key: &str, state: usize) -> Option<usize> {
+        self.last_write(key, state).map(|(since, _)| self.causes[since - 1])
+    }
+
+    /// Whether a response may show `seen` of a key whose last write is `model`. Only a read tells when a value has
+    /// expired, so other responses may find it gone at any time.
+    fn shows(&self, key: &str, model: SeenKey, seen: SeenKey) -> bool {
+        let has_no_value = model.value.is_none() || (self.expires)(key);
+        seen == model || (seen == SeenKey::default() && has_no_value)
+    }
+
+    /// Does a transaction on a state, with or without the values that may have expired. Returns what it has written, or
+    /// `None` if its response does not fit.
+    fn perform(&self, call: &ExactCall, state: usize, first: u64) -> Option<BucketModel> {
+        [false, true].into_iter().find_map(|has_expired| {
+            let (mut written, mut refused, mut revision) = (BucketModel::new(), Vec::new(), first);
+            for (place, ExactStep { key, deed, condition }) in call.steps.iter().enumerate() {
+                let now = written.get(key).copied().unwrap_or_else(|| self.key(key, state));
+                let is_gone = has_expired && (self.expires)(key) && !written.contains_key(key);
+                let live = now.value.filter(|_| !is_gone).map(|_| now.revision);
+                if condition.is_some_and(|wanted| wanted != live) {
+                    refused.push(place);
+                } else if *deed != Deed::Get {
+                    let value = if let Deed::Put(value) = deed { Some(*value) } else { None };
+                    written.insert(key.clone(), SeenKey { revision, value });
+                    revision += 1;
+                }
+                if let ExactResponse::Done(seen) = &call.response {
+                    let after = written.get(key).copied().unwrap_or(now);
+                    self.shows(key, after, *seen.get(place)?).then_some(())?;
+                }
+            }
+            match &call.response {
+                ExactResponse::Refused(places) => (*places == refused).then_some(written),
+                _ => refused.is_empty().then_some(written),
+            }
+        })
+    }
+
+    /// Whether a state explains a response to a request that wrote nothing. Any state may explain a stale one.
+    fn fits(&self, call: &ExactCall, state: usize) -> bool {
+        match &call.response {
+            ExactResponse::Done(_) | ExactResponse::Refused(_) => {
+                self.perform(call, state, u64::MAX / 2).is_some()
+            }
+            ExactResponse::Stale(seen) => {
+                call.steps.first().is_some_and(|ExactStep { key, .. }| {
+                    let mut writes = self.writes.get(key).into_iter().flatten();
+                    *seen == SeenKey::default()
+                        || (seen.value.is_none() && (self.expires)(key))
+                        || writes.any(|(_, written)| written == seen)
+                })
+            }
+            ExactResponse::Listed(_, listed) => {
+                self.writes.keys().chain(listed.keys()).all(|key| {
+                    call.seen(key).is_none_or(|seen| self.shows(key, self.key(key, state), seen))
+                })
+            }
+            ExactResponse::Contradicted(_) => false,
+            ExactResponse::NotDone | ExactResponse::Unknown => true,
+        }
+    }
+
+    /// A write that does not fit, after the last writes of its keys.
+    fn after_writers(&self, at: usize, state: usize) -> Contradiction {
+        let writers = self.calls[at].steps.iter().filter_map(|step| self.writer(&step.key, state));
+        Contradiction::new(ExactFault::WriteDoesNotFit, None, writers.take(2).chain([at]))
+    }
+
+    /// Finds the calls that contradict a call which no state from `reached` on explains.
+    fn explain(&self, at: usize, reached: usize, reached_by: Option<usize>) -> Contradiction {
+        let call = &self.calls[at];
+        if self.states.contains_key(&at) {
+            return Contradiction::new(
+                ExactFault::OutOfOrder,
+                None,
+                reached_by.into_iter().chain([at]),
+            );
+        }
+        let missed = self.writes.keys().find_map(|key| {
+            let (model, seen) = (self.key(key, reached), call.seen(key)?);
+            let is_older = seen.revision < model.revision && !self.shows(key, model, seen);
+            Some((key, self.writer(key, reached).filter(|_| is_older)?))
+        });
+        let Some((key, write)) = missed else {
+            let writers = call.steps.iter().filter_map(|step| self.writer(&step.key, reached));
+            return Contradiction::new(ExactFault::Unexplained, None, writers.take(2).chain([at]));
+        };
+        // A write that had not returned yet is complete because another call has seen it.
+        let witness = reached_by.filter(|_| self.calls[write].ended > call.begun);
+        let calls = [write].into_iter().chain(witness).chain([at]);
+        Contradiction::new(ExactFault::MissedWrite, Some(key), calls)
+    }
+}

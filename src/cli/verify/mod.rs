@@ -1,0 +1,261 @@
+//! `starling verify`: runs workloads on a cluster, and says whether it kept its promises.
+
+mod text;
+mod timeline;
+
+use std::fs::File;
+use std::io::{BufReader, BufWriter};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use rand::TryRng as _;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::time::{Instant, sleep};
+
+use super::chart;
+use super::client::NodeArgs;
+use super::exit::{Outcome, WrongUsage, in_one_line};
+use super::output::{self, tell};
+use super::signals::StopSignals;
+use starling_api::cluster::ClusterView;
+use starling_types::{Bucket, Ttl};
+use starling_verify::report::Verdict;
+use starling_verify::{History, Plan, Progress, Report, judge};
+
+const AFTER_HELP: &str = "\
+The first run creates the two buckets. That needs the right admin, and all nodes up. Later runs need read and write.
+Ctrl-C ends the workloads early, and still gives a verdict. A second Ctrl-C ends the command at once.
+
+Exit codes: 0 sound; 1 an anomaly, or the run could not begin; 2 wrong usage;
+4 not proved, for example because too few operations succeeded";
+
+/// The history is kept in memory.
+const MOST_OPERATIONS: u64 = 1_000_000;
+
+/// A run deletes the keys of runs that began a day before, so no run may take nearly as long.
+const LONGEST: Duration = Duration::from_secs(6 * 3_600);
+
+/// The exit code of a warning, as in `cluster status --check`.
+const NOT_PROVED: u8 = 4;
+
+/// Runs reads and writes in two buckets of its own, and checks that the cluster keeps its promises.
+/// Causes no faults, and deletes its keys afterwards.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+#[command(mut_arg("node", |arg| arg.help("Addresses of the nodes, separated by commas. Each one gets requests")))]
+pub(super) struct VerifyArgs {
+    /// How long the workloads run, such as 60s or 5m
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
+    duration: Duration,
+    /// How long the cluster has afterwards to serve again, and to make its replicas agree
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
+    settle: Duration,
+    /// Operations a second, at most
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    rate: u32,
+    /// The ordinary bucket. The exact one has this name with -exact
+    #[arg(long, default_value = "starling-verify")]
+    bucket: String,
+    /// The consistency level of GETs. Writes always use quorum
+    #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = ["quorum", "one"])]
+    consistency: String,
+    /// Report stale reads at the level one too, although that level allows them
+    #[arg(long)]
+    expect_fresh: bool,
+    /// Write all operations to this file, as JSON lines
+    #[arg(long, value_name = "FILE")]
+    history: Option<PathBuf>,
+    /// Judge a file of --history again, without a cluster
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["duration", "settle", "rate", "bucket", "consistency", "history"])]
+    check: Option<PathBuf>,
+    /// Draw latency and errors over time into this HTML file
+    #[arg(long, value_name = "FILE")]
+    chart: Option<PathBuf>,
+    /// Print the report as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Takes a time with a unit, or seconds as `starling bench` does.
+fn parse_time(text: &str) -> Result<Duration, String> {
+    let time = text.parse::<Ttl>().or_else(|_| format!("{text}s").parse());
+    let time = time.ok().map(|time| Duration::from_millis(time.ms())).filter(|it| *it <= LONGEST);
+    time.ok_or_else(|| "use a whole number with ms, s, m or h, up to 6h".into())
+}
+
+pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
+    let history_file = args.history.as_ref().or(args.check.as_ref());
+    if args.chart.as_ref().zip(history_file).is_some_and(|(one, other)| is_same_file(one, other)) {
+        return Err(
+            WrongUsage("--chart would overwrite the history: name another file".into()).into()
+        );
+    }
+    let history = match &args.check {
+        Some(path) => read_history(path)?,
+        None => run_workloads(&args).await?,
+    };
+    let report = judge(&history, args.expect_fresh);
+    match args.json {
+        true => output::write_json(&serde_json::to_value(&report)?)?,
+        false => output::write(text::render(&report).as_bytes())?,
+    }
+    if let Some(path) = &args.history {
+        let written =
+            File::create(path).map_err(Into::into).and_then(|it| history.write(BufWriter::new(it)));
+        written.with_context(|| format!("can't write {}", path.display()))?;
+    }
+    if let Some(path) = &args.chart {
+        output::write_file(path, draw(&history, &report)?.as_bytes())?;
+    }
+    Ok(match report.verdict {
+        Verdict::Sound => Outcome::Done,
+        Verdict::Anomaly => Outcome::Code(1),
+        Verdict::NotProved => Outcome::Code(NOT_PROVED),
+    })
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let whole = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+    whole(one) == whole(other)
+}
+
+fn read_history(path: &Path) -> Result<History, WrongUsage> {
+    let history =
+        File::open(path).map_err(Into::into).and_then(|it| History::read(BufReader::new(it)));
+    history
+        .map_err(|error| WrongUsage(format!("--check {}: {}", path.display(), in_one_line(&error))))
+}
+
+fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
+    for name in [args.bucket.clone(), format!("{}-exact", args.bucket)] {
+        Bucket::new(&name).map_err(|error| WrongUsage(format!("--bucket {name}: {error}")))?;
+    }
+    if args.duration.as_secs() * u64::from(args.rate) > MOST_OPERATIONS {
+        let why = format!(
+            "a run keeps at most {MOST_OPERATIONS} operations in memory: lower --duration or --rate"
+        );
+        return Err(WrongUsage(why).into());
+    }
+    Ok(Plan {
+        nodes: args.node.each_alone()?,
+        bucket: args.bucket.clone(),
+        duration: args.duration,
+        settle: args.settle,
+        rate: args.rate,
+        reads_at_one: args.consistency == "one",
+        now: OffsetDateTime::now_utc().unix_timestamp().unsigned_abs(),
+        seed: rand::rngs::SysRng.try_next_u64().context("the system gives no randomness")?,
+    })
+}
+
+async fn run_workloads(args: &VerifyArgs) -> anyhow::Result<History> {
+    let (client, plan) = (args.node.client()?, plan(args)?);
+    [&args.history, &args.chart]
+        .into_iter()
+        .flatten()
+        .try_for_each(|path| output::check_writable(path))?;
+    check_nodes(&args.node, &client.get("/v1/cluster").await?).await?;
+
+    let progress = Arc::<Progress>::default();
+    let signals = StopSignals::catch().context("can't catch signals")?;
+    let bar = ProgressBar::new(args.duration.as_millis() as u64);
+    let history = tokio::select! {
+        history = starling_verify::run(plan, Arc::clone(&progress)) => history,
+        never = show(&bar, &progress) => match never {},
+        () = stop_when_told(signals, &progress, &bar) => std::process::exit(130),
+    };
+    bar.finish_and_clear();
+    history
+}
+
+/// Refuses nodes of several clusters, whose responses would contradict each other. Names the nodes that don't respond.
+async fn check_nodes(nodes: &NodeArgs, cluster: &ClusterView) -> anyhow::Result<()> {
+    let asked = nodes.urls().into_iter().map(async |url| {
+        let client = nodes.client_at(&url)?;
+        let view =
+            tokio::time::timeout(Duration::from_secs(3), client.get::<ClusterView>("/v1/cluster"));
+        match view.await.unwrap_or_else(|_| Err(anyhow::anyhow!("it does not respond"))) {
+            Ok(view) if view.cluster_id != cluster.cluster_id => Err(WrongUsage(format!(
+                "--node: {url} belongs to another cluster than {}",
+                cluster.this_node
+            ))
+            .into()),
+            Ok(_) => Ok(()),
+            Err(error) => {
+                tell!(
+                    "{url} gets requests although it does not serve now: {}",
+                    in_one_line(&error)
+                );
+                Ok(())
+            }
+        }
+    });
+    futures_util::future::try_join_all(asked).await.map(drop)
+}
+
+/// Ends the workloads at the first signal, and returns at the second. Before the workloads, nothing is left to clean up.
+async fn stop_when_told(mut signals: StopSignals, progress: &Progress, bar: &ProgressBar) {
+    signals.received().await;
+    if progress.begun.is_cancelled() {
+        progress.stop.cancel();
+        bar.suspend(|| {
+            tell!("checking the end state, and deleting the keys; a second Ctrl-C leaves them")
+        });
+        signals.received().await;
+    }
+    bar.finish_and_clear();
+}
+
+/// Keeps the progress bar up to date. It shows only on a terminal.
+async fn show(bar: &ProgressBar, progress: &Progress) -> std::convert::Infallible {
+    let style = ProgressStyle::with_template("verifying {bar:24} {percent:>3} %  {msg}");
+    bar.set_style(style.expect("a valid template").progress_chars("━━ "));
+    bar.set_message("preparing the buckets");
+    progress.begun.cancelled().await;
+    let begun = Instant::now();
+    loop {
+        let [succeeded, failed] =
+            [&progress.succeeded, &progress.failed].map(|it| it.load(Ordering::Relaxed));
+        let end = if progress.stop.is_cancelled() { ", checking the end state" } else { "" };
+        bar.set_position(begun.elapsed().as_millis() as u64);
+        bar.set_message(format!("{succeeded} succeeded, {failed} failed{end}"));
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+fn draw(history: &History, report: &Report) -> anyhow::Result<String> {
+    let begun =
+        OffsetDateTime::from_unix_timestamp(history.run.begun.try_into()?)?.format(&Rfc3339)?;
+    let (points, text) = (timeline::points(history)?, text::render(report));
+    chart::render(&chart::Page {
+        title: "starling verify",
+        subtitle: &begun,
+        points: &points,
+        text: &text,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_a_unit_or_counts_seconds() {
+        assert_eq!(
+            ["90", "90s", "90000ms"].map(parse_time),
+            [const { Ok(Duration::from_secs(90)) }; 3]
+        );
+        for wrong in ["", "0", "1.5s", "-1", "7h", "m"] {
+            assert!(parse_time(wrong).is_err(), "{wrong}");
+        }
+    }
+}

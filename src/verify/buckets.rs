@@ -1,0 +1,162 @@
+//! The two buckets of a run: their properties, and the removal of the run's keys.
+//!
+//! All runs use the same buckets, because each exact bucket costs the cluster a Raft group. Each run has its own prefix.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::history::Item;
+use crate::nodes::{Request, elements, item_of};
+use crate::run::Run;
+
+/// How long the cluster has to change a bucket, and to delete the keys.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The beginning of the prefixes of all runs.
+const RUNS: &str = "verify-";
+
+/// A run that began so many seconds ago has ended. If its keys are still there, it was killed.
+const ABANDONED_AFTER_SECONDS: u64 = 24 * 3_600;
+
+const DELETES_IN_A_BATCH: usize = 200;
+
+/// The prefix of a run's keys.
+pub(crate) fn prefix(now: u64, seed: u64) -> String {
+    format!("{RUNS}{now}-{seed:016x}/")
+}
+
+/// When the run began that has written a key; `None` for other keys.
+fn begin_of_run(key: &str) -> Option<u64> {
+    let (begun, rest) = key.strip_prefix(RUNS)?.split_once('-')?;
+    let (begun, seed) = (begun.parse().ok()?, u64::from_str_radix(rest.get(..16)?, 16).ok()?);
+    key.starts_with(&prefix(begun, seed)).then_some(begun)
+}
+
+/// The properties that the promises need, whatever the cluster's defaults are.
+fn properties(is_exact: bool) -> Value {
+    if is_exact {
+        json!({"exact": true, "changes": true, "ttl": null})
+    } else {
+        json!({"exact": false, "changes": true, "ttl": null, "r": "quorum", "w": "quorum", "resolve": "siblings", "sloppy": false})
+    }
+}
+
+/// Gives the buckets their properties, unless they have them.
+pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
+    let mut changes = Vec::new();
+    for is_exact in [true, false] {
+        let (bucket, wanted) = (run.bucket(is_exact), properties(is_exact));
+        let deadline = Instant::now() + PATIENCE;
+        let response = run.insist(&Request::get(format!("/v1/buckets/{bucket}")), deadline).await;
+        ensure!(response.status == 200, "can't read the bucket {bucket}: {}", response.detail());
+        let mut present = response.json();
+        if let Some(present) = present.as_object_mut() {
+            present.entry("exact").or_insert(false.into());
+        }
+        let mut wanted_fields = wanted.as_object().into_iter().flatten();
+        if wanted_fields.any(|(name, value)| present[name] != *value) {
+            ensure!(
+                list(run, is_exact, "", (deadline, 1)).await?.is_empty(),
+                "the bucket {bucket} holds keys, and has other properties than verify needs: name another one with --bucket"
+            );
+            changes.push((bucket, wanted));
+        }
+    }
+    for (bucket, wanted) in changes {
+        let request = Request::new(Method::PATCH, format!("/v1/buckets/{bucket}")).json(&wanted);
+        let response = run.insist(&request, Instant::now() + PATIENCE).await;
+        ensure!(
+            response.status == 200,
+            "can't set up the bucket {bucket}: {}. The first run needs all nodes to be up, and the right admin",
+            response.detail()
+        );
+    }
+    check_rights(run).await
+}
+
+/// Fails at once if the token may not read and write, and not after a whole run of failures.
+async fn check_rights(run: &Run) -> anyhow::Result<()> {
+    for is_exact in [true, false] {
+        let path = format!("/v1/kv/{}/{}none", run.bucket(is_exact), run.prefix);
+        // The condition never holds, so nothing is written.
+        let write = Request::new(Method::DELETE, path.clone()).header("if-match", "*");
+        for request in [Request::get(path), write] {
+            let response = run.insist(&request, Instant::now()).await;
+            ensure!(!matches!(response.status, 401 | 403), "{}", response.detail());
+        }
+    }
+    Ok(())
+}
+
+/// Lists the keys with a prefix and their values, until it has at least `enough`. The keys lack the prefix.
+pub(crate) async fn list(
+    run: &Run,
+    is_exact: bool,
+    prefix: &str,
+    (deadline, enough): (Instant, usize),
+) -> anyhow::Result<Vec<Item>> {
+    let (bucket, mut items, mut cursor) = (run.bucket(is_exact), Vec::new(), String::new());
+    let query = if prefix.is_empty() { String::new() } else { format!("&prefix={prefix}") };
+    let limit = enough.min(1_000);
+    loop {
+        let target = format!("/v1/keys/{bucket}?values=true&limit={limit}{query}{cursor}");
+        let response = run.insist(&Request::get(target), deadline).await;
+        ensure!(response.status == 200, "can't list the bucket {bucket}: {}", response.detail());
+        let page = response.json();
+        items.extend(elements(&page["keys"]).iter().map(|entry| item_of(entry, prefix)));
+        match page["next"].as_str().filter(|_| items.len() < enough) {
+            Some(next) => cursor = format!("&cursor={next}"),
+            None => return Ok(items),
+        }
+    }
+}
+
+/// Deletes the keys of this run, and those that killed runs have left.
+pub(crate) async fn clean_up(run: &Run) -> anyhow::Result<()> {
+    let ordinary = clean_bucket(run, false).await;
+    clean_bucket(run, true).await.and(ordinary)
+}
+
+async fn clean_bucket(run: &Run, is_exact: bool) -> anyhow::Result<()> {
+    let is_over = |key: &String| {
+        let is_abandoned = |begun| run.plan.now.saturating_sub(begun) > ABANDONED_AFTER_SECONDS;
+        key.starts_with(&run.prefix) || begin_of_run(key).is_some_and(is_abandoned)
+    };
+    let (bucket, deadline) = (run.bucket(is_exact), Instant::now() + PATIENCE);
+    for round in 0.. {
+        let items = list(run, is_exact, RUNS, (deadline, usize::MAX)).await?;
+        let keys = items.into_iter().map(|item| format!("{RUNS}{}", item.key));
+        let keys: Vec<String> = keys.filter(is_over).collect();
+        if keys.is_empty() {
+            break;
+        }
+        if round > 1 && Instant::now() >= deadline {
+            return Err(anyhow!("{} keys of the bucket {bucket} can't be deleted", keys.len()));
+        }
+        for keys in keys.chunks(DELETES_IN_A_BATCH) {
+            let delete = |key| json!({"method": "DELETE", "bucket": bucket, "key": key});
+            let batch = json!({"operations": keys.iter().map(delete).collect::<Vec<_>>()});
+            let request = Request::new(Method::POST, "/v1/batch".into()).json(&batch);
+            let response = run.insist(&request, deadline).await;
+            ensure!(response.status == 200, "can't delete keys of {bucket}: {}", response.detail());
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_of_runs_have_a_begin() {
+        assert_eq!(begin_of_run(&format!("{}sets/k1", prefix(17, 0xab))), Some(17));
+        for foreign in ["verify-17-ab/k", "verify-email/ada", "verify-17-00000000000000abc", "k"] {
+            assert_eq!(begin_of_run(foreign), None, "{foreign}");
+        }
+    }
+}

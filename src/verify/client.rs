@@ -1,0 +1,337 @@
+//! One client of a workload. It sends operations through its node, and records them.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::history::{Attempt, Item, Kind, Operation, Outcome};
+use crate::nodes::{Request, Response, elements, item_of};
+use crate::run::Run;
+use crate::workloads::{WORKLOADS, Workload};
+
+/// How long a node has for a request.
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The share of attempts to write that get only a few milliseconds.
+const HURRIED: f64 = 0.02;
+
+/// How often a write is sent while the workloads run.
+const MOST_ATTEMPTS: u32 = 6;
+
+/// The share of writes in an ordinary bucket that are sent once and without an `Idempotency-Key`, as with `curl`.
+const PLAIN: f64 = 0.25;
+
+/// The share of writes that are not repeated if they were not applied. They must never show.
+const GIVEN_UP: f64 = 0.25;
+
+/// How long the clients of a workload use the same keys. Short histories of many keys are quick to check.
+const KEY_LIFE_US: u64 = 4_000_000;
+
+/// See the module.
+pub(crate) struct Client<'a> {
+    run: &'a Run,
+    workload: &'static Workload,
+    /// Its number among the clients of its workload, which is also the number of its node.
+    pub number: usize,
+    /// How many steps it has made.
+    pub steps: u64,
+    pub random: StdRng,
+}
+
+/// A key as a response has shown it.
+#[derive(Clone, Debug)]
+pub(crate) struct Seen {
+    pub item: Item,
+    etag: Option<String>,
+    context: Option<String>,
+}
+
+/// What a write replaces.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Basis<'a> {
+    /// Whatever the key holds.
+    Blind,
+    /// The versions that were seen, by `Starling-Context`. In an exact bucket, this is a condition.
+    Context(&'a Seen),
+    /// The same by `If-Match` or `If-None-Match`. Only for exact buckets.
+    Etag(&'a Seen),
+}
+
+/// A write with its attempts so far.
+pub(crate) struct OpenWrite {
+    pub request: Request,
+    pub operation: Operation,
+}
+
+impl Seen {
+    fn in_response(item: Item, response: &Response) -> Self {
+        let header = |name| response.header(name).map(str::to_owned);
+        Self { item, etag: header("etag"), context: header("starling-context") }
+    }
+
+    /// The condition that the key is still as it was seen.
+    fn if_revision(&self) -> u64 {
+        if self.item.values.is_empty() { 0 } else { self.item.revision }
+    }
+
+    fn etag(&self) -> Option<&str> {
+        self.etag.as_deref().filter(|_| !self.item.values.is_empty())
+    }
+}
+
+impl OpenWrite {
+    /// Adds the response to an attempt. Returns whether the write has now succeeded or was refused.
+    pub fn note(&mut self, response: &Response) -> bool {
+        let operation = &mut self.operation;
+        match response.outcome() {
+            Outcome::Failed => return false,
+            outcome => operation.outcome = outcome,
+        }
+        let body = response.json();
+        for (place, item) in operation.items.iter_mut().enumerate() {
+            (item.revision, item.refused) = match (operation.outcome, &body["results"][place]) {
+                (Outcome::Ok, Value::Null) => (response.revision(), false),
+                (Outcome::Ok, result) => (result["revision"].as_u64().unwrap_or(0), false),
+                (Outcome::Refused, result) => (0, result.is_null() || result["status"] == 412),
+                _ => (0, false),
+            };
+        }
+        operation.outcome != Outcome::Unknown
+    }
+}
+
+impl<'a> Client<'a> {
+    pub fn new(run: &'a Run, workload: &'static Workload, number: usize, seed: u64) -> Self {
+        Self { run, workload, number, steps: 0, random: StdRng::seed_from_u64(seed) }
+    }
+
+    /// Makes steps until the run stops.
+    pub async fn run(mut self) {
+        while !self.run.progress.stop.is_cancelled() {
+            (self.workload.step)(&mut self).await;
+            self.steps += 1;
+        }
+    }
+
+    /// The number of clients of the workload.
+    pub fn clients(&self) -> usize {
+        self.run.clients()
+    }
+
+    /// A text that no other write of the run has.
+    pub fn unique(&self) -> String {
+        format!("v{}", self.run.unique())
+    }
+
+    /// One of so many keys that the workload uses at present.
+    pub fn present_key(&mut self, keys: u64) -> String {
+        format!("k{}", self.run.now_us() / KEY_LIFE_US * keys + self.random.random_range(0..keys))
+    }
+
+    /// Mostly a present key, and sometimes one that was used before.
+    pub fn recent_key(&mut self, keys: u64) -> String {
+        if self.random.random_bool(0.9) {
+            return self.present_key(keys);
+        }
+        let end = (self.run.now_us() / KEY_LIFE_US + 1) * keys;
+        format!("k{}", self.random.random_range(end.saturating_sub(5 * keys)..end))
+    }
+
+    /// Reads a key.
+    pub async fn get(&mut self, key: &str) -> Option<Seen> {
+        let (kind, level) = match self.run.plan.reads_at_one {
+            true => (Kind::ReadAtOne, "one"),
+            false => (Kind::Read, "quorum"),
+        };
+        let target = format!("{}?consistency={level}", self.run.path("kv", self.workload, key));
+        let request = Request::get(target);
+        let seen = self.read(kind, &request, |response| {
+            let (values, revision) = (response.values()?, response.revision());
+            let item = Item { key: key.into(), values, revision, ..Item::default() };
+            Some(vec![Seen::in_response(item, response)])
+        });
+        seen.await?.pop()
+    }
+
+    /// Reads keys of an exact bucket at one moment, by an atomic batch.
+    pub async fn get_all(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
+        let request = self.batch(keys.iter().map(|key| (*key, json!({"method": "GET"}))));
+        self.read_entries(Kind::Read, &request, "results", keys).await
+    }
+
+    /// The same by a list. The workload must have no other keys.
+    pub async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
+        let (bucket, prefix) = (self.run.bucket(true), self.run.prefix_of(self.workload));
+        let request = Request::get(format!("/v1/keys/{bucket}?values=true&prefix={prefix}"));
+        self.read_entries(Kind::List, &request, "keys", keys).await
+    }
+
+    /// Writes a value, or deletes the key. Returns the key's new state if the write was acknowledged.
+    pub async fn write(
+        &mut self,
+        key: &str,
+        value: Option<String>,
+        basis: Basis<'_>,
+    ) -> Option<Seen> {
+        let path = self.run.path("kv", self.workload, key);
+        let request = match &value {
+            Some(value) => Request::new(Method::PUT, path).text(value),
+            None => Request::new(Method::DELETE, path),
+        };
+        let (request, seen) = match basis {
+            Basis::Blind => (request, None),
+            Basis::Context(seen) => {
+                let context = seen.context.as_deref().unwrap_or("none");
+                (request.header("starling-context", context), Some(seen))
+            }
+            Basis::Etag(seen) => match seen.etag() {
+                Some(etag) => (request.header("if-match", etag), Some(seen)),
+                None => (request.header("if-none-match", "*"), Some(seen)),
+            },
+        };
+        let if_revision = seen.filter(|_| self.workload.is_exact).map(Seen::if_revision);
+        let item =
+            Item { key: key.into(), values: Vec::from_iter(value), if_revision, ..Item::default() };
+        let response = self.send_write(request, vec![item.clone()]).await?;
+        Some(Seen::in_response(Item { revision: response.revision(), ..item }, &response))
+    }
+
+    /// Replaces the values of keys by an atomic batch, if all of them are still as they were seen.
+    pub async fn replace_all(&mut self, writes: &[(&Seen, String)]) {
+        let request = self.batch(writes.iter().map(|(seen, value)| {
+            let operation = match seen.etag() {
+                Some(etag) => json!({"method": "PUT", "text": value, "if_match": etag}),
+                None => json!({"method": "PUT", "text": value, "if_none_match": "*"}),
+            };
+            (seen.item.key.as_str(), operation)
+        }));
+        let items = writes.iter().map(|(seen, value)| Item {
+            key: seen.item.key.clone(),
+            values: vec![value.clone()],
+            if_revision: Some(seen.if_revision()),
+            ..Item::default()
+        });
+        self.send_write(request, items.collect()).await;
+    }
+
+    fn batch<'k>(&self, operations: impl Iterator<Item = (&'k str, Value)>) -> Request {
+        let operations = operations.map(|(key, mut operation)| {
+            operation["bucket"] = self.run.bucket(true).into();
+            operation["key"] = format!("{}{key}", self.run.prefix_of(self.workload)).into();
+            operation
+        });
+        let body = json!({"atomic": true, "operations": operations.collect::<Vec<_>>()});
+        Request::new(Method::POST, "/v1/batch".into()).json(&body)
+    }
+
+    /// Reads keys from the entries in a field of the response. A key without an entry has no value.
+    async fn read_entries(
+        &mut self,
+        kind: Kind,
+        request: &Request,
+        field: &str,
+        keys: &[&str],
+    ) -> Option<Vec<Seen>> {
+        let prefix = self.run.prefix_of(self.workload);
+        let parse = |response: &Response| {
+            let body = Some(response.json())
+                .filter(|body| response.status == 200 && body["next"].is_null())?;
+            let seen = |key: &&str| {
+                let is_its = |entry: &&Value| entry["key"] == format!("{prefix}{key}");
+                let entry = elements(&body[field]).iter().find(is_its).unwrap_or(&Value::Null);
+                let item = Item { key: (*key).into(), ..item_of(entry, &prefix) };
+                Seen { item, etag: entry["etag"].as_str().map(str::to_owned), context: None }
+            };
+            Some(keys.iter().map(seen).collect())
+        };
+        self.read(kind, request, parse).await
+    }
+
+    async fn read(
+        &mut self,
+        kind: Kind,
+        request: &Request,
+        parse: impl FnOnce(&Response) -> Option<Vec<Seen>>,
+    ) -> Option<Vec<Seen>> {
+        let mut operation = self.begin(kind).await?;
+        let response = self.attempt(&mut operation, self.number, request, TIMEOUT).await;
+        let seen = parse(&response);
+        if let Some(seen) = &seen {
+            operation.outcome = Outcome::Ok;
+            operation.items = seen.iter().map(|seen| seen.item.clone()).collect();
+        }
+        self.run.record(operation);
+        seen
+    }
+
+    /// Sends a write, and repeats it through other nodes. Returns the response that has acknowledged it.
+    async fn send_write(&mut self, mut request: Request, items: Vec<Item>) -> Option<Response> {
+        let is_plain = !self.workload.is_exact && self.random.random_bool(PLAIN);
+        if !is_plain {
+            let name = format!("{}{}", self.run.prefix, self.run.unique());
+            request = request.header("idempotency-key", name);
+        }
+        let operation = Operation { items, ..self.begin(Kind::Write).await? };
+        let mut write = OpenWrite { request, operation };
+        let (gives_up, mut node) = (self.random.random_bool(GIVEN_UP), self.number);
+        for attempts in 1..=MOST_ATTEMPTS {
+            let hurried = Duration::from_millis(self.random.random_range(1..=10));
+            let timeout = if self.random.random_bool(HURRIED) { hurried } else { TIMEOUT };
+            let response = self.attempt(&mut write.operation, node, &write.request, timeout).await;
+            if write.note(&response) {
+                self.run.record(write.operation);
+                return Some(response).filter(|response| response.outcome() == Outcome::Ok);
+            }
+            let is_given_up = gives_up && write.operation.outcome == Outcome::Failed;
+            if is_plain || is_given_up || response.is_final() || !self.pause(attempts * 20).await {
+                break;
+            }
+            node += self.random.random_range(1..self.clients());
+        }
+        if self.workload.is_exact && write.operation.outcome == Outcome::Unknown {
+            self.run.open_writes.lock().unwrap_or_else(PoisonError::into_inner).push(write);
+        } else {
+            self.run.record(write.operation);
+        }
+        None
+    }
+
+    /// Waits for the time of the next operation, and begins it. `None` if the run stops first.
+    async fn begin(&mut self, kind: Kind) -> Option<Operation> {
+        let clients = (WORKLOADS.len() * self.clients()) as u32;
+        let mean_ms = (1_000 * clients / self.run.plan.rate.max(1)).max(1);
+        let pause_ms = self.random.random_range(0..=2 * mean_ms);
+        self.pause(pause_ms).await.then(|| self.workload.operation(kind, self.run.now_us()))
+    }
+
+    /// Returns false if the run stops meanwhile.
+    async fn pause(&self, ms: u32) -> bool {
+        let pause = sleep(Duration::from_millis(ms.into()));
+        self.run.progress.stop.run_until_cancelled(pause).await.is_some()
+    }
+
+    async fn attempt(
+        &self,
+        operation: &mut Operation,
+        node: usize,
+        request: &Request,
+        timeout: Duration,
+    ) -> Response {
+        let (nodes, begun_us) = (&self.run.plan.nodes, self.run.now_us());
+        let response = nodes.send(node, request, timeout).await;
+        operation.ended_us = self.run.now_us();
+        operation.attempts.push(Attempt {
+            node: nodes.url(node).into(),
+            begun_us,
+            ended_us: operation.ended_us,
+            error: response.error(),
+            hurried: timeout < TIMEOUT,
+        });
+        response
+    }
+}

@@ -1,0 +1,193 @@
+//! The end of a run: settles the writes in doubt, compares the replicas, and reads all keys once more.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::buckets;
+use crate::follower::{Follower, PAUSE};
+use crate::history::{Item, Kind, Operation, Outcome};
+use crate::nodes::{Request, elements};
+use crate::run::Run;
+use crate::workloads::Workload;
+
+/// How many requests of one workload run at once.
+const AT_ONCE: usize = 4;
+
+/// The time for the last lists and the followers, if the steps before have used up `settle`.
+const LAST_CHANCE: Duration = Duration::from_secs(10);
+
+/// How often replicas are compared after a read at `all`. The read does not wait for the repair of all replicas.
+const LOOKS_AFTER_A_READ: usize = 10;
+
+/// Records the state that the cluster ends in. Whatever can't be seen in time is missing from the history.
+pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>) {
+    let deadline = Instant::now() + run.plan.settle;
+    settle_writes(run, deadline).await;
+    let each = followers.into_iter().map(async |follower| {
+        // A list repairs replicas, so it has to come second.
+        compare_replicas(run, follower.workload, deadline).await;
+        list_and_follow(run, follower, deadline.max(Instant::now() + LAST_CHANCE)).await;
+    });
+    join_all(each).await;
+}
+
+/// Repeats the writes in doubt until their outcome is known. The check of an exact bucket needs all revisions.
+async fn settle_writes(run: &Run, deadline: Instant) {
+    let open = std::mem::take(&mut *run.open_writes.lock().unwrap_or_else(PoisonError::into_inner));
+    let settled = stream::iter(open).for_each_concurrent(AT_ONCE, async |mut write| {
+        if Instant::now() < deadline && write.note(&run.insist(&write.request, deadline).await) {
+            write.operation.ended_us = run.now_us();
+        }
+        run.record(write.operation);
+    });
+    settled.await;
+}
+
+/// What the replicas of a key hold.
+enum Comparison {
+    Equal,
+    /// One item for each replica.
+    Different(Vec<Item>),
+    /// No node could tell.
+    Unknown,
+}
+
+/// Waits until the replicas of all written keys agree.
+async fn compare_replicas(run: &Run, workload: &'static Workload, deadline: Instant) {
+    let mut open: BTreeSet<String> = {
+        let history = run.history();
+        let is_write = |it: &&Operation| it.workload == workload.name && it.kind == Kind::Write;
+        let writes = history.operations.iter().filter(is_write);
+        writes.flat_map(|write| &write.items).map(|item| item.key.clone()).collect()
+    };
+    loop {
+        let compared = stream::iter(open).map(async |key| {
+            let comparison = compare(run, workload, &key, deadline).await;
+            (key, comparison)
+        });
+        let mut compared = compared.buffer_unordered(AT_ONCE);
+        open = BTreeSet::new();
+        while let Some((key, comparison)) = compared.next().await {
+            match comparison {
+                Comparison::Equal => {}
+                Comparison::Different(_) => drop(open.insert(key)),
+                Comparison::Unknown => return run.history().run.unsettled_keys += 1,
+            }
+        }
+        if open.is_empty() || Instant::now() >= deadline {
+            break;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    let judged = stream::iter(&open)
+        .for_each_concurrent(4 * AT_ONCE, |key| judge_difference(run, workload, key));
+    judged.await;
+}
+
+/// Decides whether replicas that differ at the deadline break a promise, or are only late.
+async fn judge_difference(run: &Run, workload: &'static Workload, key: &str) {
+    let begun_us = run.now_us();
+    let read = Request::get(format!("{}?consistency=all", run.path("kv", workload, key)));
+    let is_read = !workload.is_exact && run.insist(&read, Instant::now()).await.error().is_none();
+    let mut comparison = compare(run, workload, key, Instant::now()).await;
+    for _ in 0..LOOKS_AFTER_A_READ {
+        if is_read && matches!(comparison, Comparison::Different(_)) {
+            sleep(PAUSE).await;
+            comparison = compare(run, workload, key, Instant::now()).await;
+        }
+    }
+    match comparison {
+        Comparison::Equal => run.history().run.repaired_by_reads += u64::from(is_read),
+        Comparison::Different(items) if is_read || have_diverged(&items) => {
+            let operation = workload.operation(Kind::Replicas, begun_us);
+            run.record(Operation {
+                ended_us: run.now_us(),
+                outcome: Outcome::Ok,
+                items,
+                ..operation
+            });
+        }
+        _ => run.history().run.unsettled_keys += 1,
+    }
+}
+
+/// Whether two replicas have different writes under the name of one version. No delay explains that.
+fn have_diverged(replicas: &[Item]) -> bool {
+    let versions: BTreeSet<&String> = replicas.iter().flat_map(|item| &item.values).collect();
+    let names: BTreeSet<_> = versions.iter().map(|version| version.split(' ').next()).collect();
+    names.len() < versions.len()
+}
+
+/// Compares the replicas that are up and complete. Deletions are left out, because each replica purges them at its own time.
+async fn compare(run: &Run, workload: &Workload, key: &str, deadline: Instant) -> Comparison {
+    let response = run.insist(&Request::get(run.path("explain", workload, key)), deadline).await;
+    let (view, mut items) = (response.json(), Vec::new());
+    if response.status != 200 {
+        return Comparison::Unknown;
+    }
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    for replica in elements(&view["replicas"]) {
+        let node = text(&replica["node"]);
+        if replica["versions"].is_null() || replica["incomplete"] == true {
+            run.history().run.not_compared.insert(node);
+            continue;
+        }
+        let live = elements(&replica["versions"]).iter().filter(|it| it["deleted"] == false);
+        let name = |it: &Value| format!("{} of {}", text(&it["version"]), text(&it["modified"]));
+        let mut values: Vec<String> = live.map(name).collect();
+        values.sort();
+        items.push(Item { key: key.into(), values, replica: Some(node), ..Item::default() });
+    }
+    match items.iter().all(|item| item.values == items[0].values) {
+        true => Comparison::Equal,
+        false => Comparison::Different(items),
+    }
+}
+
+/// Lists the workload's keys, and lets the follower catch up with that list.
+async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instant) {
+    let (workload, mut seen) = (follower.workload, Vec::new());
+    let observation = |kind, begun_us, items| Operation {
+        ended_us: run.now_us(),
+        outcome: Outcome::Ok,
+        items,
+        ..workload.operation(kind, begun_us)
+    };
+    // A write in doubt may still arrive between the list and the follower's last page. Then both are repeated.
+    loop {
+        let (begun_us, prefix) = (run.now_us(), run.prefix_of(workload));
+        let listed = buckets::list(run, workload.is_exact, &prefix, (deadline, usize::MAX)).await;
+        let Ok(mut items) = listed else { break };
+        items.sort_by(|one, other| one.key.cmp(&other.key));
+        items.dedup();
+        seen = vec![observation(Kind::LastList, begun_us, items)];
+        if catch_up(&mut follower, deadline).await {
+            seen.push(observation(Kind::FollowerCopy, run.now_us(), follower.copy()));
+            if seen[0].items == seen[1].items {
+                break;
+            }
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+        sleep(PAUSE).await;
+    }
+    seen.into_iter().for_each(|operation| run.record(operation));
+}
+
+/// Returns false if the follower has not caught up by the deadline.
+async fn catch_up(follower: &mut Follower<'_>, deadline: Instant) -> bool {
+    loop {
+        match follower.next_page().await {
+            Some(true) => return true,
+            _ if Instant::now() >= deadline => return false,
+            _ => sleep(PAUSE / 10).await,
+        }
+    }
+}

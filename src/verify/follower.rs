@@ -1,0 +1,93 @@
+//! Follows the changes of one workload's keys, through another node for each page.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::client::TIMEOUT;
+use crate::history::{Attempt, Item, Kind, Operation, Outcome};
+use crate::nodes::{Request, elements, item_of};
+use crate::run::Run;
+use crate::workloads::Workload;
+
+/// The time between two pages.
+pub(crate) const PAUSE: Duration = Duration::from_millis(250);
+
+/// The sizes of pages, which are used in turn. Small pages leave positions in the middle of the changes.
+const LIMITS: [usize; 4] = [3, 1_000, 30, 1_000];
+
+/// See the module.
+pub(crate) struct Follower<'a> {
+    run: &'a Run,
+    pub workload: &'static Workload,
+    position: String,
+    requests: usize,
+    /// The keys that have values.
+    copy: BTreeMap<String, Item>,
+    /// During a reset, the keys that have come since its beginning.
+    renewed: Option<BTreeSet<String>>,
+}
+
+impl<'a> Follower<'a> {
+    pub fn new(run: &'a Run, workload: &'static Workload) -> Self {
+        let (position, copy) = ("beginning".into(), BTreeMap::new());
+        Self { run, workload, position, requests: 0, copy, renewed: None }
+    }
+
+    /// Follows until the run stops.
+    pub async fn run(&mut self) {
+        while self.run.progress.stop.run_until_cancelled(sleep(PAUSE)).await.is_some() {
+            self.next_page().await;
+        }
+    }
+
+    pub fn copy(&self) -> Vec<Item> {
+        self.copy.values().cloned().collect()
+    }
+
+    /// Requests one page. Returns whether the follower has caught up; `None` if the request has failed.
+    pub async fn next_page(&mut self) -> Option<bool> {
+        let (run, prefix) = (self.run, self.run.prefix_of(self.workload));
+        self.requests += 1;
+        let (bucket, limit) =
+            (run.bucket(self.workload.is_exact), LIMITS[self.requests % LIMITS.len()]);
+        let query = format!("values=true&limit={limit}&prefix={prefix}&since={}", self.position);
+        let request = Request::get(format!("/v1/changes/{bucket}?{query}"));
+        let begun_us = run.now_us();
+        let response = run.plan.nodes.send(self.requests, &request, TIMEOUT).await;
+        let page = response.json();
+        self.position = page["next"].as_str().filter(|_| response.status == 200)?.into();
+
+        let items: Vec<Item> =
+            elements(&page["changes"]).iter().map(|entry| item_of(entry, &prefix)).collect();
+        let is_caught_up = page["caught_up"] == true;
+        self.apply(&items, page["reset"] == true, is_caught_up);
+        if !items.is_empty() {
+            let (node, ended_us) = (run.plan.nodes.url(self.requests).into(), run.now_us());
+            let attempts = vec![Attempt { node, begun_us, ended_us, error: None, hurried: false }];
+            let operation = self.workload.operation(Kind::Changes, begun_us);
+            run.record(Operation { ended_us, outcome: Outcome::Ok, items, attempts, ..operation });
+        }
+        Some(is_caught_up)
+    }
+
+    fn apply(&mut self, items: &[Item], is_reset: bool, is_caught_up: bool) {
+        if is_reset {
+            self.renewed = Some(BTreeSet::new());
+        }
+        for item in items {
+            if item.values.is_empty() {
+                self.copy.remove(&item.key);
+            } else {
+                self.copy.insert(item.key.clone(), item.clone());
+            }
+            if let Some(renewed) = &mut self.renewed {
+                renewed.insert(item.key.clone());
+            }
+        }
+        if let Some(renewed) = self.renewed.take_if(|_| is_caught_up) {
+            self.copy.retain(|key, _| renewed.contains(key));
+        }
+    }
+}

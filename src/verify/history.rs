@@ -1,0 +1,208 @@
+//! The record of a run, and its file: one line of JSON about the run, then one line for each operation.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, Write};
+
+use anyhow::{Context as _, ensure};
+use serde::{Deserialize, Serialize};
+
+/// The version of the file.
+const FORMAT: u32 = 1;
+
+/// Everything that a run has seen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// The facts of the whole run.
+    pub run: RunFacts,
+    /// The operations, in the order in which they began.
+    pub operations: Vec<Operation>,
+}
+
+/// The facts of a whole run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunFacts {
+    /// When the run began, in seconds since 1970.
+    pub begun: u64,
+    /// The beginning of all keys of the run. Operations name their keys without it, and without their workload.
+    pub prefix: String,
+    /// The addresses that the requests went to.
+    pub nodes: Vec<String>,
+    /// The names of the workloads.
+    pub workloads: Vec<String>,
+    /// How long the workloads ran.
+    pub duration_us: u64,
+    /// Nodes whose replicas were down or incomplete at the end.
+    pub not_compared: BTreeSet<String>,
+    /// Keys whose replicas agreed only after a read at `all`.
+    pub repaired_by_reads: u64,
+    /// Keys whose replicas still differed, although a fault that lasts could explain it.
+    pub unsettled_keys: u64,
+    /// Why the run's keys could not be removed.
+    pub left_behind: Option<String>,
+}
+
+/// One request with all its attempts, or one observation at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operation {
+    /// The name of its workload.
+    pub workload: String,
+    /// What it is.
+    pub kind: Kind,
+    /// When its first attempt was sent, in microseconds since the beginning of the run.
+    pub begun_us: u64,
+    /// When its last attempt ended.
+    pub ended_us: u64,
+    /// How it ended.
+    pub outcome: Outcome,
+    /// Its keys. Several keys were read or written at one moment, except in the last list of an ordinary bucket.
+    pub items: Vec<Item>,
+    /// The requests that were sent for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<Attempt>,
+}
+
+/// The kinds of operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// A PUT, a DELETE or an atomic batch of PUTs.
+    Write,
+    /// A GET or an atomic batch of GETs, at `quorum`.
+    Read,
+    /// A GET at `one`.
+    ReadAtOne,
+    /// One page of a list, at `quorum`.
+    List,
+    /// A page of changes that the follower got.
+    Changes,
+    /// All keys of the workload at the end. Keys that it does not name have no value.
+    LastList,
+    /// The follower's copy of all keys at the end.
+    FollowerCopy,
+    /// The replicas of one key, which differ at the end. Each item is a replica, and its values name versions.
+    Replicas,
+}
+
+/// How an operation ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// It succeeded.
+    Ok,
+    /// A condition did not hold.
+    Refused,
+    /// It failed, and had no effect.
+    Failed,
+    /// A write failed, and may have an effect at any later time.
+    Unknown,
+}
+
+/// One key of an operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// The key.
+    pub key: String,
+    /// The value that was written, or the values that were read. Empty for a delete, and for a key without a value.
+    pub values: Vec<String>,
+    /// The revision in an exact bucket; otherwise 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub revision: u64,
+    /// The condition of a write in an exact bucket: the revision of the value, or 0 for no value.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub if_revision: Option<u64>,
+    /// Whether that condition did not hold.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub refused: bool,
+    /// The node of a replica.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replica: Option<String>,
+}
+
+/// One request to one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The node's address.
+    pub node: String,
+    /// When it was sent.
+    pub begun_us: u64,
+    /// When it ended.
+    pub ended_us: u64,
+    /// Why it failed: the status and code of the error, `no connection` or `no response`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub error: Option<String>,
+    /// Whether it had a timeout of a few milliseconds, to leave a write half done.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hurried: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The first line of the file.
+#[derive(Serialize, Deserialize)]
+struct Head {
+    format: u32,
+    operations: usize,
+    #[serde(flatten)]
+    run: RunFacts,
+}
+
+impl Operation {
+    /// Whether a workload sent it, and not its follower or the end of the run.
+    pub fn is_load(&self) -> bool {
+        matches!(self.kind, Kind::Write | Kind::Read | Kind::ReadAtOne | Kind::List)
+    }
+
+    /// Whether it is a successful read that has to show all writes before it.
+    pub(crate) fn is_fresh_read(&self) -> bool {
+        self.outcome == Outcome::Ok && matches!(self.kind, Kind::Read | Kind::List | Kind::LastList)
+    }
+
+    /// Whether it is a write that may have had an effect.
+    pub(crate) fn may_have_written(&self) -> bool {
+        self.kind == Kind::Write && matches!(self.outcome, Outcome::Ok | Outcome::Unknown)
+    }
+}
+
+impl History {
+    /// Writes the file.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn write(&self, mut file: impl Write) -> anyhow::Result<()> {
+        let head =
+            Head { format: FORMAT, operations: self.operations.len(), run: self.run.clone() };
+        writeln!(file, "{}", serde_json::to_string(&head)?)?;
+        for operation in &self.operations {
+            writeln!(file, "{}", serde_json::to_string(operation)?)?;
+        }
+        Ok(file.flush()?)
+    }
+
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// If it is no history, or not a whole one. A verdict on a part could be wrong.
+    pub fn read(file: impl BufRead) -> anyhow::Result<Self> {
+        const FOREIGN: &str = "it is not a file of `starling verify --history`";
+        let mut lines = (1..).zip(file.lines());
+        let first = lines.next().context("it is empty")?.1.context(FOREIGN)?;
+        let first: serde_json::Value =
+            serde_json::from_str(first.trim_start_matches('\u{feff}')).ok().context(FOREIGN)?;
+        let format = first["format"].as_u64().context(FOREIGN)?;
+        ensure!(format <= FORMAT.into(), "it has format {format}: use a later release of starling");
+        let head = Head::deserialize(first).context(FOREIGN)?;
+        let mut operations = Vec::new();
+        for (number, line) in lines {
+            let line = line.with_context(|| format!("line {number} can't be read"))?;
+            if !line.trim().is_empty() {
+                let operation = serde_json::from_str(&line);
+                operations.push(operation.with_context(|| format!("line {number} is damaged"))?);
+            }
+        }
+        let (found, expected) = (operations.len(), head.operations);
+        ensure!(found == expected, "it has {found} operations, and its first line says {expected}");
+        Ok(Self { run: head.run, operations })
+    }
+}

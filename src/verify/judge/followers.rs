@@ -1,0 +1,54 @@
+//! For a follower, a key never goes back to an older state, and the last state is that of the bucket.
+
+use std::collections::BTreeMap;
+
+use super::{Evidence, KeyUse, writes_by_value};
+use crate::history::{Kind, Operation};
+use crate::report::{Anomaly, Finding};
+
+pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let found = evidence.keys.iter().filter_map(|(key, uses)| {
+        let back = went_back(uses).map(|pages| (Anomaly::FollowerWentBack, pages));
+        let (anomaly, operations) =
+            back.or_else(|| Some((Anomaly::FollowerDiffers, differs(uses)?)))?;
+        Some(evidence.finding(anomaly, Some(key), operations))
+    });
+    found.collect()
+}
+
+/// Finds pages of which the last one has an older state of the key than the one before.
+fn went_back<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
+    let writes = writes_by_value(uses);
+    let is_deleted = uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());
+    // Whether all values of a state were acknowledged before the write of this value began.
+    let is_older = |state: &[String], value: &String| {
+        let is_before = |old| {
+            Some(writes.get(old)?.is_acknowledged() && writes[old].precedes(writes.get(value)?))
+        };
+        state.iter().all(|old| is_before(old) == Some(true))
+    };
+    let pages: Vec<&KeyUse> = uses.iter().filter(|it| it.operation.kind == Kind::Changes).collect();
+    // For each value that is gone, the last page with it and the first one without it.
+    let mut gone: BTreeMap<&String, [&Operation; 2]> = BTreeMap::new();
+    for pair in pages.windows(2) {
+        let (before, after) = (pair[0], pair[1]);
+        if let Some([had, lacked]) = after.values.iter().find_map(|value| gone.get(value)) {
+            return Some(vec![had, lacked, after.operation]);
+        }
+        for value in before.values.iter().filter(|value| !after.values.contains(value)) {
+            let may_be_deleted = after.values.is_empty() && is_deleted;
+            if !may_be_deleted && is_older(after.values, value) {
+                return Some(vec![before.operation, after.operation]);
+            }
+            gone.insert(value, [before.operation, after.operation]);
+        }
+    }
+    None
+}
+
+/// Returns the last list and the follower's copy, if they differ in the key.
+fn differs<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
+    let last = |kind| uses.iter().rev().find(|it| it.operation.kind == kind);
+    let (list, copy) = (last(Kind::LastList)?, last(Kind::FollowerCopy)?);
+    (list.values != copy.values).then(|| vec![list.operation, copy.operation])
+}

@@ -1,0 +1,247 @@
+//! Judges a history by the promises of the manual. Each file checks one kind of promise.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use crate::figures;
+use crate::history::{History, Item, Kind, Operation, Outcome, RunFacts};
+use crate::report::{Anomaly, Finding, Report, Verdict, WorkloadFigures};
+use crate::workloads::{WORKLOADS, Workload};
+
+mod exact;
+mod followers;
+pub(crate) mod registers;
+#[cfg(test)]
+mod tests;
+mod values;
+
+/// Each workload needs so many successful reads, and so many acknowledged writes.
+const ENOUGH: u64 = 10;
+
+/// How many findings of one anomaly in one workload a report shows.
+const EXAMPLES: usize = 2;
+
+/// The operations of one workload.
+pub(crate) struct Evidence<'a> {
+    workload: &'static Workload,
+    /// In the order in which they began.
+    pub operations: Vec<&'a Operation>,
+    /// The same by key. The last list and the follower's copy are among the uses of every key.
+    pub keys: BTreeMap<&'a str, Vec<KeyUse<'a>>>,
+}
+
+/// An operation, and its values of one key.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyUse<'a> {
+    pub operation: &'a Operation,
+    pub values: &'a [String],
+}
+
+/// Judges a history. With `expects_fresh`, reads at `one` have to keep the promises of `quorum`.
+pub fn judge(history: &History, expects_fresh: bool) -> Report {
+    let mut operations = Cow::from(&history.operations);
+    if expects_fresh {
+        let weak = operations.to_mut().iter_mut().filter(|it| it.kind == Kind::ReadAtOne);
+        weak.for_each(|read| read.kind = Kind::Read);
+    }
+    let (mut findings, mut doubts, mut workloads) = (Vec::new(), Vec::new(), Vec::new());
+    for name in &history.run.workloads {
+        let Some(workload) = WORKLOADS.iter().find(|workload| workload.name == name) else {
+            doubts.push(format!("this release does not know the workload {name}"));
+            continue;
+        };
+        let (evidence, figures) =
+            (Evidence::of(workload, &operations), figures::of_workload(history, workload));
+        findings.extend(evidence.findings());
+        doubts.extend(evidence.doubt(&figures).map(|doubt| format!("{name}: {doubt}")));
+        workloads.push(figures);
+    }
+    if workloads.is_empty() {
+        doubts.push("the history has no workload".into());
+    }
+    if history.run.unsettled_keys > 0 {
+        doubts.push(
+            "the replicas of some keys did not agree in time, or could not be compared".into(),
+        );
+    }
+    let (anomalies, findings) = count_and_choose(findings);
+    let (verdict, summary) = summarise(&anomalies, &doubts, &workloads);
+    Report {
+        verdict,
+        summary,
+        anomalies,
+        findings,
+        doubts,
+        notes: notes(&history.run, &operations),
+        repaired_by_reads: history.run.repaired_by_reads,
+        seconds: history.run.duration_us as f64 / 1e6,
+        workloads,
+        nodes: history.run.nodes.iter().map(|node| figures::of_node(history, node)).collect(),
+        errors: figures::errors(history),
+    }
+}
+
+/// Counts the findings of each anomaly, and keeps the first few.
+fn count_and_choose(mut findings: Vec<Finding>) -> (BTreeMap<Anomaly, usize>, Vec<Finding>) {
+    findings.sort_by_key(|it| (it.anomaly, it.operations.first().map(|first| first.begun_us)));
+    let (mut counts, mut shown) = (BTreeMap::new(), BTreeMap::new());
+    findings.retain(|finding| {
+        *counts.entry(finding.anomaly).or_default() += 1;
+        let examples = shown.entry((finding.anomaly, finding.workload.clone())).or_insert(0);
+        *examples += 1;
+        *examples <= EXAMPLES
+    });
+    (counts, findings)
+}
+
+fn summarise(
+    anomalies: &BTreeMap<Anomaly, usize>,
+    doubts: &[String],
+    workloads: &[WorkloadFigures],
+) -> (Verdict, String) {
+    let succeeded: u64 = workloads.iter().map(|it| it.reads + it.writes + it.refused).sum();
+    match (anomalies.keys().next(), doubts.first()) {
+        (Some(worst), _) => {
+            let count: usize = anomalies.values().sum();
+            let all =
+                if count == 1 { "1 finding".into() } else { format!("{count} findings in all") };
+            (Verdict::Anomaly, format!("Anomaly: {} ({all}).", worst.describe()))
+        }
+        (None, Some(doubt)) => (Verdict::NotProved, format!("Not proved: {doubt}.")),
+        (None, None) => (
+            Verdict::Sound,
+            format!("Sound: all promises held in {succeeded} successful operations."),
+        ),
+    }
+}
+
+fn notes(run: &RunFacts, operations: &[Operation]) -> Vec<String> {
+    let mut notes = Vec::new();
+    if operations.iter().any(|operation| operation.kind == Kind::ReadAtOne) {
+        notes.push("Reads at `one` may be stale. --expect-fresh reports those that are.".into());
+    }
+    if !run.not_compared.is_empty() {
+        let nodes = Vec::from_iter(run.not_compared.iter().map(String::as_str)).join(", ");
+        notes.push(format!(
+            "Replicas on {nodes} were down or incomplete, and were not all compared."
+        ));
+    }
+    if run.repaired_by_reads > 0 {
+        let keys = run.repaired_by_reads;
+        notes.push(format!("The replicas of {keys} keys agreed only after a read at `all`."));
+    }
+    if let Some(reason) = &run.left_behind {
+        let prefix = &run.prefix;
+        notes.push(format!(
+            "Keys under {prefix} are left: {reason}. A run deletes them after a day."
+        ));
+    }
+    notes
+}
+
+impl<'a> Evidence<'a> {
+    fn of(workload: &'static Workload, all: &'a [Operation]) -> Self {
+        let mut operations: Vec<_> = all.iter().filter(|it| it.workload == workload.name).collect();
+        operations.sort_by_key(|operation| operation.begun_us);
+        let items = operations.iter().flat_map(|operation| &operation.items);
+        let mut keys: BTreeMap<&str, Vec<KeyUse>> =
+            items.map(|item| (item.key.as_str(), Vec::new())).collect();
+        for operation in operations.iter().filter(|operation| operation.kind != Kind::Replicas) {
+            let items = operation.items.iter().map(|item| (item.key.as_str(), &item.values[..]));
+            let mut named: BTreeMap<&str, &[String]> = items.collect();
+            if matches!(operation.kind, Kind::LastList | Kind::FollowerCopy) {
+                for key in keys.keys() {
+                    named.entry(key).or_default();
+                }
+            }
+            for (key, values) in named {
+                keys.entry(key).or_default().push(KeyUse { operation, values });
+            }
+        }
+        Self { workload, operations, keys }
+    }
+
+    /// The last operation of a kind.
+    fn last(&self, kind: Kind) -> Option<&'a Operation> {
+        self.operations.iter().rev().copied().find(|operation| operation.kind == kind)
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let replicas = self.operations.iter().filter(|operation| operation.kind == Kind::Replicas);
+        let replicas = replicas.map(|operation| {
+            let key = operation.items.first().map(|item| item.key.as_str());
+            self.finding(Anomaly::ReplicasDiffer, key, [*operation])
+        });
+        let mut findings: Vec<Finding> = replicas.collect();
+        findings.extend(values::check(self));
+        findings.extend(followers::check(self));
+        findings.extend(self.workload.is_exact.then(|| exact::check(self)).flatten());
+        findings.extend((self.workload.check)(self));
+        findings
+    }
+
+    /// Why the workload proves too little.
+    fn doubt(&self, figures: &WorkloadFigures) -> Option<String> {
+        let WorkloadFigures { reads, writes, unknown, .. } = figures;
+        if *reads.min(writes) < ENOUGH {
+            Some(format!(
+                "only {reads} reads and {writes} writes succeeded, and {ENOUGH} of each are needed"
+            ))
+        } else if self.workload.is_exact && *unknown > 0 {
+            Some(format!("the outcome of {unknown} writes was still unknown at the end"))
+        } else if self.last(Kind::LastList).is_none() {
+            Some("the keys could not be listed at the end".into())
+        } else {
+            self.last(Kind::FollowerCopy).is_none().then(|| "the follower did not catch up".into())
+        }
+    }
+
+    /// A finding in this workload. With a key, the operations lose their other keys.
+    pub fn finding(
+        &self,
+        anomaly: Anomaly,
+        key: Option<&str>,
+        operations: impl IntoIterator<Item = &'a Operation>,
+    ) -> Finding {
+        let narrowed = operations.into_iter().map(|operation| {
+            let is_shown = |item: &&Item| key.is_none_or(|key| item.key == key);
+            let mut items: Vec<Item> = operation.items.iter().filter(is_shown).cloned().collect();
+            if items.is_empty() {
+                items = match (key, operation.kind) {
+                    (Some(key), Kind::LastList | Kind::FollowerCopy) => {
+                        vec![Item { key: key.into(), ..Item::default() }]
+                    }
+                    _ => operation.items.clone(),
+                };
+            }
+            let (workload, attempts) = (operation.workload.clone(), operation.attempts.clone());
+            Operation { workload, items, attempts, ..*operation }
+        });
+        let mut operations: Vec<Operation> = narrowed.collect();
+        operations.sort_by_key(|operation| operation.begun_us);
+        Finding {
+            anomaly,
+            workload: self.workload.name.into(),
+            key: key.map(str::to_owned),
+            detail: None,
+            operations,
+        }
+    }
+}
+
+impl KeyUse<'_> {
+    fn is_acknowledged(&self) -> bool {
+        self.operation.kind == Kind::Write && self.operation.outcome == Outcome::Ok
+    }
+
+    /// Whether it ended before another one began.
+    const fn precedes(&self, other: &Self) -> bool {
+        self.operation.ended_us < other.operation.begun_us
+    }
+}
+
+/// The write of each value of a key.
+fn writes_by_value<'a>(uses: &[KeyUse<'a>]) -> BTreeMap<&'a String, KeyUse<'a>> {
+    let writes = uses.iter().filter(|it| it.operation.kind == Kind::Write);
+    writes.filter_map(|write| Some((write.values.first()?, *write))).collect()
+}

@@ -1,0 +1,193 @@
+use super::*;
+use Anomaly::*;
+use Kind::*;
+
+/// An operation on the key `k` that begins at `at` and takes 5 µs. Values are separated by commas.
+fn op(kind: Kind, at: u64, values: &str) -> Operation {
+    let values = values.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect();
+    Operation {
+        workload: String::new(),
+        kind,
+        begun_us: at,
+        ended_us: at + 5,
+        outcome: Outcome::Ok,
+        items: vec![Item { key: "k".into(), values, ..Item::default() }],
+        attempts: Vec::new(),
+    }
+}
+
+fn ending(outcome: Outcome, operation: Operation) -> Operation {
+    Operation { outcome, ..operation }
+}
+
+fn revision(revision: u64, mut operation: Operation) -> Operation {
+    operation.items[0].revision = revision;
+    operation
+}
+
+fn history(workload: &str, operations: &[Operation]) -> History {
+    let named = |it: &Operation| Operation { workload: workload.into(), ..it.clone() };
+    let run = RunFacts { workloads: vec![workload.into()], ..RunFacts::default() };
+    History { run, operations: operations.iter().map(named).collect() }
+}
+
+/// Each finding, with the times at which its operations began.
+fn found(workload: &str, operations: &[Operation]) -> Vec<(Anomaly, Vec<u64>)> {
+    let findings = judge(&history(workload, operations), false).findings;
+    let times = |it: &Finding| it.operations.iter().map(|it| it.begun_us).collect();
+    findings.iter().map(|finding| (finding.anomaly, times(finding))).collect()
+}
+
+/// Ten writes, each with its read, and a whole ending.
+fn sound() -> Vec<Operation> {
+    let pair =
+        |i: u64| [op(Write, 20 * i, &format!("v{i}")), op(Read, 20 * i + 10, &format!("v{i}"))];
+    (0..10).flat_map(pair).chain([op(LastList, 300, "v9"), op(FollowerCopy, 310, "v9")]).collect()
+}
+
+#[test]
+fn a_history_is_sound_only_with_enough_operations_and_a_whole_ending() {
+    let verdict =
+        |operations: &[Operation]| judge(&history("one-writer", operations), false).verdict;
+    assert_eq!(verdict(&sound()), Verdict::Sound);
+    for missing in [1, 20, 21] {
+        let mut operations = sound();
+        operations.remove(missing);
+        assert_eq!(verdict(&operations), Verdict::NotProved, "{missing}");
+    }
+    let mut unsettled = history("one-writer", &sound());
+    unsettled.run.unsettled_keys = 1;
+    assert_eq!(judge(&unsettled, false).verdict, Verdict::NotProved);
+    assert_eq!(judge(&history("of-a-later-release", &sound()), false).verdict, Verdict::NotProved);
+    assert_eq!(judge(&History::default(), false).verdict, Verdict::NotProved);
+}
+
+#[test]
+fn a_register_shows_lost_writes_stale_reads_and_reads_that_go_back() {
+    let with = |last| found("one-writer", &[op(Write, 0, "a"), op(Write, 10, "b"), last]);
+    assert_eq!(with(op(Read, 12, "a")), []);
+    assert_eq!(with(op(Read, 20, "a")), [(StaleRead, vec![0, 10, 20])]);
+    assert_eq!(with(op(LastList, 20, "a")), [(LostWrite, vec![0, 10, 20])]);
+    let vanished = Operation { items: Vec::new(), ..op(LastList, 20, "") };
+    assert_eq!(with(vanished), [(LostWrite, vec![10, 20])]);
+    let in_doubt = ending(Outcome::Unknown, op(Write, 0, "a"));
+    let back = [in_doubt, op(Read, 10, "a"), op(Read, 20, "")];
+    assert_eq!(found("one-writer", &back), [(WentBack, vec![0, 10, 20])]);
+}
+
+#[test]
+fn a_write_in_doubt_may_arrive_late() {
+    let before =
+        [ending(Outcome::Unknown, op(Write, 0, "a")), op(Write, 10, "b"), op(Read, 20, "b")];
+    for late in ["a", "a,b", "b"] {
+        assert_eq!(found("one-writer", &[&before[..], &[op(LastList, 30, late)]].concat()), []);
+    }
+}
+
+#[test]
+fn a_deleted_or_replaced_value_must_not_come_back() {
+    let deleted = [op(Write, 0, "a"), op(Write, 10, ""), op(Read, 20, ""), op(LastList, 30, "a")];
+    assert_eq!(found("deletes", &deleted), [(CameBack, vec![0, 10, 30])]);
+    assert_eq!(found("deletes", &deleted[..3]), []);
+    let as_sibling = [op(Write, 0, "a"), op(Write, 10, "b"), op(Read, 20, "a,b")];
+    assert_eq!(found("one-writer", &as_sibling), [(CameBack, vec![0, 10, 20])]);
+}
+
+#[test]
+fn reads_at_one_may_be_stale_unless_fresh_ones_are_expected() {
+    let stale = history("one-writer", &[op(Write, 0, "a"), op(ReadAtOne, 10, "")]);
+    assert!(judge(&stale, false).findings.is_empty());
+    assert_eq!(judge(&stale, true).anomalies, [(StaleRead, 1)].into());
+}
+
+#[test]
+fn no_read_shows_a_value_that_was_not_applied_or_never_written() {
+    for kind in [Read, ReadAtOne, Changes] {
+        let failed = [ending(Outcome::Failed, op(Write, 0, "a")), op(kind, 10, "a")];
+        assert_eq!(found("one-writer", &failed), [(FailedWriteShown, vec![0, 10])]);
+        assert_eq!(found("one-writer", &[op(kind, 10, "a")]), [(UnknownValue, vec![10])]);
+    }
+}
+
+#[test]
+fn a_set_keeps_each_element_in_one_of_its_siblings() {
+    let with = |last| {
+        found("sets", &[op(Write, 0, "a"), op(Write, 10, "a b"), op(Write, 11, "a c"), last])
+    };
+    assert_eq!(with(op(LastList, 20, "a b,a c")), []);
+    assert_eq!(with(op(LastList, 20, "a c")), [(LostWrite, vec![10, 20])]);
+    assert_eq!(with(op(Read, 20, "a b")), [(StaleRead, vec![11, 20])]);
+    let back = [ending(Outcome::Unknown, op(Write, 0, "a")), op(Read, 10, "a"), op(Read, 20, "")];
+    assert_eq!(found("sets", &back), [(WentBack, vec![10, 20])]);
+}
+
+#[test]
+fn an_exact_bucket_has_one_history() {
+    let writes = [revision(1, op(Write, 0, "a")), revision(2, op(Write, 10, "b"))];
+    let with = |more: &[Operation]| found("register", &[&writes[..], more].concat());
+    let end = revision(2, op(LastList, 90, "b"));
+    assert_eq!(with(&[revision(1, op(ReadAtOne, 20, "a")), end.clone()]), []);
+    assert_eq!(with(&[revision(1, op(Read, 20, "a")), end.clone()]), [(StaleRead, vec![10, 20])]);
+    assert_eq!(with(&[revision(1, op(LastList, 90, "a"))]), [(LostWrite, vec![10, 90])]);
+    assert_eq!(with(&[revision(2, op(Write, 20, "c")), end]), [(WrongOrder, vec![10, 20])]);
+}
+
+#[test]
+fn a_write_in_doubt_leaves_an_exact_bucket_unproved() {
+    let with_revision =
+        |it: Operation| revision(it.items[0].values[0][1..].parse::<u64>().unwrap() + 1, it);
+    let mut operations: Vec<Operation> = sound().into_iter().map(with_revision).collect();
+    assert_eq!(judge(&history("register", &operations), false).verdict, Verdict::Sound);
+    operations.push(ending(Outcome::Unknown, op(Write, 250, "x")));
+    assert_eq!(judge(&history("register", &operations), false).verdict, Verdict::NotProved);
+}
+
+#[test]
+fn the_bank_keeps_its_total() {
+    assert_eq!(found("bank", &[op(Write, 0, "500 a"), op(List, 10, "500 a")]), []);
+    assert_eq!(
+        found("bank", &[op(Write, 0, "499 a"), op(List, 10, "499 a")]),
+        [(WrongTotal, vec![10])]
+    );
+}
+
+#[test]
+fn a_follower_may_skip_and_repeat_states_but_not_go_back() {
+    let pages = |states: &[&str]| {
+        let writes = [op(Write, 0, "a"), op(Write, 10, "b"), op(Write, 20, "c")];
+        let pages = (100..).zip(states).map(|(at, state)| op(Changes, at, state));
+        found("one-writer", &writes.into_iter().chain(pages).collect::<Vec<_>>())
+    };
+    assert_eq!(pages(&["", "a", "a", "c"]), []);
+    assert_eq!(pages(&["b", "a"]), [(FollowerWentBack, vec![100, 101])]);
+    assert_eq!(pages(&["b", ""]), [(FollowerWentBack, vec![100, 101])]);
+    assert_eq!(pages(&["a", "b", "a,b"]), [(FollowerWentBack, vec![100, 101, 102])]);
+}
+
+#[test]
+fn followers_and_replicas_end_with_the_state_of_the_bucket() {
+    let with = |last| {
+        found("deletes", &[op(Write, 0, "a"), op(Write, 10, ""), op(LastList, 20, ""), last])
+    };
+    assert_eq!(with(op(FollowerCopy, 30, "")), []);
+    assert_eq!(with(op(FollowerCopy, 30, "a")), [(FollowerDiffers, vec![20, 30])]);
+    assert_eq!(with(op(Replicas, 30, "a version")), [(ReplicasDiffer, vec![30])]);
+}
+
+#[test]
+fn a_file_is_read_back_only_if_it_is_a_whole_history() {
+    let (history, mut file) = (history("one-writer", &sound()), Vec::new());
+    history.write(&mut file).unwrap();
+    assert_eq!(History::read(&file[..]).unwrap(), history);
+    let text = String::from_utf8(file).unwrap();
+    let edited = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+    assert_eq!(History::read(edited.as_bytes()).unwrap(), history);
+
+    let error = |text: &str| History::read(text.as_bytes()).unwrap_err().to_string();
+    let first_lines: Vec<&str> = text.lines().take(5).collect();
+    assert_eq!(error(&first_lines.join("\n")), "it has 4 operations, and its first line says 22");
+    assert_eq!(error(&text[..text.len() - 9]), "line 23 is damaged");
+    assert!(error("{\"format\": 2}").contains("later release"));
+    assert!(error("key,value\n").contains("not a file of"));
+    assert_eq!(error(""), "it is empty");
+}

@@ -1,0 +1,190 @@
+//! One run: prepare the buckets, run the workloads, look at the end state, and clean up.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::client::{Client, OpenWrite};
+use crate::follower::Follower;
+use crate::history::{History, Operation, Outcome, RunFacts};
+use crate::nodes::{Nodes, Request, Response};
+use crate::workloads::{WORKLOADS, Workload};
+use crate::{buckets, ending};
+
+/// How long a node has for a request before or after the workloads.
+const UNHURRIED: Duration = Duration::from_secs(5);
+
+/// What a run does.
+pub struct Plan {
+    /// The cluster.
+    pub nodes: Nodes,
+    /// The ordinary bucket. The exact one has the same name with `-exact`.
+    pub bucket: String,
+    /// How long the workloads run.
+    pub duration: Duration,
+    /// How long the cluster has afterwards to answer all requests and to make its replicas agree.
+    pub settle: Duration,
+    /// Operations a second, at most.
+    pub rate: u32,
+    /// Whether GETs use the level `one`.
+    pub reads_at_one: bool,
+    /// The present time, in seconds since 1970.
+    pub now: u64,
+    /// A random number. It makes the names of keys and writes unique.
+    pub seed: u64,
+}
+
+/// How far a run is.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// The operations that have succeeded.
+    pub succeeded: AtomicU64,
+    /// The operations that have failed.
+    pub failed: AtomicU64,
+    /// Cancelled when the workloads begin.
+    pub begun: CancellationToken,
+    /// Cancelled when the workloads end. Cancel it to end them early.
+    pub stop: CancellationToken,
+}
+
+/// The state that all clients of a run share.
+pub(crate) struct Run {
+    pub plan: Plan,
+    pub progress: Arc<Progress>,
+    /// The beginning of all keys.
+    pub prefix: String,
+    /// Writes in exact buckets whose outcome is not known yet.
+    pub open_writes: Mutex<Vec<OpenWrite>>,
+    begun: Instant,
+    counter: AtomicU64,
+    /// The node that [`Run::insist`] asks first.
+    favourite: AtomicUsize,
+    history: Mutex<History>,
+}
+
+/// Runs the plan, and returns what happened.
+///
+/// # Errors
+/// If the buckets can't be prepared. Later failures are part of the history.
+pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
+    let mut run = Run::new(plan, progress);
+    buckets::prepare(&run).await?;
+    run.begun = Instant::now();
+    run.progress.begun.cancel();
+
+    let mut random = StdRng::seed_from_u64(run.plan.seed);
+    let clients = WORKLOADS
+        .iter()
+        .flat_map(|workload| (0..run.clients()).map(move |number| (workload, number)));
+    let clients = clients
+        .map(|(workload, number)| Client::new(&run, workload, number, random.random()).run());
+    let mut followers: Vec<Follower> = WORKLOADS.iter().map(|it| Follower::new(&run, it)).collect();
+    let work = join(join_all(clients), join_all(followers.iter_mut().map(Follower::run)));
+    join(work, run.stop_in_time()).await;
+
+    ending::observe(&run, followers).await;
+    let left_behind = buckets::clean_up(&run).await.err().map(|error| error.to_string());
+    let mut history = std::mem::take(&mut *run.history());
+    history.run.left_behind = left_behind;
+    history.operations.sort_by_key(|operation| operation.begun_us);
+    Ok(history)
+}
+
+impl Run {
+    fn new(plan: Plan, progress: Arc<Progress>) -> Self {
+        let prefix = buckets::prefix(plan.now, plan.seed);
+        let run = RunFacts {
+            begun: plan.now,
+            prefix: prefix.clone(),
+            nodes: plan.nodes.urls().to_vec(),
+            workloads: WORKLOADS.iter().map(|workload| workload.name.into()).collect(),
+            ..RunFacts::default()
+        };
+        Self {
+            plan,
+            progress,
+            prefix,
+            open_writes: Mutex::default(),
+            begun: Instant::now(),
+            counter: AtomicU64::new(1),
+            favourite: AtomicUsize::new(0),
+            history: Mutex::new(History { run, operations: Vec::new() }),
+        }
+    }
+
+    async fn stop_in_time(&self) {
+        self.progress.stop.run_until_cancelled(sleep(self.plan.duration)).await;
+        self.progress.stop.cancel();
+        self.history().run.duration_us = self.now_us();
+    }
+
+    /// The number of clients of each workload: at least one for each node.
+    pub fn clients(&self) -> usize {
+        self.plan.nodes.urls().len().max(3)
+    }
+
+    pub fn now_us(&self) -> u64 {
+        self.begun.elapsed().as_micros() as u64
+    }
+
+    /// A number that no other call returns.
+    pub fn unique(&self) -> u64 {
+        self.counter.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub fn bucket(&self, is_exact: bool) -> String {
+        format!("{}{}", self.plan.bucket, if is_exact { "-exact" } else { "" })
+    }
+
+    /// The beginning of a workload's keys.
+    pub fn prefix_of(&self, workload: &Workload) -> String {
+        format!("{}{}/", self.prefix, workload.name)
+    }
+
+    /// The path of a key for a call such as `kv`. Keys have only characters that need no encoding.
+    pub fn path(&self, call: &str, workload: &Workload, key: &str) -> String {
+        format!("/v1/{call}/{}/{}{key}", self.bucket(workload.is_exact), self.prefix_of(workload))
+    }
+
+    pub fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn record(&self, operation: Operation) {
+        if operation.is_load() {
+            let count = match operation.outcome {
+                Outcome::Ok | Outcome::Refused => &self.progress.succeeded,
+                Outcome::Failed | Outcome::Unknown => &self.progress.failed,
+            };
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+        self.history().operations.push(operation);
+    }
+
+    /// Sends a request to one node after the other, until one succeeds, or until the deadline has passed and each node
+    /// was asked. Returns the last response. For requests that may be repeated.
+    pub async fn insist(&self, request: &Request, deadline: Instant) -> Response {
+        let (first, nodes) = (self.favourite.load(Ordering::Relaxed), self.plan.nodes.urls().len());
+        let mut node = first;
+        loop {
+            let response = self.plan.nodes.send(node, request, UNHURRIED).await;
+            if response.error().is_none() || response.is_final() {
+                self.favourite.store(node % nodes, Ordering::Relaxed);
+                return response;
+            }
+            node += 1;
+            if (node - first).is_multiple_of(nodes) {
+                if Instant::now() >= deadline {
+                    return response;
+                }
+                sleep(Duration::from_millis(250)).await;
+            }
+        }
+    }
+}

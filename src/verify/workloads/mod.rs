@@ -1,0 +1,46 @@
+//! The workloads. To add one, write its file and name it in [`WORKLOADS`].
+//!
+//! Each workload also gets a follower, the comparison of replicas, the check of the values that reads show, and in an
+//! exact bucket the check of its one history.
+
+use futures_util::future::LocalBoxFuture;
+
+use crate::client::Client;
+use crate::history::{Kind, Operation, Outcome};
+use crate::judge::Evidence;
+use crate::report::Finding;
+
+mod bank;
+mod deletes;
+mod one_writer;
+mod register;
+mod sets;
+
+pub(crate) static WORKLOADS: &[Workload] =
+    &[register::WORKLOAD, bank::WORKLOAD, sets::WORKLOAD, deletes::WORKLOAD, one_writer::WORKLOAD];
+
+/// What some clients do, and what they may expect.
+pub(crate) struct Workload {
+    pub name: &'static str,
+    /// Whether its keys are in the exact bucket.
+    pub is_exact: bool,
+    /// Makes at least one operation. Each written value must be unique.
+    pub step: for<'a> fn(&'a mut Client<'_>) -> LocalBoxFuture<'a, ()>,
+    /// Checks the promises that only this workload can check.
+    pub check: fn(&Evidence<'_>) -> Vec<Finding>,
+}
+
+impl Workload {
+    /// An operation that has just begun.
+    pub fn operation(&self, kind: Kind, now_us: u64) -> Operation {
+        Operation {
+            workload: self.name.into(),
+            kind,
+            begun_us: now_us,
+            ended_us: now_us,
+            outcome: Outcome::Failed,
+            items: Vec::new(),
+            attempts: Vec::new(),
+        }
+    }
+}
