@@ -7,7 +7,7 @@ use super::value::{Sourced, Table, Value};
 
 /// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
 /// the name of a bucket does not fit into the name of a variable.
-pub(super) const KEYS: [&str; 66] = [
+pub(super) const KEYS: [&str; 67] = [
     "id",
     "http",
     "peer",
@@ -40,6 +40,7 @@ pub(super) const KEYS: [&str; 66] = [
     "shutdown_delay",
     "gc_grace",
     "allow_short_gc_grace",
+    "clock_shift_file",
     "upgrade_hold",
     "hints.max_bytes",
     "hints.max_age",

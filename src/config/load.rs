@@ -165,6 +165,7 @@ fn read(mut root: Section<'_>) -> Settings {
         idle_timeout: root.take_or("idle_timeout", LEAST_IDLE),
         shutdown_delay: root.take_or("shutdown_delay", DurationOrZero(Duration::ZERO)).0,
         gc_grace: root.take_or("gc_grace", Duration::from_secs(3_600)),
+        clock_shift_file: root.take("clock_shift_file"),
         allow_short_gc_grace: root.take_or("allow_short_gc_grace", false),
         upgrade_hold: root.take_or("upgrade_hold", Duration::from_secs(24 * 3_600)),
         hints: hints(root.take_section("hints")),

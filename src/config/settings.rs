@@ -99,6 +99,8 @@ pub struct Settings {
     pub gc_grace: Duration,
     /// `allow_short_gc_grace`: lets `gc_grace` be below its floor, for tests. Default false.
     pub allow_short_gc_grace: bool,
+    /// `clock_shift_file`: a file with milliseconds that are added to the wall clock, for tests. Default: none.
+    pub clock_shift_file: Option<PathBuf>,
     /// `upgrade_hold`: how long after an upgrade nodes can go back to the release before. After that the
     /// cluster uses what only the new release supports. Default 24 h.
     pub upgrade_hold: Duration,

@@ -6,6 +6,7 @@
 mod admin_token;
 pub mod backup;
 mod census;
+mod clock;
 mod controls;
 mod data_directory;
 mod freed_memory;
@@ -29,6 +30,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::admin_token::AdminTokenFile;
 use self::backup::NodeCheckpoints;
 use self::census::register_census;
+use self::clock::clock_of;
 pub use self::controls::Controls;
 use self::data_directory::{empty, open_again, open_store, renew};
 pub use self::freed_memory::return_freed_memory;
@@ -43,9 +45,7 @@ use self::security::{open_credentials, peer_options, warn_of_open_ports};
 use starling_config::Settings;
 use starling_http::{HttpLimits, Observer, Opening, Origins, Port};
 use starling_node::operation::Service;
-use starling_node::{
-    AdminFile, Instruments, Node, Phase, Process, Randomness, Seams, StartError, SystemClock,
-};
+use starling_node::{AdminFile, Instruments, Node, Phase, Process, Randomness, Seams, StartError};
 use starling_peer::Transport;
 use starling_peer::http::{HttpTransport, PeerListener, PeerServer};
 pub use starling_protocol::cluster::renewal::NewCluster;
@@ -191,7 +191,7 @@ async fn answering<T>(
 fn answers_of(settings: &Settings) -> anyhow::Result<Arc<Opening>> {
     Ok(Arc::new(Opening {
         origins: origins(settings),
-        clock: Arc::new(SystemClock),
+        clock: clock_of(settings),
         random: Randomness::from_system().context("the system gives no randomness")?,
         trouble: Mutex::default(),
     }))
@@ -348,7 +348,7 @@ impl Running {
             doubts: store.doubts().to_vec(),
             store: Arc::clone(store) as Arc<dyn Store>,
             transport: Arc::clone(&transport) as Arc<dyn Transport>,
-            clock: Arc::new(SystemClock),
+            clock: clock_of(settings),
             random,
             metrics: Arc::clone(&metrics),
             tracer,

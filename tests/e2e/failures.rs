@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::http::Request;
 use crate::load::{Load, assert_nothing_lost};
+use crate::process::eventually;
 
 const CLIENTS: usize = 6;
 
@@ -69,4 +70,18 @@ async fn a_node_that_is_up_again_can_be_asked_at_once() {
     let read = cluster.ask(0, Request::get("/v1/kv/back/k?consistency=all")).await.expect(200);
     assert_eq!(read.text(), "meanwhile");
     load.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_shifts_the_clock_while_the_node_runs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("shift");
+    let cluster = Cluster::with(1, &format!("clock_shift_file = {file:?}\n")).await;
+    cluster.ask(0, Request::put("/v1/kv/a/b?ttl=1h", "value")).await.expect(204);
+    cluster.ask(0, Request::get("/v1/kv/a/b")).await.expect(200);
+    std::fs::write(&file, "7200000\n").expect("written");
+    eventually("the value expires", Duration::from_secs(30), || async {
+        cluster.ask(0, Request::get("/v1/kv/a/b")).await.status == 404
+    })
+    .await;
 }
