@@ -4,6 +4,8 @@
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=scripts/network.sh
+source "$ROOT/scripts/network.sh"
 
 # As it was called, also where another script takes its functions.
 SELF="${BASH_SOURCE[0]}"
@@ -30,6 +32,14 @@ Usage: scripts/cluster.sh COMMAND
   add         start one more node, and add it to the cluster
   remove I    remove node I: it hands over its data and stops
   replace I   give node I's place to a new node; if node I does not run, it is declared dead
+
+Network faults add up until heal. Clients still reach all nodes. The first fault restarts the nodes behind a relay.
+
+  cut A B     drop all traffic between nodes A and B; with --one-way, only that from A to B
+  isolate I   cut node I from all other nodes
+  split G...  cut groups of nodes from each other, such as: split 1,2 3,4,5
+  slow I MS   delay the messages from and to node I by MS milliseconds
+  heal        end all network faults
 
 Environment: CLUSTER_BASE_PORT (7070; node I has HTTP port base+10*(I-1), peer port one more),
 CLUSTER_DIR (.starling/cluster in the clone), CLUSTER_BINARY (what scripts/upgrade.sh has brought in
@@ -169,8 +179,9 @@ find_binary() {
 
 # start I [VARIABLES]: starts node I with these variables; without them, with those that it is to have.
 start() {
-    local i="$1" variables="${2-$(wanted_variables "$1")}" dir
+    local i="$1" variables="${2-$(wanted_variables "$1")}" dir behind_relay
     dir="$(node_dir "$i")"
+    behind_relay="$(relay_variables "$i")" || die "the relay can't take the peer port of node-$i"
     # They may hold secrets.
     (umask 077 && printf '%s\n' "$variables" >"$dir/environment.new")
     (
@@ -178,6 +189,7 @@ start() {
         unset $(variables_for_nodes)
         # shellcheck source=/dev/null
         source "$dir/environment.new"
+        eval "$behind_relay"
         # Its own session: it outlives this script and its terminal.
         exec setsid nohup "$BINARY" server --config "$dir/starling.toml" </dev/null >>"$dir/log" 2>&1
     ) &
@@ -357,6 +369,7 @@ cmd_down() {
         pids+=("$!")
     done
     for i in "${pids[@]}"; do wait "$i"; done
+    stop_relay
     say "all nodes are stopped; their data is in $DIR"
 }
 
@@ -369,6 +382,7 @@ cmd_status() {
             asked="$i"
         fi
     done
+    show_network
     [[ -n "$asked" ]] || die "no node is ready"
     find_binary
     say
@@ -578,9 +592,10 @@ main() {
     local command="${1:-}"
     shift || true
     case "$command" in
-        down | status | add) takes 0 "$@" ;;
-        up) takes 2 "$@" ;;
-        kill | pause | resume | restart | wipe | remove | replace) takes 1 "$@" ;;
+        down | status | add | heal) takes 0 "$@" ;;
+        up | slow) takes 2 "$@" ;;
+        kill | pause | resume | restart | wipe | remove | replace | isolate) takes 1 "$@" ;;
+        cut | split) ;;
         -h | --help | help)
             usage
             exit
@@ -598,7 +613,8 @@ main() {
         down) cmd_down ;;
         status) cmd_status ;;
         add) cmd_add ;;
-        kill | pause | resume | restart | wipe | remove | replace)
+        cut | split | slow | heal) "cmd_$command" "$@" ;;
+        kill | pause | resume | restart | wipe | remove | replace | isolate)
             check_node "${1:-}"
             "cmd_$command" "$1"
             ;;

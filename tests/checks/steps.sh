@@ -23,6 +23,7 @@ determinism        slow           the simulator's determinism, with more seeds
 openapi            slow           openapi.json, and a client that is generated from it
 monitoring         slow           the metrics, the alerts and the dashboard
 upgrade            slow           an upgrade under load
+chaos              slow           that scripts/chaos.sh and starling verify find stale reads and lost writes
 python-oldest      slow           the Python client with the oldest packages that it allows
 typescript         slow           the TypeScript client
 python-cluster     slow           the Python client against real nodes
@@ -199,7 +200,7 @@ step_lints() {
 }
 
 step_scripts() {
-    ensure_packages shellcheck
+    ensure_packages shellcheck gcc
     ensure_python_tools
     local shell_scripts python_scripts
     mapfile -t shell_scripts < <(find scripts benches tests -type f -name '*.sh')
@@ -209,6 +210,7 @@ step_scripts() {
     "$VENV/bin/ruff" format --check examples "${python_scripts[@]}"
     "$VENV/bin/mypy" --strict "${python_scripts[@]}"
     "$CHECKS/check-scripts.sh"
+    PYTHONPATH=scripts python3 -B "$CHECKS/test_chaos.py"
 }
 
 step_tests() {
@@ -296,6 +298,11 @@ step_upgrade() {
     ./scripts/upgrade.sh "$next"
     "$next" cluster upgrade --finish --node "$NODE"
     "$next" put --node "$NODE" upgrades finished yes
+}
+
+step_chaos() {
+    build_binary
+    "$CHECKS/check-chaos.sh"
 }
 
 step_python_oldest() {

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::http::{Request, ask};
 use crate::ports::Port;
-use crate::process::BINARY;
+use crate::process::{BINARY, eventually};
 
 const ORIGINS: &str = "STARLING_CORS_ORIGINS";
 
@@ -46,6 +47,27 @@ impl LocalCluster {
     async fn run(&self, arguments: &[&str], settings: &[(&str, &str)]) -> Output {
         let output = tokio::process::Command::from(self.command(arguments, settings)).output();
         output.await.expect("the script runs")
+    }
+
+    /// Runs a command that has to succeed, and returns what it prints.
+    async fn say(&self, command: &str) -> String {
+        let output = self.run(&command.split(' ').collect::<Vec<_>>(), &[]).await;
+        assert!(output.status.success(), "{command}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Waits until each node reaches so many replicas, and no more.
+    async fn assert_reach(&self, expected: [usize; 3]) {
+        let reached = async |node| {
+            let explain = Request::get("/v1/explain/a/b?timeout=1s");
+            let view = ask(node, &explain).await.expect("an answer").json();
+            let replicas = view["replicas"].as_array().into_iter().flatten();
+            replicas.filter(|replica| replica["reachable"] == true).count()
+        };
+        eventually(&format!("the nodes reach {expected:?}"), Duration::from_secs(60), || async {
+            futures_util::future::join_all(self.nodes().into_iter().map(reached)).await == expected
+        })
+        .await;
     }
 
     /// Whether each node lets in pages of this origin.
@@ -101,4 +123,38 @@ async fn settings_reach_nodes_that_run_and_stay_after_restarts() {
     let wrong = cluster.run(&["up"], &[(ORIGINS, "no origin")]).await;
     assert!(!wrong.status.success(), "{wrong:?}");
     assert_eq!(cluster.lets_in(SHOP).await, [true; 3], "wrong ones stop no node");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn network_faults_affect_the_named_links_until_they_are_healed() {
+    let cluster = LocalCluster::new();
+    cluster.say("up").await;
+    for wrong in
+        ["cut 1", "cut 1 1", "cut 1 4", "isolate", "split 1,2", "split 1,2 2,3", "slow 1 soon"]
+    {
+        let output = cluster.run(&wrong.split(' ').collect::<Vec<_>>(), &[]).await;
+        assert!(output.stderr.starts_with(b"error: "), "{wrong}: {output:?}");
+    }
+    assert!(!cluster.say("status").await.contains("relay"), "a wrong command restarts no node");
+
+    for (fault, reach) in [
+        ("cut 1 2", [2, 2, 3]),
+        ("cut 2 3 --one-way", [3, 2, 2]),
+        ("split 1,3 2", [2, 1, 2]),
+        ("slow 1 2000", [1, 2, 2]),
+        ("isolate 3", [2, 2, 1]),
+    ] {
+        cluster.say("heal").await;
+        cluster.assert_reach([3; 3]).await;
+        cluster.say(fault).await;
+        cluster.assert_reach(reach).await;
+    }
+    cluster.say("restart 3").await;
+    cluster.assert_reach([2, 2, 1]).await;
+    assert!(cluster.say("status").await.contains("node-1 and node-3 can't reach each other"));
+
+    cluster.say("down").await;
+    cluster.say("up").await;
+    cluster.assert_reach([3; 3]).await;
+    assert!(!cluster.say("status").await.contains("relay"));
 }

@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# Plays faults on five nodes while `starling verify` judges them. The folder chaos/ has the program.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+command -v python3 >/dev/null || ensure_packages python3
+python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || die "this script needs Python 3.11 or newer"
+export PYTHONPATH="$ROOT/scripts" PYTHONDONTWRITEBYTECODE=1
+
+# Help and wrong arguments must not wait for a build.
+checked="$(python3 -P -m chaos.arguments "$@")"
+[[ -z "$checked" ]] || { say "$checked" && exit; }
+
+BINARY="${CLUSTER_BINARY:-}"
+[[ -n "$BINARY" ]] || { ensure_build_tools && build release; }
+[[ -f "$BINARY" && -x "$BINARY" ]] || die "$BINARY is no program; name another one in CLUSTER_BINARY"
+exec python3 -P -m chaos "$(realpath "$BINARY")" "$@"

@@ -1,0 +1,132 @@
+"""The command line of scripts/chaos.sh. As a program, it only checks the arguments, and prints the help."""
+
+import argparse
+import random
+import re
+import shlex
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from .faults import FAULTS
+from .lab import settings_from_environment
+from .scenarios import SCENARIOS
+
+COMMAND = "scripts/chaos.sh"
+
+# After the faults, the cluster has this long to recover and to be judged.
+GRACE_SECONDS = 300
+
+DESCRIPTION = f"""\
+Starts five nodes, and plays faults while `starling verify` runs. Then it ends the faults, runs the commands
+that the status advises, and prints a verdict. It ends at most {GRACE_SECONDS} s after the duration.
+Arguments after -- go to `starling verify`, such as: -- --consistency one --expect-fresh"""
+
+ENVIRONMENT = """\
+Environment: CLUSTER_BINARY (the release build). Settings in STARLING_ variables go to the nodes.
+Exit codes: 0 sound; 1 an anomaly; 2 wrong usage; 4 not proved; 130 interrupted."""
+
+
+@dataclass(frozen=True)
+class Arguments:
+    seed: int
+    seconds: int
+    faults: list[str]
+    scenario: str | None
+    keep: Path | None
+    for_verify: list[str]
+
+    def command(self, faults: list[str]) -> str:
+        """The command that repeats a run with these faults."""
+        words = [f"{name}={shlex.quote(value)}" for name, value in settings_from_environment().items()]
+        words.append(COMMAND)
+        if self.scenario:
+            words += ["--scenario", self.scenario]
+        else:
+            words += ["--seed", str(self.seed), "--duration", f"{self.seconds}s", "--faults", shorten(faults)]
+        return " ".join(words + (["--", shlex.join(self.for_verify)] if self.for_verify else []))
+
+
+def groups() -> dict[str, list[str]]:
+    """Each name that stands for several faults, the largest first."""
+    found = {"all": list(FAULTS)}
+    for fault in FAULTS.values():
+        found.setdefault(fault.group, []).append(fault.name)
+    return found
+
+
+def shorten(faults: list[str]) -> str:
+    left, words = set(faults), []
+    for group, names in groups().items():
+        if left >= set(names):
+            left -= set(names)
+            words.append(group)
+    return ",".join(words + sorted(left)) or "none"
+
+
+def parse_faults(text: str) -> list[str]:
+    known = {"none": [], **groups(), **{name: [name] for name in FAULTS}}
+    words = [word.strip() for word in text.split(",")]
+    for word in words:
+        if word not in known:
+            raise argparse.ArgumentTypeError(f"there is no fault '{word}'; choose from: {', '.join(known)}")
+    return sorted({name for word in words for name in known[word]})
+
+
+def parse_seconds(text: str) -> int:
+    found = re.fullmatch(r"([0-9]+)([smh]?)", text)
+    seconds = int(found[1]) * {"m": 60, "h": 3600}.get(found[2], 1) if found else 0
+    if not 1 <= seconds <= 3600:
+        raise argparse.ArgumentTypeError(f"'{text}' is no time from 1s to 1h, such as 90s or 5m")
+    return seconds
+
+
+def catalogue() -> str:
+    lines = ["faults, by group:"]
+    for group, names in list(groups().items())[1:]:
+        lines += [f"  {group}", *(f"    {name:15} {FAULTS[name].text}" for name in names)]
+    lines += ["", "scenarios:", *(f"  {name:17} {text}" for name, (_, text) in SCENARIOS.items())]
+    return "\n".join([*lines, "", ENVIRONMENT])
+
+
+def parse(words: list[str]) -> Arguments:
+    own, for_verify = (
+        (words[: words.index("--")], words[words.index("--") + 1 :]) if "--" in words else (words, [])
+    )
+    parser = argparse.ArgumentParser(
+        prog=COMMAND,
+        description=DESCRIPTION,
+        epilog=catalogue(),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        allow_abbrev=False,
+    )
+    add = parser.add_argument
+    add("--seed", type=int, metavar="N", help="repeats a schedule of faults, but not its timing (random)")
+    add("--duration", type=parse_seconds, metavar="T", help="how long new faults begin (60s)")
+    add(
+        "--faults", type=parse_faults, metavar="LIST", help="faults and groups with commas between them (all)"
+    )
+    add("--scenario", choices=SCENARIOS, metavar="NAME", help="plays one aimed fault in place of random ones")
+    add(
+        "--keep",
+        type=Path,
+        metavar="FOLDER",
+        help="where logs and history go (.starling/chaos, if a run fails)",
+    )
+    given = parser.parse_args(["--help"] if own == ["help"] else own)
+    if given.scenario and any(it is not None for it in (given.seed, given.duration, given.faults)):
+        parser.error("--scenario has its own faults: leave out --seed, --duration and --faults")
+    if given.keep and given.keep.exists() and not given.keep.is_dir():
+        parser.error(f"--keep {given.keep}: it is no folder")
+    return Arguments(
+        seed=random.randrange(1_000_000) if given.seed is None else given.seed,
+        seconds=given.duration or 60,
+        faults=[] if given.scenario else sorted(FAULTS) if given.faults is None else given.faults,
+        scenario=given.scenario,
+        keep=given.keep,
+        for_verify=for_verify,
+    )
+
+
+if __name__ == "__main__":
+    parse(sys.argv[1:])

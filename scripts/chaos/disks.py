@@ -1,0 +1,86 @@
+"""Faults of one node's files. The node must not run meanwhile."""
+
+import os
+import random
+import shutil
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+
+def build_library(folder: Path) -> Path | None:
+    """Compiles the library that power cuts need. None without a C compiler."""
+    library, source = folder / "synced.so", Path(__file__).with_name("synced.c")
+    if not shutil.which("cc"):
+        return None
+    done = subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source], capture_output=True)
+    return library if done.returncode == 0 else None
+
+
+@dataclass(frozen=True)
+class FlippedBit:
+    file: Path
+    place: int
+    damaged: int
+    original: int
+
+    def undo(self) -> None:
+        """Repairs damage that the node has not met yet. Otherwise later faults would add to it."""
+        try:
+            with self.file.open("r+b", buffering=0) as file:
+                if os.pread(file.fileno(), 1, self.place) == bytes([self.damaged]):
+                    os.pwrite(file.fileno(), bytes([self.original]), self.place)
+        except FileNotFoundError:
+            pass
+
+
+class Disk:
+    def __init__(self, folder: Path) -> None:
+        self.data, self.journal, self.snapshot = folder / "data", folder / "synced", folder / "snapshot"
+
+    def files(self) -> list[Path]:
+        return sorted(file for file in self.data.rglob("*") if file.is_file())
+
+    def wipe(self) -> None:
+        shutil.rmtree(self.data, ignore_errors=True)
+        self.journal.unlink(missing_ok=True)
+
+    def take_snapshot(self) -> None:
+        shutil.copytree(self.data, self.snapshot)
+
+    def restore_snapshot(self) -> None:
+        self.wipe()
+        self.snapshot.rename(self.data)
+        self.count_as_synced()
+
+    def cut_power(self, dice: random.Random) -> None:
+        """Removes what was appended to files after their last fsync.
+
+        Some files keep a part of it, which may end within a record. New, renamed and deleted files stay as
+        they are, even if their folder was not synced.
+        """
+        lines = self.journal.read_text().splitlines() if self.journal.exists() else []
+        synced = {int(inode): int(length) for inode, length in map(str.split, lines)}
+        for file in self.files():
+            stat = file.stat()
+            durable = min(synced.get(stat.st_ino, 0), stat.st_size)
+            kept = dice.randint(durable, stat.st_size) if dice.random() < 0.3 else durable
+            os.truncate(file, kept)
+        self.count_as_synced()
+
+    def count_as_synced(self) -> None:
+        stats = [file.stat() for file in self.files()]
+        self.journal.write_text("".join(f"{stat.st_ino} {stat.st_size}\n" for stat in stats))
+
+    def flip_bit(self, dice: random.Random) -> FlippedBit | None:
+        """Flips one bit of the data files. None if there is no such file."""
+        files = [file for file in self.files() if file.suffix == ".sst" and file.stat().st_size > 0]
+        if not files:
+            return None
+        path = dice.choices(files, [file.stat().st_size for file in files])[0]
+        place = dice.randrange(path.stat().st_size)
+        with path.open("r+b", buffering=0) as file:
+            original = os.pread(file.fileno(), 1, place)[0]
+            damaged = original ^ 1 << dice.randrange(8)
+            os.pwrite(file.fileno(), bytes([damaged]), place)
+        return FlippedBit(path, place, damaged, original)

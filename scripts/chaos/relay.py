@@ -1,0 +1,253 @@
+"""A relay in front of the peer ports of a local cluster. It cuts and delays links, without root.
+
+Node N listens at 127.0.0.2, and advertises the same port at 127.0.0.1, where the relay listens. The relay
+finds the node that has opened a connection by its process id in FOLDER/node-N/pid. So it works with TLS too.
+
+A cut link behaves like one that drops packets: nothing is refused, and no new connection comes about. Bytes
+that were sent on an open connection arrive after the healing, as TCP would repeat them.
+
+    python3 -m chaos.relay FOLDER start | serve | stop | show | heal
+    python3 -m chaos.relay FOLDER listen NODE PORT | has NODE | forget NODE
+    python3 -m chaos.relay FOLDER cut FROM:TO... | slow NODE MS | trap NODE TEXT
+"""
+
+import asyncio
+import contextlib
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+FRONT, BACK = "127.0.0.1", "127.0.0.2"
+CHUNK_BYTES, QUEUED_CHUNKS = 1 << 16, 256
+
+Link = tuple[int, int]
+
+
+class RelayError(Exception):
+    """The relay does not run, or has refused a command."""
+
+
+@contextlib.contextmanager
+def control_address(folder: Path) -> Iterator[str]:
+    """A short name for the control socket. Its whole path may exceed the 108 bytes that an address has."""
+    handle = os.open(folder, os.O_PATH)
+    try:
+        yield f"/proc/self/fd/{handle}/relay"
+    finally:
+        os.close(handle)
+
+
+def tell(folder: Path, *words: object) -> str:
+    """Has the relay of a folder do a command, and returns what it prints."""
+    try:
+        with control_address(folder) as address, socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(10)
+            connection.connect(address)
+            connection.sendall(f"{' '.join(map(str, words))}\n".encode())
+            status, _, text = connection.makefile().read().partition("\n")
+    except OSError as error:
+        raise RelayError(f"the relay does not respond: {error}") from error
+    if status != "ok":
+        raise RelayError(text)
+    return text
+
+
+def wait_until_up(folder: Path) -> None:
+    end = time.monotonic() + 20
+    while True:
+        try:
+            tell(folder, "show")
+            return
+        except RelayError:
+            if time.monotonic() > end:
+                raise
+            time.sleep(0.02)
+
+
+def node_of(folder: Path, port: int, to_port: int) -> int | None:
+    """The node whose process has the connection between two ports of this machine."""
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
+    ends = f":{port:04X}", f":{to_port:04X}"
+    names = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(ends[0]) and row[2].endswith(ends[1])}
+    for file in folder.glob("node-*/pid"):
+        with contextlib.suppress(OSError), os.scandir(f"/proc/{file.read_text().strip()}/fd") as handles:
+            for handle in handles:
+                with contextlib.suppress(OSError):
+                    if os.readlink(handle) in names:
+                        return int(file.parent.name.removeprefix("node-"))
+    return None
+
+
+class Relay:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.listeners: dict[int, asyncio.Server] = {}
+        self.cuts: set[Link] = set()
+        self.delays_ms: dict[int, int] = {}
+        # A node is cut off from all others as soon as it sends its text. The text is held back.
+        self.traps: dict[int, bytes] = {}
+        self.healed = asyncio.Event()
+        self.connections: dict[asyncio.Task[None], Link] = {}
+
+    async def serve(self) -> None:
+        """Serves until its socket is deleted, by `stop` or together with the folder."""
+        path = self.folder / "relay"
+        path.unlink(missing_ok=True)
+        with control_address(self.folder) as address:
+            await asyncio.start_unix_server(self.control, address)
+        path.chmod(0o600)
+        inode = path.stat().st_ino
+        with contextlib.suppress(FileNotFoundError):
+            while path.stat().st_ino == inode:
+                await asyncio.sleep(0.5)
+        os._exit(0)
+
+    async def control(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            response = f"ok\n{await self.do((await reader.readline()).decode().split())}"
+        except (OSError, ValueError) as error:
+            response = f"error\n{error}"
+        writer.write(response.encode())
+        writer.close()
+
+    async def do(self, words: list[str]) -> str:
+        match words:
+            case ["listen", node, port]:
+                if int(node) not in self.listeners:
+                    accept = partial(self.accept, int(node), int(port))
+                    self.listeners[int(node)] = await asyncio.start_server(accept, FRONT, int(port))
+            case ["has", node]:
+                if int(node) not in self.listeners:
+                    raise ValueError("")
+            case ["cut", *links]:
+                self.cuts |= {(int(a), int(b)) for a, b in (link.split(":") for link in links)}
+            case ["slow", node, ms]:
+                self.delays_ms[int(node)] = int(ms)
+            case ["trap", node, text]:
+                self.traps[int(node)] = text.encode()
+            case ["forget", node]:
+                # A machine that is gone repeats no packets, so its bytes don't arrive after the healing.
+                for task, link in self.connections.items():
+                    if int(node) in link:
+                        task.cancel()
+            case ["heal"]:
+                self.cuts, self.delays_ms, self.traps = set(), {}, {}
+                self.healed.set()
+                self.healed = asyncio.Event()
+            case ["show"]:
+                return "".join(f"  {line}\n" for line in self.describe())
+            case ["stop"]:
+                for listener in self.listeners.values():
+                    listener.close()
+                (self.folder / "relay").unlink()
+            case _:
+                raise ValueError(f"the relay has no command {' '.join(words)}")
+        return ""
+
+    def describe(self) -> Iterator[str]:
+        for a, b in sorted(self.cuts):
+            if (b, a) not in self.cuts:
+                yield f"node-{b} receives nothing from node-{a}"
+            elif a < b:
+                yield f"node-{a} and node-{b} can't reach each other"
+        for node, ms in sorted(self.delays_ms.items()):
+            if ms > 0:
+                yield f"messages from and to node-{node} are {ms} ms late"
+
+    async def until_open(self, *links: Link) -> None:
+        while not self.cuts.isdisjoint(links):
+            await self.healed.wait()
+
+    async def accept(
+        self, to: int, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        # The kernel's list may skip a connection while it changes. A connection of unknown origin could pass
+        # a cut, so it is closed.
+        own_port = (writer.get_extra_info("peername") or ("", 0))[1]
+        origin = node_of(self.folder, own_port, port) or node_of(self.folder, own_port, port)
+        if origin:
+            task = asyncio.create_task(self.connect((origin, to), port, reader, writer))
+            self.connections[task] = origin, to
+            await asyncio.gather(task, return_exceptions=True)
+            del self.connections[task]
+        writer.close()
+
+    async def connect(
+        self, link: Link, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        there, back = Direction(self, link), Direction(self, (link[1], link[0]))
+        tasks = [asyncio.create_task(there.receive(reader))]
+        try:
+            tasks.append(asyncio.create_task(self.until_open(there.link, back.link)))
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            if not tasks[1].done():
+                return
+            node_reader, node_writer = await asyncio.open_connection(BACK, port)
+            with contextlib.closing(node_writer):
+                tasks.append(asyncio.create_task(back.receive(node_reader)))
+                await asyncio.gather(there.deliver(node_writer), back.deliver(writer))
+        finally:
+            for task in tasks:
+                task.cancel()
+
+
+class Direction:
+    """One direction of a connection. An empty chunk is its end, which a cut holds back too."""
+
+    def __init__(self, relay: Relay, link: Link) -> None:
+        self.relay, self.link = relay, link
+        self.chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(QUEUED_CHUNKS)
+
+    async def receive(self, reader: asyncio.StreamReader) -> None:
+        relay, sender = self.relay, self.link[0]
+        while True:
+            try:
+                chunk = await reader.read(CHUNK_BYTES)
+            except OSError:
+                chunk = b""
+            if sender in relay.traps and relay.traps[sender] in chunk:
+                others = set(relay.listeners) - {sender}
+                relay.cuts |= {link for other in others for link in ((sender, other), (other, sender))}
+            delay_ms = sum(relay.delays_ms.get(node, 0) for node in self.link)
+            await self.chunks.put((time.monotonic() + delay_ms / 1000, chunk))
+            if not chunk:
+                return
+
+    async def deliver(self, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            while True:
+                due, chunk = await self.chunks.get()
+                if (left := due - time.monotonic()) > 0:
+                    with contextlib.suppress(TimeoutError):
+                        await asyncio.wait_for(self.relay.healed.wait(), left if self.relay.delays_ms else 0)
+                await self.relay.until_open(self.link)
+                if not chunk:
+                    return
+                writer.write(chunk)
+                await writer.drain()
+
+
+def main(folder: Path, words: list[str]) -> None:
+    if words == ["serve"]:
+        asyncio.run(Relay(folder).serve())
+    elif words == ["start"]:
+        with (folder / "relay.log").open("a") as log:
+            command = [sys.executable, "-B", "-P", "-m", "chaos.relay", str(folder), "serve"]
+            subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+            )
+        wait_until_up(folder)
+    else:
+        print(tell(folder, *words), end="")
+
+
+if __name__ == "__main__":
+    try:
+        main(Path(sys.argv[1]), sys.argv[2:])
+    except RelayError as error:
+        sys.exit(f"error: {error}" if str(error) else 1)

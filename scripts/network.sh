@@ -1,0 +1,146 @@
+# shellcheck shell=bash
+# The network faults of scripts/cluster.sh, which sources this file.
+#
+# A relay costs speed, so nodes run without one until the first fault. Then each node restarts at 127.0.0.2, and the relay
+# takes its peer port at 127.0.0.1. The address that other nodes know stays the same.
+
+relay() { PYTHONPATH="$ROOT/scripts" python3 -B -P -m chaos.relay "$DIR" "$@"; }
+
+has_relay() { [[ -S "$DIR/relay" ]] && relay show >/dev/null 2>&1; }
+
+# Prints the variables that put node I behind the relay, if one runs.
+relay_variables() {
+    has_relay || return 0
+    relay listen "$1" "$(peer_port "$1")" || return 1
+    printf 'export STARLING_PEER=127.0.0.2:%s STARLING_ADVERTISE_PEER=127.0.0.1:%s\n' "$(peer_port "$1")" "$(peer_port "$1")"
+}
+
+# Whether node I has to restart: it runs without the relay, or behind one that has ended.
+lacks_relay() {
+    running_pid "$1" >/dev/null && ! { has_relay && relay has "$1"; }
+}
+
+ensure_relay() {
+    local i lacking=()
+    for i in $(present); do
+        ! lacks_relay "$i" || lacking+=("$i")
+    done
+    for i in "${lacking[@]}"; do
+        [[ "$(process_state "$i")" != paused* ]] ||
+            die "the first network fault restarts all nodes, and node-$i is paused; first run: $SELF resume $i"
+    done
+    if ! has_relay; then
+        [[ ${#lacking[@]} -gt 0 ]] || die "no node is running; start them with: $SELF up"
+        command -v python3 >/dev/null || die "network faults need python3"
+        relay start
+    fi
+    [[ ${#lacking[@]} -gt 0 ]] || return 0
+    say "the nodes restart behind a relay, which stays until: $SELF down"
+    find_binary
+    for i in "${lacking[@]}"; do
+        stop "$i"
+        start "$i" "$(kept_variables "$i")"
+        wait_ready "$i"
+        wait_seen_up "$i"
+    done
+}
+
+# Waits a few seconds for the running nodes to see node I up, so that the next restart or fault finds a whole cluster.
+wait_seen_up() {
+    local other end=$((SECONDS + 10))
+    for other in $(present); do
+        [[ "$other" != "$1" ]] || continue
+        running_pid "$other" >/dev/null || continue
+        until has_brought_all "$1" "$other" 2>/dev/null || ((SECONDS > end)); do sleep 0.1; done
+    done
+}
+
+stop_relay() {
+    ! has_relay || relay stop
+    rm -f "$DIR/relay"
+}
+
+show_network() {
+    local faults
+    has_relay || return 0
+    faults="$(relay show)"
+    say "network: through a relay${faults:+, with these faults; end them with: $SELF heal}"
+    [[ -z "$faults" ]] || say "$faults"
+}
+
+# cut_between GROUP...: cuts each node from all nodes of the other groups. A group is numbers with spaces between them.
+cut_between() {
+    local one other a b links=()
+    for one in "$@"; do
+        for other in "$@"; do
+            [[ "$one" != "$other" ]] || continue
+            for a in $one; do for b in $other; do links+=("$a:$b"); done; done
+        done
+    done
+    ensure_relay
+    relay cut "${links[@]}"
+}
+
+cmd_cut() {
+    local argument nodes=() one_way=""
+    for argument in "$@"; do
+        if [[ "$argument" == --one-way ]]; then one_way=1; else nodes+=("$argument"); fi
+    done
+    [[ ${#nodes[@]} -eq 2 && "${nodes[0]}" != "${nodes[1]}" ]] || die "name two nodes: $SELF cut 1 2 [--one-way]"
+    local a="${nodes[0]}" b="${nodes[1]}"
+    check_node "$a"
+    check_node "$b"
+    if [[ -n "$one_way" ]]; then
+        ensure_relay
+        relay cut "$a:$b"
+        say "node-$b receives nothing from node-$a; undo it with: $SELF heal"
+    else
+        cut_between "$a" "$b"
+        say "node-$a and node-$b can't reach each other; undo it with: $SELF heal"
+    fi
+}
+
+cmd_isolate() {
+    local others
+    others="$(present | { grep -vx "$1" || true; } | paste -sd ' ')"
+    [[ -n "$others" ]] || die "node-$1 is the only node"
+    cut_between "$1" "$others"
+    say "node-$1 reaches no other node; undo it with: $SELF heal"
+}
+
+cmd_split() {
+    local group i named=" "
+    [[ $# -ge 2 ]] || die "name two groups of nodes or more: $SELF split 1,2 3,4,5"
+    for group in "$@"; do
+        [[ "$group" =~ ^[0-9]+(,[0-9]+)*$ ]] || die "'$group' is no group of nodes; write it as 1,2"
+        for i in ${group//,/ }; do
+            check_node "$i"
+            [[ "$named" != *" $i "* ]] || die "node-$i is named twice"
+            named+="$i "
+        done
+    done
+    cut_between "${@//,/ }"
+    say "the network is split: $(printf '%s | ' "$@" | sed 's/ | $//'); undo it with: $SELF heal"
+    for i in $(present); do
+        [[ "$named" == *" $i "* ]] || say "node-$i is in no group, and keeps its links"
+    done
+}
+
+cmd_slow() {
+    check_node "${1:-}"
+    [[ "${2:-}" =~ ^(0|[1-9][0-9]{0,4})(ms)?$ ]] || die "name a delay of 0 to 99999 milliseconds: $SELF slow $1 200"
+    ensure_relay
+    relay slow "$1" "${2%ms}"
+    say "messages from and to node-$1 are ${2%ms} ms late; undo it with: $SELF heal"
+}
+
+cmd_heal() {
+    check_cluster
+    if has_relay; then
+        relay heal
+    elif [[ -S "$DIR/relay" && -n "$(for i in $(present); do running_pid "$i" || true; done)" ]]; then
+        # The relay was killed, and has left the nodes without their peer ports.
+        ensure_relay
+    fi
+    say "the network is whole"
+}
