@@ -30,13 +30,23 @@ pub(super) struct Connection {
 #[derive(Debug)]
 struct Calls {
     waiting: HashMap<u64, Answer>,
-    /// When `waiting` last ceased to be empty.
+    /// Whether a call was sent and given up, and no frame has come since.
+    has_given_up: bool,
+    /// Since when the peer has owed a sign of life.
     waiting_since: Instant,
+}
+
+impl Calls {
+    /// A call that was given up still counts. Otherwise short timeouts would hide a dead link.
+    fn expects_a_frame(&self) -> bool {
+        self.has_given_up || !self.waiting.is_empty()
+    }
 }
 
 impl Connection {
     pub(super) fn new(options: &HttpOptions, volume: Arc<Volume>, version: u8) -> Arc<Self> {
-        let calls = Calls { waiting: HashMap::new(), waiting_since: Instant::now() };
+        let calls =
+            Calls { waiting: HashMap::new(), has_given_up: false, waiting_since: Instant::now() };
         let line = Arc::new(Line::new(options, volume));
         Arc::new(Self { line, version, calls: Mutex::new(calls) })
     }
@@ -82,7 +92,7 @@ impl Connection {
         // Held while pushing: the call must be in `waiting` before its answer comes or the connection ends.
         let mut calls = self.lock();
         let number = self.line.outbox.push(frame)?;
-        if calls.waiting.is_empty() {
+        if !calls.expects_a_frame() {
             calls.waiting_since = Instant::now();
         }
         calls.waiting.insert(number, sender);
@@ -104,10 +114,10 @@ impl Connection {
         !self.lock().waiting.is_empty()
     }
 
-    /// For how long requests have been outstanding without a sign of life. Zero without requests.
+    /// For how long requests have been without a sign of life, including those that were given up.
     pub(super) fn quiet_for(&self, now: Instant) -> Duration {
         let calls = self.lock();
-        if calls.waiting.is_empty() {
+        if !calls.expects_a_frame() {
             return Duration::ZERO;
         }
         let since = calls.waiting_since.max(self.line.pulse.heard_at());
@@ -157,14 +167,21 @@ impl Connection {
         let Some(frame) = frame else { return Ok(false) };
         match frame.kind {
             FrameKind::Answer => {
-                let call = self.lock().waiting.remove(&frame.correlation);
+                let call = {
+                    let mut calls = self.lock();
+                    calls.has_given_up = false;
+                    calls.waiting.remove(&frame.correlation)
+                };
                 if let Some(call) = call {
                     // Fails if the call was dropped just now.
                     let _ = call.send(Ok(frame.payload));
                 }
                 Ok(true)
             }
-            FrameKind::Pong => Ok(true),
+            FrameKind::Pong => {
+                self.lock().has_given_up = false;
+                Ok(true)
+            }
             FrameKind::Request | FrameKind::OneWay | FrameKind::Ping => {
                 Err(FrameError::WrongDirection)
             }
@@ -206,8 +223,10 @@ impl OpenCall<'_> {
     fn abandon(&mut self) -> bool {
         let Some(number) = self.number.take() else { return false };
         let mut calls = self.connection.lock();
-        calls.waiting.remove(&number);
-        self.connection.line.outbox.withdraw(number)
+        let was_waiting = calls.waiting.remove(&number).is_some();
+        let is_withdrawn = self.connection.line.outbox.withdraw(number);
+        calls.has_given_up |= was_waiting && !is_withdrawn;
+        is_withdrawn
     }
 }
 

@@ -93,6 +93,17 @@ async fn a_mute_peer_is_stalled_then_given_up() {
 }
 
 #[tokio::test]
+async fn silence_counts_on_after_a_call_was_given_up() {
+    let (mute, transport) = (Mute::new().await, transport());
+    let given_up = spawned(&transport, &mute.address, "x");
+    let _stream = mute.accept().await;
+    eventually("sent", || transport.statistics()[0].bytes_sent > 0).await;
+    given_up.abort();
+    eventually("given up", || transport.statistics()[0].in_flight == 0).await;
+    eventually("not good", || transport.condition(&mute.address) != Condition::Good).await;
+}
+
+#[tokio::test]
 async fn a_slow_handler_is_not_a_stalled_peer() {
     let node = Node::new();
     let options = HttpOptions {
