@@ -14,7 +14,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use foca::{Config, Foca, Identity, NoCustomBroadcast, Notification, PostcardCodec, State, Timer};
+use foca::{
+    Config, Foca, Identity, Incarnation, Member, NoCustomBroadcast, Notification, PostcardCodec,
+    State, Timer,
+};
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -168,6 +171,8 @@ struct Swim {
     event: Option<Event>,
     /// Since when each unheard node is in the layout.
     unheard: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The suspected members: the incarnation that is suspected, and since when.
+    suspicions: BTreeMap<(NodeId, DataIncarnation), (Incarnation, Instant)>,
     /// How many nodes the protocol is set up for.
     nodes: usize,
 }
@@ -201,6 +206,7 @@ impl Peers {
             announce,
             event: None,
             unheard: Mutex::default(),
+            suspicions: BTreeMap::new(),
             nodes: layout.peers.len(),
         });
     }
@@ -251,6 +257,7 @@ impl Recurring for Swim {
             Some(Event::Announcement) => {
                 self.fit_to_size();
                 self.announce();
+                self.renew_suspicions();
             }
             None => {}
         }
@@ -317,6 +324,30 @@ impl Swim {
                 returns: 0,
             };
             self.step(|foca, asked| foca.announce(stranger, asked));
+        }
+    }
+
+    /// Spreads again each suspicion that should have ended long ago, so that its member can refute it.
+    ///
+    /// foca drops its timers when this node hears that it was declared down. A suspicion from that time has no timer
+    /// any more, and its gossip was used up while the network was cut. Only a higher incarnation is gossiped again.
+    fn renew_suspicions(&mut self) {
+        let (now, patience) =
+            (Instant::now(), 2 * self.peers.runtime.settings.membership.suspicion);
+        let (mut suspicions, mut renewed) = (BTreeMap::new(), Vec::new());
+        for member in self.foca.iter_members().filter(|member| member.state() == State::Suspect) {
+            let (name, incarnation) = (member.id().addr(), member.incarnation());
+            let known = self.suspicions.get(&name).filter(|(known, _)| *known == incarnation);
+            let since = known.map_or(now, |(_, since)| *since);
+            if now - since > patience {
+                let next = incarnation.saturating_add(1);
+                renewed.push(Member::new(member.id().clone(), next, State::Suspect));
+            }
+            suspicions.insert(name, (incarnation, since));
+        }
+        self.suspicions = suspicions;
+        if !renewed.is_empty() {
+            self.step(|foca, asked| foca.apply_many(renewed.into_iter(), true, asked));
         }
     }
 

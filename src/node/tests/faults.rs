@@ -49,6 +49,25 @@ async fn a_dead_node_is_known_as_down_within_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_suspicion_outlasts_a_short_split() {
+    let world = World::new(5).started().await;
+    world.settle().await;
+    let pairs = || (1..=5).flat_map(|seen_by| (1..=5).map(move |node| (seen_by, node)));
+    // The cut-off node suspects others, and hears that it was declared down before its suspicions have ended.
+    for split_ms in (2_600..=4_600).step_by(200) {
+        world.network.isolate(&address(1));
+        tokio::time::sleep(Duration::from_millis(split_ms)).await;
+        world.network.rejoin(&address(1));
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        world
+            .within(15, &format!("all are up after a split of {split_ms} ms"), |world| {
+                pairs().all(|(seen_by, node)| state_of(world, seen_by, node) == NodeState::Up)
+            })
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_is_refused_at_once_when_a_replica_is_known_to_be_down() {
     let mut world = World::new(3).started().await;
     world.settle().await;
