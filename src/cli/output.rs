@@ -57,10 +57,12 @@ pub(super) fn show<T: DeserializeOwned>(
     Ok(write(render(&read(answer)?).as_bytes())?)
 }
 
-/// Checks that a file can be written before a long run begins. Creates a missing file, and leaves an existing one as it is.
+/// Checks that a file can be written before a long run begins. Leaves it as it is, or missing.
 pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
+    let is_new = path.symlink_metadata().is_err();
     let opened = std::fs::File::options().append(true).create(true).open(path);
-    opened.map(drop).with_context(|| format!("can't write {}", path.display()))
+    let checked = opened.and_then(|_| if is_new { std::fs::remove_file(path) } else { Ok(()) });
+    checked.with_context(|| format!("can't write {}", path.display()))
 }
 
 /// Writes a whole file.

@@ -57,25 +57,39 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
         if let Some(present) = present.as_object_mut() {
             present.entry("exact").or_insert(false.into());
         }
-        let mut wanted_fields = wanted.as_object().into_iter().flatten();
-        if wanted_fields.any(|(name, value)| present[name] != *value) {
-            ensure!(
-                list(run, is_exact, "", (deadline, 1)).await?.is_empty(),
-                "the bucket {bucket} holds keys, and has other properties than verify needs: name another one with --bucket"
-            );
-            changes.push((bucket, wanted));
+        let fields = wanted.as_object().into_iter().flatten();
+        let differing: Vec<_> = fields.filter(|(name, value)| present[name] != **value).collect();
+        if differing.is_empty() {
+            continue;
         }
+        // An interrupted set-up leaves only properties to switch on. Anything else is somebody's choice.
+        let only_adds = differing.iter().all(|(_, value)| **value == true);
+        ensure!(
+            only_adds || !has_own_properties(run, &bucket, deadline).await?,
+            "the bucket {bucket} has other properties than verify needs: name another one with --bucket"
+        );
+        ensure!(
+            list(run, is_exact, "", (deadline, 1)).await?.is_empty(),
+            "the bucket {bucket} holds keys, and has other properties than verify needs: name another one with --bucket"
+        );
+        changes.push((bucket, wanted));
     }
     for (bucket, wanted) in changes {
         let request = Request::new(Method::PATCH, format!("/v1/buckets/{bucket}")).json(&wanted);
         let response = run.insist(&request, Instant::now() + PATIENCE).await;
         ensure!(
             response.status == 200,
-            "can't set up the bucket {bucket}: {}. The first run needs all nodes to be up, and the right admin",
+            "can't set up the bucket {bucket}: {}. The first run needs all nodes to reach each other, and the right admin",
             response.detail()
         );
     }
     check_rights(run).await
+}
+
+async fn has_own_properties(run: &Run, bucket: &str, deadline: Instant) -> anyhow::Result<bool> {
+    let response = run.insist(&Request::get("/v1/buckets".into()), deadline).await;
+    ensure!(response.status == 200, "can't list the buckets: {}", response.detail());
+    Ok(!response.json()["buckets"][bucket].is_null())
 }
 
 /// Fails at once if the token may not read and write, and not after a whole run of failures.

@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep};
 use crate::buckets;
 use crate::follower::{Follower, PAUSE};
 use crate::history::{Item, Kind, Operation, Outcome};
-use crate::nodes::{Request, elements};
+use crate::nodes::{Request, Response, elements};
 use crate::run::Run;
 use crate::workloads::Workload;
 
 /// How many requests of one workload run at once.
-const AT_ONCE: usize = 4;
+const AT_ONCE: usize = 8;
 
 /// The time for the last lists and the followers, if the steps before have used up `settle`.
 const LAST_CHANCE: Duration = Duration::from_secs(10);
@@ -52,9 +52,11 @@ async fn settle_writes(run: &Run, deadline: Instant) {
 /// What the replicas of a key hold.
 enum Comparison {
     Equal,
+    /// Most replicas are equal. Those on these nodes are down or incomplete.
+    Partial(Vec<String>),
     /// One item for each replica.
     Different(Vec<Item>),
-    /// No node could tell.
+    /// No node reaches most of the replicas.
     Unknown,
 }
 
@@ -67,20 +69,26 @@ async fn compare_replicas(run: &Run, workload: &'static Workload, deadline: Inst
         writes.flat_map(|write| &write.items).map(|item| item.key.clone()).collect()
     };
     loop {
-        let compared = stream::iter(open).map(async |key| {
-            let comparison = compare(run, workload, &key, deadline).await;
+        let is_last = Instant::now() >= deadline;
+        let compared = stream::iter(open.clone()).map(async |key| {
+            let comparison = compare(run, workload, &key).await;
             (key, comparison)
         });
         let mut compared = compared.buffer_unordered(AT_ONCE);
-        open = BTreeSet::new();
         while let Some((key, comparison)) = compared.next().await {
             match comparison {
-                Comparison::Equal => {}
-                Comparison::Different(_) => drop(open.insert(key)),
+                Comparison::Equal => drop(open.remove(&key)),
+                Comparison::Different(_) => {}
+                // A node that is away may come back in time.
+                _ if !is_last => break,
+                Comparison::Partial(missing) => {
+                    run.history().run.not_compared.extend(missing);
+                    open.remove(&key);
+                }
                 Comparison::Unknown => return run.history().run.unsettled_keys += 1,
             }
         }
-        if open.is_empty() || Instant::now() >= deadline {
+        if open.is_empty() || is_last {
             break;
         }
         sleep(Duration::from_secs(1)).await;
@@ -95,15 +103,17 @@ async fn judge_difference(run: &Run, workload: &'static Workload, key: &str) {
     let begun_us = run.now_us();
     let read = Request::get(format!("{}?consistency=all", run.path("kv", workload, key)));
     let is_read = !workload.is_exact && run.insist(&read, Instant::now()).await.error().is_none();
-    let mut comparison = compare(run, workload, key, Instant::now()).await;
+    let mut comparison = compare(run, workload, key).await;
     for _ in 0..LOOKS_AFTER_A_READ {
         if is_read && matches!(comparison, Comparison::Different(_)) {
             sleep(PAUSE).await;
-            comparison = compare(run, workload, key, Instant::now()).await;
+            comparison = compare(run, workload, key).await;
         }
     }
     match comparison {
-        Comparison::Equal => run.history().run.repaired_by_reads += u64::from(is_read),
+        Comparison::Equal | Comparison::Partial(_) => {
+            run.history().run.repaired_by_reads += u64::from(is_read)
+        }
         Comparison::Different(items) if is_read || have_diverged(&items) => {
             let operation = workload.operation(Kind::Replicas, begun_us);
             run.record(Operation {
@@ -125,60 +135,67 @@ fn have_diverged(replicas: &[Item]) -> bool {
 }
 
 /// Compares the replicas that are up and complete. Deletions are left out, because each replica purges them at its own time.
-async fn compare(run: &Run, workload: &Workload, key: &str, deadline: Instant) -> Comparison {
-    let response = run.insist(&Request::get(run.path("explain", workload, key)), deadline).await;
-    let (view, mut items) = (response.json(), Vec::new());
-    if response.status != 200 {
+async fn compare(run: &Run, workload: &Workload, key: &str) -> Comparison {
+    let is_there =
+        |replica: &&Value| !replica["versions"].is_null() && replica["incomplete"] == false;
+    // A node that is cut off sees only itself.
+    let sees_most = |response: &Response| {
+        let view = response.json();
+        2 * elements(&view["replicas"]).iter().filter(is_there).count()
+            > elements(&view["replicas"]).len()
+    };
+    let request = Request::get(run.path("explain", workload, key));
+    let response = run.insist_on(&request, Instant::now(), sees_most).await;
+    if !sees_most(&response) {
         return Comparison::Unknown;
     }
+    let view = response.json();
+    let (there, missing): (Vec<&Value>, Vec<_>) =
+        elements(&view["replicas"]).iter().partition(is_there);
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for replica in elements(&view["replicas"]) {
-        let node = text(&replica["node"]);
-        if replica["versions"].is_null() || replica["incomplete"] == true {
-            run.history().run.not_compared.insert(node);
-            continue;
-        }
+    let items = there.iter().map(|replica| {
         let live = elements(&replica["versions"]).iter().filter(|it| it["deleted"] == false);
         let name = |it: &Value| format!("{} of {}", text(&it["version"]), text(&it["modified"]));
         let mut values: Vec<String> = live.map(name).collect();
         values.sort();
-        items.push(Item { key: key.into(), values, replica: Some(node), ..Item::default() });
-    }
+        Item { key: key.into(), values, replica: Some(text(&replica["node"])), ..Item::default() }
+    });
+    let items: Vec<Item> = items.collect();
     match items.iter().all(|item| item.values == items[0].values) {
-        true => Comparison::Equal,
         false => Comparison::Different(items),
+        true if missing.is_empty() => Comparison::Equal,
+        true => Comparison::Partial(missing.iter().map(|replica| text(&replica["node"])).collect()),
     }
 }
 
-/// Lists the workload's keys, and lets the follower catch up with that list.
+/// Lists the workload's keys, and lets the follower catch up with that list. A write in doubt may still arrive between
+/// the two, so both are repeated while they differ. Each list that shows something new is recorded.
 async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instant) {
-    let (workload, mut seen) = (follower.workload, Vec::new());
-    let observation = |kind, begun_us, items| Operation {
-        ended_us: run.now_us(),
-        outcome: Outcome::Ok,
-        items,
-        ..workload.operation(kind, begun_us)
+    let (workload, mut recorded) = (follower.workload, None);
+    let record = |kind, begun_us, items| {
+        let operation = workload.operation(kind, begun_us);
+        run.record(Operation { ended_us: run.now_us(), outcome: Outcome::Ok, items, ..operation });
     };
-    // A write in doubt may still arrive between the list and the follower's last page. Then both are repeated.
     loop {
         let (begun_us, prefix) = (run.now_us(), run.prefix_of(workload));
+        let is_last = Instant::now() >= deadline;
         let listed = buckets::list(run, workload.is_exact, &prefix, (deadline, usize::MAX)).await;
-        let Ok(mut items) = listed else { break };
+        let Ok(mut items) = listed else { return };
         items.sort_by(|one, other| one.key.cmp(&other.key));
         items.dedup();
-        seen = vec![observation(Kind::LastList, begun_us, items)];
-        if catch_up(&mut follower, deadline).await {
-            seen.push(observation(Kind::FollowerCopy, run.now_us(), follower.copy()));
-            if seen[0].items == seen[1].items {
-                break;
-            }
+        if recorded.as_ref() != Some(&items) {
+            record(Kind::LastList, begun_us, items.clone());
         }
-        if Instant::now() >= deadline {
-            break;
+        let is_caught_up = catch_up(&mut follower, deadline).await;
+        if is_caught_up && (is_last || follower.copy() == items) {
+            return record(Kind::FollowerCopy, run.now_us(), follower.copy());
         }
+        if is_last {
+            return;
+        }
+        recorded = Some(items);
         sleep(PAUSE).await;
     }
-    seen.into_iter().for_each(|operation| run.record(operation));
 }
 
 /// Returns false if the follower has not caught up by the deadline.

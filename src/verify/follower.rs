@@ -17,6 +17,8 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 /// The sizes of pages, which are used in turn. Small pages leave positions in the middle of the changes.
 const LIMITS: [usize; 4] = [3, 1_000, 30, 1_000];
 
+const BEGINNING: &str = "beginning";
+
 /// See the module.
 pub(crate) struct Follower<'a> {
     run: &'a Run,
@@ -31,7 +33,7 @@ pub(crate) struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     pub fn new(run: &'a Run, workload: &'static Workload) -> Self {
-        let (position, copy) = ("beginning".into(), BTreeMap::new());
+        let (position, copy) = (BEGINNING.into(), BTreeMap::new());
         Self { run, workload, position, requests: 0, copy, renewed: None }
     }
 
@@ -57,7 +59,9 @@ impl<'a> Follower<'a> {
         let begun_us = run.now_us();
         let response = run.plan.nodes.send(self.requests, &request, TIMEOUT).await;
         let page = response.json();
-        self.position = page["next"].as_str().filter(|_| response.status == 200)?.into();
+        let next = page["next"].as_str().filter(|_| response.status == 200)?;
+        let is_first = std::mem::replace(&mut self.position, next.into()) == BEGINNING;
+        run.history().run.resets += u64::from(page["reset"] == true && !is_first);
 
         let items: Vec<Item> =
             elements(&page["changes"]).iter().map(|entry| item_of(entry, &prefix)).collect();

@@ -20,6 +20,7 @@ pub struct History {
 
 /// The facts of a whole run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RunFacts {
     /// When the run began, in seconds since 1970.
     pub begun: u64,
@@ -37,6 +38,8 @@ pub struct RunFacts {
     pub repaired_by_reads: u64,
     /// Keys whose replicas still differed, although a fault that lasts could explain it.
     pub unsettled_keys: u64,
+    /// How often a follower got a reset, besides its first one.
+    pub resets: u64,
     /// Why the run's keys could not be removed.
     pub left_behind: Option<String>,
 }
@@ -75,7 +78,7 @@ pub enum Kind {
     List,
     /// A page of changes that the follower got.
     Changes,
-    /// All keys of the workload at the end. Keys that it does not name have no value.
+    /// All keys of the workload at the end. Keys that it does not name have no value. It is repeated if it changes.
     LastList,
     /// The follower's copy of all keys at the end.
     FollowerCopy,

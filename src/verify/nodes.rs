@@ -35,6 +35,8 @@ pub(crate) struct Request {
 /// The response to one attempt, or the lack of it.
 #[derive(Debug, Default)]
 pub(crate) struct Response {
+    /// The URL of the node that was asked.
+    node: String,
     /// 0 if no response came.
     pub status: u16,
     headers: HeaderMap,
@@ -80,11 +82,11 @@ impl Nodes {
         let exchange = async {
             let response = self.build(node, request, timeout).send().await?;
             let (status, headers) = (response.status().as_u16(), response.headers().clone());
-            Ok(Response { status, headers, body: response.bytes().await?.into(), silence: None })
+            let body = response.bytes().await?.into();
+            Ok(Response { status, headers, body, ..Response::default() })
         };
-        exchange
-            .await
-            .unwrap_or_else(|error| Response { silence: Some(error), ..Response::default() })
+        let silent = |error| Response { silence: Some(error), ..Response::default() };
+        Response { node: self.url(node).into(), ..exchange.await.unwrap_or_else(silent) }
     }
 
     fn build(&self, node: usize, request: &Request, timeout: Duration) -> RequestBuilder {
@@ -166,7 +168,10 @@ impl Response {
     /// The failure in a sentence.
     pub fn detail(&self) -> String {
         let error = self.error().unwrap_or_else(|| self.status.to_string());
-        self.json()["detail"].as_str().map_or(error.clone(), |detail| format!("{detail} ({error})"))
+        match self.json()["detail"].as_str() {
+            Some(detail) => format!("{} says \"{detail}\" ({error})", self.node),
+            None => format!("{}: {error}", self.node),
+        }
     }
 
     /// Whether the same request would fail again, on any node.

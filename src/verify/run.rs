@@ -170,11 +170,21 @@ impl Run {
     /// Sends a request to one node after the other, until one succeeds, or until the deadline has passed and each node
     /// was asked. Returns the last response. For requests that may be repeated.
     pub async fn insist(&self, request: &Request, deadline: Instant) -> Response {
+        self.insist_on(request, deadline, |response| response.error().is_none()).await
+    }
+
+    /// The same until a response is good.
+    pub async fn insist_on(
+        &self,
+        request: &Request,
+        deadline: Instant,
+        is_good: impl Fn(&Response) -> bool,
+    ) -> Response {
         let (first, nodes) = (self.favourite.load(Ordering::Relaxed), self.plan.nodes.urls().len());
         let mut node = first;
         loop {
             let response = self.plan.nodes.send(node, request, UNHURRIED).await;
-            if response.error().is_none() || response.is_final() {
+            if is_good(&response) || response.is_final() {
                 self.favourite.store(node % nodes, Ordering::Relaxed);
                 return response;
             }

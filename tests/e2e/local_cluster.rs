@@ -153,6 +153,9 @@ async fn network_faults_affect_the_named_links_until_they_are_healed() {
     cluster.assert_reach([2, 2, 1]).await;
     assert!(cluster.say("status").await.contains("node-1 and node-3 can't reach each other"));
 
+    let up = cluster.run(&["up"], &[]).await;
+    assert!(up.stderr.starts_with(b"network faults are in effect"), "{up:?}");
+
     cluster.say("down").await;
     cluster.say("up").await;
     cluster.assert_reach([3; 3]).await;

@@ -23,12 +23,20 @@ struct Verification<'a> {
 }
 
 impl<'a> Verification<'a> {
-    fn start(cluster: &'a Cluster) -> Self {
+    fn start(cluster: &'a Cluster, settle: &str) -> Self {
         let nodes: Vec<String> = cluster.http_all().iter().map(ToString::to_string).collect();
         let history = cluster.folder().join("history").display().to_string();
         let nodes = nodes.join(",");
-        let arguments =
-            ["verify", "--duration=10m", "--rate=60", "--node", &nodes, "--history", &history];
+        let arguments = [
+            "verify",
+            "--duration=10m",
+            "--rate=60",
+            settle,
+            "--node",
+            &nodes,
+            "--history",
+            &history,
+        ];
         let process = Process::start(&arguments, &cluster.folder().join("verify.log"));
         Self { cluster, process, history }
     }
@@ -72,7 +80,7 @@ fn stderr(output: &Output) -> String {
 async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign_keys() {
     let cluster =
         Cluster::with(3, "default_bucket.resolve = \"lww\"\ndefault_bucket.w = 1\n").await;
-    let mut verification = Verification::start(&cluster);
+    let mut verification = Verification::start(&cluster, "--settle=2m");
     verification.wait_for_progress().await;
     let abandoned = "verify-1700000000-00000000000000ab/sets/k1";
     let of_a_running_one = "verify-9000000000-00000000000000ab/sets/k1";
@@ -98,7 +106,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_vanish_are_found_in_both_buckets() {
     let cluster = Cluster::start(1).await;
-    let mut verification = Verification::start(&cluster);
+    let mut verification = Verification::start(&cluster, "--settle=2m");
     verification.wait_for_progress().await;
     for bucket in BUCKETS {
         for key in keys(&cluster, bucket).await {
@@ -119,6 +127,21 @@ async fn writes_that_vanish_are_found_in_both_buckets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_replica_of_three_is_not_enough_for_a_comparison() {
+    let mut cluster = Cluster::start(3).await;
+    let Verification { process, history, .. } = {
+        let verification = Verification::start(&cluster, "--settle=1s");
+        verification.wait_for_progress().await;
+        verification
+    };
+    cluster.kill9(1);
+    cluster.kill9(2);
+    let (code, report) = Verification { cluster: &cluster, process, history }.finish().await;
+    assert_eq!(code, Some(4), "{report:#}");
+    assert!(report["doubts"].to_string().contains("could not be compared"), "{report:#}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_few_operations_prove_nothing() {
     let cluster = Cluster::start(1).await;
     let node = cluster.http(0).to_string();
@@ -136,6 +159,11 @@ async fn a_bucket_in_use_and_nodes_of_two_clusters_are_refused() {
     assert!(stderr(&output).contains("carts holds keys"), "{output:?}");
     let buckets = cluster.ask(0, Request::get("/v1/buckets")).await.expect(200).json();
     assert_eq!(buckets["buckets"], json!({}));
+
+    let with_ttl = run(&["bucket", "set", "sessions", "--ttl", "1h", "--node", &node]).await;
+    assert!(with_ttl.status.success(), "{with_ttl:?}");
+    let output = run(&["verify", "--node", &node, "--bucket", "sessions"]).await;
+    assert!(stderr(&output).contains("sessions has other properties"), "{output:?}");
 
     let output = run(&["verify", "--node", &format!("{node},{}", other.http(0))]).await;
     assert_eq!(output.status.code(), Some(2), "{output:?}");

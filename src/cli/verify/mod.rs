@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use clap::Args;
+use futures_util::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use rand::TryRng as _;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::chart;
 use super::client::NodeArgs;
@@ -40,6 +41,9 @@ const MOST_OPERATIONS: u64 = 1_000_000;
 
 /// A run deletes the keys of runs that began a day before, so no run may take nearly as long.
 const LONGEST: Duration = Duration::from_secs(6 * 3_600);
+
+/// How long a node has for the first request, which asks for its cluster.
+const FIRST_RESPONSE: Duration = Duration::from_secs(10);
 
 /// The exit code of a warning, as in `cluster status --check`.
 const NOT_PROVED: u8 = 4;
@@ -89,7 +93,7 @@ pub(super) struct VerifyArgs {
 fn parse_time(text: &str) -> Result<Duration, String> {
     let time = text.parse::<Ttl>().or_else(|_| format!("{text}s").parse());
     let time = time.ok().map(|time| Duration::from_millis(time.ms())).filter(|it| *it <= LONGEST);
-    time.ok_or_else(|| "use a whole number with ms, s, m or h, up to 6h".into())
+    time.ok_or_else(|| "use a whole number above 0 with ms, s, m or h, up to 6h".into())
 }
 
 pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
@@ -158,12 +162,12 @@ fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
 }
 
 async fn run_workloads(args: &VerifyArgs) -> anyhow::Result<History> {
-    let (client, plan) = (args.node.client()?, plan(args)?);
+    let plan = plan(args)?;
     [&args.history, &args.chart]
         .into_iter()
         .flatten()
         .try_for_each(|path| output::check_writable(path))?;
-    check_nodes(&args.node, &client.get("/v1/cluster").await?).await?;
+    check_nodes(&args.node).await?;
 
     let progress = Arc::<Progress>::default();
     let signals = StopSignals::catch().context("can't catch signals")?;
@@ -177,29 +181,37 @@ async fn run_workloads(args: &VerifyArgs) -> anyhow::Result<History> {
     history
 }
 
-/// Refuses nodes of several clusters, whose responses would contradict each other. Names the nodes that don't respond.
-async fn check_nodes(nodes: &NodeArgs, cluster: &ClusterView) -> anyhow::Result<()> {
-    let asked = nodes.urls().into_iter().map(async |url| {
-        let client = nodes.client_at(&url)?;
-        let view =
-            tokio::time::timeout(Duration::from_secs(3), client.get::<ClusterView>("/v1/cluster"));
-        match view.await.unwrap_or_else(|_| Err(anyhow::anyhow!("it does not respond"))) {
-            Ok(view) if view.cluster_id != cluster.cluster_id => Err(WrongUsage(format!(
-                "--node: {url} belongs to another cluster than {}",
-                cluster.this_node
-            ))
-            .into()),
-            Ok(_) => Ok(()),
-            Err(error) => {
-                tell!(
-                    "{url} gets requests although it does not serve now: {}",
-                    in_one_line(&error)
-                );
-                Ok(())
-            }
-        }
+/// Refuses nodes of several clusters, whose responses would contradict each other. Names the nodes that don't serve.
+async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
+    let urls = nodes.urls();
+    let asked = urls.iter().map(async |url| {
+        let client = nodes.client_at(url)?;
+        let view = timeout(FIRST_RESPONSE, client.get::<ClusterView>("/v1/cluster")).await;
+        view.unwrap_or_else(|_| Err(anyhow!("no response from {url}")))
     });
-    futures_util::future::try_join_all(asked).await.map(drop)
+    let views = join_all(asked).await;
+    let Some(first) = views.iter().flatten().next() else {
+        return views.into_iter().try_for_each(|view| view.map(drop));
+    };
+    for (url, view) in urls.iter().zip(&views) {
+        match view {
+            Ok(view) if view.cluster_id == first.cluster_id => {}
+            Ok(_) => {
+                return Err(WrongUsage(format!(
+                    "--node: {url} belongs to another cluster than {}",
+                    first.this_node
+                ))
+                .into());
+            }
+            Err(error) if error.is::<WrongUsage>() => {
+                return Err(WrongUsage(error.to_string()).into());
+            }
+            Err(_) => tell!(
+                "{url} does not serve at the moment. The run goes on, and sends it requests anyway"
+            ),
+        }
+    }
+    Ok(())
 }
 
 /// Ends the workloads at the first signal, and returns at the second. Before the workloads, nothing is left to clean up.
@@ -217,7 +229,7 @@ async fn stop_when_told(mut signals: StopSignals, progress: &Progress, bar: &Pro
 
 /// Keeps the progress bar up to date. It shows only on a terminal.
 async fn show(bar: &ProgressBar, progress: &Progress) -> std::convert::Infallible {
-    let style = ProgressStyle::with_template("verifying {bar:24} {percent:>3} %  {msg}");
+    let style = ProgressStyle::with_template("verifying {bar:24} {percent:>3} %  {wide_msg}");
     bar.set_style(style.expect("a valid template").progress_chars("━━ "));
     bar.set_message("preparing the buckets");
     progress.begun.cancelled().await;

@@ -6,18 +6,48 @@ use starling_checkers::exact::{
     Contradiction, Deed, ExactCall, ExactFault, ExactResponse, ExactStep, SeenKey, one_history,
 };
 
-use super::Evidence;
+use super::{Evidence, KeyUse};
 use crate::history::{Item, Kind, Operation, Outcome};
 use crate::report::{Anomaly, Finding};
 
-/// Returns the first contradiction. Without the outcome of every write, nothing can be checked.
-pub(super) fn check(evidence: &Evidence<'_>) -> Option<Finding> {
-    let load = evidence.operations.iter().copied().filter(|operation| operation.is_load());
-    let mut operations: Vec<&Operation> = load.filter(|it| it.outcome != Outcome::Failed).collect();
-    if operations.iter().any(|operation| operation.outcome == Outcome::Unknown) {
-        return None;
+/// The whole check needs the outcome of every write, and a list at the end. Otherwise only revisions are compared.
+pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let has_doubts = evidence.operations.iter().any(|it| it.outcome == Outcome::Unknown);
+    if has_doubts || evidence.last(Kind::LastList).is_none() {
+        return evidence
+            .keys
+            .iter()
+            .filter_map(|(key, uses)| missed_write(evidence, key, uses))
+            .collect();
     }
-    operations.push(evidence.last(Kind::LastList)?);
+    first_contradiction(evidence).into_iter().collect()
+}
+
+/// Finds the last read of a key that has an older revision than an acknowledged write before it.
+fn missed_write<'a>(evidence: &Evidence<'a>, key: &str, uses: &[KeyUse<'a>]) -> Option<Finding> {
+    let may_be_deleted =
+        uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());
+    let mut writes: Vec<&KeyUse> = uses.iter().filter(|it| it.is_acknowledged()).collect();
+    writes.sort_by_key(|write| write.operation.ended_us);
+    let mut reads = uses.iter().rev().filter(|it| it.operation.is_fresh_read());
+    reads.find_map(|read| {
+        let write = writes[..writes.partition_point(|write| write.precedes(read))].last()?;
+        let is_explained =
+            read.revision >= write.revision || (read.values.is_empty() && may_be_deleted);
+        let anomaly = if read.operation.kind == Kind::LastList {
+            Anomaly::LostWrite
+        } else {
+            Anomaly::StaleRead
+        };
+        (!is_explained)
+            .then(|| evidence.finding(anomaly, Some(key), [write.operation, read.operation]))
+    })
+}
+
+fn first_contradiction(evidence: &Evidence<'_>) -> Option<Finding> {
+    let all = || evidence.operations.iter().copied().filter(|it| it.outcome != Outcome::Failed);
+    let lists = all().filter(|operation| operation.kind == Kind::LastList);
+    let operations: Vec<&Operation> = all().filter(|it| it.is_load()).chain(lists).collect();
     let mut numbers = Numbers::default();
     let calls: Vec<ExactCall> =
         operations.iter().map(|operation| numbers.call(operation)).collect();

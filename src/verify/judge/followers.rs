@@ -35,6 +35,17 @@ fn went_back<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
         if let Some([had, lacked]) = after.values.iter().find_map(|value| gone.get(value)) {
             return Some(vec![had, lacked, after.operation]);
         }
+        let is_deletion_of = |value: &String| {
+            let mut deletes = uses.iter().filter(|it| it.is_acknowledged() && it.values.is_empty());
+            let write = writes.get(value).filter(|write| write.is_acknowledged());
+            write.is_some_and(|write| {
+                deletes.any(|delete| write.precedes(delete) && delete.precedes(before))
+            })
+        };
+        let is_undeleted = before.values.is_empty() && after.values.iter().any(is_deletion_of);
+        if is_undeleted || (1..before.revision).contains(&after.revision) {
+            return Some(vec![before.operation, after.operation]);
+        }
         for value in before.values.iter().filter(|value| !after.values.contains(value)) {
             let may_be_deleted = after.values.is_empty() && is_deleted;
             if !may_be_deleted && is_older(after.values, value) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::figures;
 use crate::history::{History, Item, Kind, Operation, Outcome, RunFacts};
-use crate::report::{Anomaly, Finding, Report, Verdict, WorkloadFigures};
+use crate::report::{Anomaly, Finding, NodeFigures, Report, Verdict, WorkloadFigures};
 use crate::workloads::{WORKLOADS, Workload};
 
 mod exact;
@@ -35,6 +35,7 @@ pub(crate) struct Evidence<'a> {
 pub(crate) struct KeyUse<'a> {
     pub operation: &'a Operation,
     pub values: &'a [String],
+    pub revision: u64,
 }
 
 /// Judges a history. With `expects_fresh`, reads at `one` have to keep the promises of `quorum`.
@@ -53,7 +54,9 @@ pub fn judge(history: &History, expects_fresh: bool) -> Report {
         let (evidence, figures) =
             (Evidence::of(workload, &operations), figures::of_workload(history, workload));
         findings.extend(evidence.findings());
-        doubts.extend(evidence.doubt(&figures).map(|doubt| format!("{name}: {doubt}")));
+        doubts.extend(
+            evidence.doubt(&figures).map(|doubt| format!("in the workload {name}, {doubt}")),
+        );
         workloads.push(figures);
     }
     if workloads.is_empty() {
@@ -64,6 +67,8 @@ pub fn judge(history: &History, expects_fresh: bool) -> Report {
             "the replicas of some keys did not agree in time, or could not be compared".into(),
         );
     }
+    let nodes: Vec<_> =
+        history.run.nodes.iter().map(|node| figures::of_node(history, node)).collect();
     let (anomalies, findings) = count_and_choose(findings);
     let (verdict, summary) = summarise(&anomalies, &doubts, &workloads);
     Report {
@@ -72,11 +77,11 @@ pub fn judge(history: &History, expects_fresh: bool) -> Report {
         anomalies,
         findings,
         doubts,
-        notes: notes(&history.run, &operations),
+        notes: notes(&history.run, &operations, &nodes),
         repaired_by_reads: history.run.repaired_by_reads,
         seconds: history.run.duration_us as f64 / 1e6,
         workloads,
-        nodes: history.run.nodes.iter().map(|node| figures::of_node(history, node)).collect(),
+        nodes,
         errors: figures::errors(history),
     }
 }
@@ -108,22 +113,26 @@ fn summarise(
             (Verdict::Anomaly, format!("Anomaly: {} ({all}).", worst.describe()))
         }
         (None, Some(doubt)) => (Verdict::NotProved, format!("Not proved: {doubt}.")),
-        (None, None) => (
-            Verdict::Sound,
-            format!("Sound: all promises held in {succeeded} successful operations."),
-        ),
+        (None, None) => {
+            (Verdict::Sound, format!("Sound: no anomaly in {succeeded} successful operations."))
+        }
     }
 }
 
-fn notes(run: &RunFacts, operations: &[Operation]) -> Vec<String> {
-    let mut notes = Vec::new();
+fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec<String> {
+    let useless = nodes.iter().filter(|node| node.failed == node.requests);
+    let mut notes: Vec<String> =
+        useless.map(|it| format!("No request through {} succeeded.", it.node)).collect();
+    if run.resets > 0 {
+        notes.push(format!("Resets that followers got after their beginning: {}.", run.resets));
+    }
     if operations.iter().any(|operation| operation.kind == Kind::ReadAtOne) {
         notes.push("Reads at `one` may be stale. --expect-fresh reports those that are.".into());
     }
     if !run.not_compared.is_empty() {
         let nodes = Vec::from_iter(run.not_compared.iter().map(String::as_str)).join(", ");
         notes.push(format!(
-            "Replicas on {nodes} were down or incomplete, and were not all compared."
+            "Replicas on {nodes} were down or incomplete, and were not all compared. Writes in doubt may still arrive there, and leave keys behind."
         ));
     }
     if run.repaired_by_reads > 0 {
@@ -133,7 +142,7 @@ fn notes(run: &RunFacts, operations: &[Operation]) -> Vec<String> {
     if let Some(reason) = &run.left_behind {
         let prefix = &run.prefix;
         notes.push(format!(
-            "Keys under {prefix} are left: {reason}. A run deletes them after a day."
+            "Keys under {prefix} may be left in both buckets. A later run deletes them once they are a day old. The cause: {reason}."
         ));
     }
     notes
@@ -147,15 +156,18 @@ impl<'a> Evidence<'a> {
         let mut keys: BTreeMap<&str, Vec<KeyUse>> =
             items.map(|item| (item.key.as_str(), Vec::new())).collect();
         for operation in operations.iter().filter(|operation| operation.kind != Kind::Replicas) {
-            let items = operation.items.iter().map(|item| (item.key.as_str(), &item.values[..]));
-            let mut named: BTreeMap<&str, &[String]> = items.collect();
+            let items = operation
+                .items
+                .iter()
+                .map(|item| (item.key.as_str(), (&item.values[..], item.revision)));
+            let mut named: BTreeMap<&str, (&[String], u64)> = items.collect();
             if matches!(operation.kind, Kind::LastList | Kind::FollowerCopy) {
                 for key in keys.keys() {
                     named.entry(key).or_default();
                 }
             }
-            for (key, values) in named {
-                keys.entry(key).or_default().push(KeyUse { operation, values });
+            for (key, (values, revision)) in named {
+                keys.entry(key).or_default().push(KeyUse { operation, values, revision });
             }
         }
         Self { workload, operations, keys }
@@ -175,7 +187,9 @@ impl<'a> Evidence<'a> {
         let mut findings: Vec<Finding> = replicas.collect();
         findings.extend(values::check(self));
         findings.extend(followers::check(self));
-        findings.extend(self.workload.is_exact.then(|| exact::check(self)).flatten());
+        if self.workload.is_exact {
+            findings.extend(exact::check(self));
+        }
         findings.extend((self.workload.check)(self));
         findings
     }
@@ -185,10 +199,10 @@ impl<'a> Evidence<'a> {
         let WorkloadFigures { reads, writes, unknown, .. } = figures;
         if *reads.min(writes) < ENOUGH {
             Some(format!(
-                "only {reads} reads and {writes} writes succeeded, and {ENOUGH} of each are needed"
+                "too few operations succeeded (reads: {reads}, writes: {writes}, needed: {ENOUGH} of each)"
             ))
         } else if self.workload.is_exact && *unknown > 0 {
-            Some(format!("the outcome of {unknown} writes was still unknown at the end"))
+            Some(format!("writes still had an unknown outcome at the end ({unknown})"))
         } else if self.last(Kind::LastList).is_none() {
             Some("the keys could not be listed at the end".into())
         } else {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use starling_checkers::linearizability::{Call, RegisterCall, contradiction};
 
-use super::{Evidence, KeyUse};
+use super::{Evidence, KeyUse, writes_by_value};
 use crate::history::{Kind, Outcome};
 use crate::report::{Anomaly, Finding};
 
@@ -20,7 +20,8 @@ pub(crate) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     let found = evidence.keys.iter().filter_map(|(key, uses)| {
         let counts = |it: &KeyUse| it.operation.may_have_written() || it.operation.is_fresh_read();
         let uses: Vec<KeyUse> = uses.iter().copied().filter(counts).collect();
-        let (anomaly, uses) = out_of_order(&uses).or_else(|| came_back(&uses))?;
+        let (anomaly, uses) =
+            out_of_order(&uses).or_else(|| came_back(&uses)).or_else(|| sibling_gone(&uses))?;
         Some(evidence.finding(anomaly, Some(key), uses.iter().map(|it| it.operation)))
     });
     found.collect()
@@ -84,5 +85,34 @@ fn came_back<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
             let write = writes.find(|write| first.precedes(write) && write.precedes(read))?;
             Some((Anomaly::CameBack, vec![first, *write, *read]))
         })
+    })
+}
+
+/// Finds a read that lacks a value, and shows only siblings of it. Siblings don't replace each other.
+fn sibling_gone<'a>(uses: &[KeyUse<'a>]) -> Option<(Anomaly, Vec<KeyUse<'a>>)> {
+    let writes = writes_by_value(uses);
+    let reads: Vec<&KeyUse> = uses.iter().filter(|it| it.operation.is_fresh_read()).collect();
+    reads.iter().filter(|both| both.values.len() > 1).find_map(|both| {
+        // A later attempt of the same write may replace what its first attempt did not.
+        let is_settled = |value| {
+            writes.get(value).is_some_and(|write| {
+                write.operation.attempts.len() <= 1
+                    || (write.is_acknowledged() && write.precedes(both))
+            })
+        };
+        let later = reads.iter().rev().find(|later| {
+            let has_nothing_new =
+                later.values.iter().all(|value| both.values.contains(value) && is_settled(value));
+            both.precedes(later)
+                && has_nothing_new
+                && (1..both.values.len()).contains(&later.values.len())
+        })?;
+        let gone = both.values.iter().find(|value| !later.values.contains(value))?;
+        let write = writes.get(gone)?;
+        let is_lost = write.is_acknowledged() && later.operation.kind == Kind::LastList;
+        Some((
+            if is_lost { Anomaly::LostWrite } else { Anomaly::WentBack },
+            vec![*write, **both, **later],
+        ))
     })
 }

@@ -94,6 +94,48 @@ fn a_deleted_or_replaced_value_must_not_come_back() {
 }
 
 #[test]
+fn a_sibling_stays_until_a_write_replaces_it() {
+    let before =
+        [ending(Outcome::Unknown, op(Write, 0, "a")), op(Write, 10, "b"), op(Read, 20, "a,b")];
+    let with = |more: &[Operation]| found("one-writer", &[&before[..], more].concat());
+    assert_eq!(with(&[op(LastList, 30, "a")]), [(LostWrite, vec![10, 20, 30])]);
+    assert_eq!(with(&[op(Read, 30, "b"), op(Read, 40, "a,b")]), [(WentBack, vec![0, 20, 30])]);
+    assert_eq!(with(&[op(Write, 30, "c"), op(LastList, 40, "c")]), []);
+}
+
+#[test]
+fn each_list_at_the_end_is_judged() {
+    for workload in ["register", "sets", "one-writer"] {
+        let empty = Operation { items: Vec::new(), ..op(LastList, 10, "") };
+        let operations =
+            [revision(1, op(Write, 0, "a")), empty, revision(1, op(LastList, 20, "a"))];
+        assert_eq!(found(workload, &operations), [(LostWrite, vec![0, 10])], "{workload}");
+    }
+}
+
+#[test]
+fn a_write_in_doubt_hides_no_lost_write_of_an_exact_bucket() {
+    let writes = [revision(1, op(Write, 0, "a")), revision(2, op(Write, 10, "b"))];
+    let in_doubt = ending(Outcome::Unknown, op(Write, 20, "c"));
+    let with = |last| found("register", &[&writes[..], &[in_doubt.clone(), last]].concat());
+    assert_eq!(with(revision(3, op(LastList, 90, "c"))), []);
+    assert_eq!(with(revision(1, op(LastList, 90, "a"))), [(LostWrite, vec![10, 90])]);
+}
+
+#[test]
+fn a_follower_gets_no_lower_revision_no_deleted_value_and_no_smaller_set() {
+    let back = [(FollowerWentBack, vec![50, 60])];
+    let (first, second) = (revision(1, op(Write, 0, "a")), revision(2, op(Write, 1, "b")));
+    let pages = [revision(2, op(Changes, 50, "b")), revision(1, op(Changes, 60, "a"))];
+    assert_eq!(found("register", &[[first, second], pages].concat()), back);
+    let deleted = [op(Write, 0, "a"), op(Write, 10, ""), op(Changes, 50, ""), op(Changes, 60, "a")];
+    assert_eq!(found("deletes", &deleted), back);
+    let set =
+        [op(Write, 0, "a"), op(Write, 1, "a b"), op(Changes, 50, "a b"), op(Changes, 60, "a")];
+    assert_eq!(found("sets", &set), back);
+}
+
+#[test]
 fn reads_at_one_may_be_stale_unless_fresh_ones_are_expected() {
     let stale = history("one-writer", &[op(Write, 0, "a"), op(ReadAtOne, 10, "")]);
     assert!(judge(&stale, false).findings.is_empty());
@@ -106,6 +148,8 @@ fn no_read_shows_a_value_that_was_not_applied_or_never_written() {
         let failed = [ending(Outcome::Failed, op(Write, 0, "a")), op(kind, 10, "a")];
         assert_eq!(found("one-writer", &failed), [(FailedWriteShown, vec![0, 10])]);
         assert_eq!(found("one-writer", &[op(kind, 10, "a")]), [(UnknownValue, vec![10])]);
+        let early = [op(kind, 10, "a"), op(Write, 20, "a")];
+        assert!(found("sets", &early).contains(&(UnknownValue, vec![10, 20])));
     }
 }
 

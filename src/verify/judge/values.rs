@@ -12,6 +12,9 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
             reads.flat_map(|read| read.values.iter().map(|value| (read.operation, value)));
         shown.find_map(|(read, value)| match writes.get(value).map(|write| write.operation) {
             None => Some(evidence.finding(Anomaly::UnknownValue, Some(key), [read])),
+            Some(write) if write.begun_us > read.ended_us => {
+                Some(evidence.finding(Anomaly::UnknownValue, Some(key), [read, write]))
+            }
             Some(write) if write.may_have_written() => None,
             Some(write) => {
                 Some(evidence.finding(Anomaly::FailedWriteShown, Some(key), [write, read]))

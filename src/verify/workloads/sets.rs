@@ -37,7 +37,19 @@ fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
         let detail = Some(format!("{element} is missing"));
         Some(Finding { detail, ..evidence.finding(anomaly, Some(key), [before, read]) })
     });
-    found.collect()
+    let shrunk = evidence.keys.iter().filter_map(|(key, uses)| {
+        let pages: Vec<&KeyUse> =
+            uses.iter().filter(|it| it.operation.kind == Kind::Changes).collect();
+        let pair = pages
+            .windows(2)
+            .find(|pair| !elements(pair[0].values).is_subset(&elements(pair[1].values)))?;
+        Some(evidence.finding(
+            Anomaly::FollowerWentBack,
+            Some(key),
+            pair.iter().map(|it| it.operation),
+        ))
+    });
+    found.chain(shrunk).collect()
 }
 
 /// Finds the last read that lacks an element of an operation which had ended before. Returns the element, that
@@ -45,7 +57,7 @@ fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
 fn missed_element<'a>(uses: &[KeyUse<'a>]) -> Option<(&'a str, &'a Operation, &'a Operation)> {
     // For each element, the acknowledged write and the read that ended first.
     let mut first: BTreeMap<(bool, &str), &Operation> = BTreeMap::new();
-    for KeyUse { operation, values } in uses {
+    for KeyUse { operation, values, .. } in uses {
         let is_read = operation.is_fresh_read();
         if is_read || (operation.kind, operation.outcome) == (Kind::Write, Outcome::Ok) {
             for element in elements(values) {
