@@ -335,7 +335,7 @@ cmd_up() {
     make_token "$i"
     say
     say "The nodes speak TLS, and want to know who calls. For starling's commands:"
-    say "  export STARLING_CA=$DIR/certs/authority.pem STARLING_TOKEN_FILE=$(token_file) STARLING_NODE=$(url "$i")"
+    printf '  export STARLING_CA=%q STARLING_TOKEN_FILE=%q STARLING_NODE=%s\n' "$DIR/certs/authority.pem" "$(token_file)" "$(url "$i")"
     say "For curl:"
     say "  curl --cacert \"\$STARLING_CA\" -H \"Authorization: Bearer \$(cat \"\$STARLING_TOKEN_FILE\")\" $(url "$i")/v1/cluster"
 }
@@ -608,6 +608,8 @@ main() {
     check_place
     let_in
     case "$command" in status | add | restart | wipe | remove | replace) note_left ;; esac
+    # These commands may wait for nodes that a fault keeps apart.
+    case "$command" in up | add | restart | wipe | remove | replace) network_faults >&2 ;; esac
     case "$command" in
         up) cmd_up "$@" ;;
         down) cmd_down ;;

@@ -15,23 +15,20 @@ relay_variables() {
     printf 'export STARLING_PEER=127.0.0.2:%s STARLING_ADVERTISE_PEER=127.0.0.1:%s\n' "$(peer_port "$1")" "$(peer_port "$1")"
 }
 
-# Whether node I has to restart: it runs without the relay, or behind one that has ended.
-lacks_relay() {
-    running_pid "$1" >/dev/null && ! { has_relay && relay has "$1"; }
-}
-
 ensure_relay() {
-    local i lacking=()
+    local i behind="" is_running="" was_lost="" lacking=()
+    [[ -S "$DIR/relay" ]] && behind="$(relay nodes 2>/dev/null)" && is_running=1
     for i in $(present); do
-        ! lacks_relay "$i" || lacking+=("$i")
+        if running_pid "$i" >/dev/null && [[ " $behind " != *" $i "* ]]; then lacking+=("$i"); fi
     done
     for i in "${lacking[@]}"; do
         [[ "$(process_state "$i")" != paused* ]] ||
             die "the first network fault restarts all nodes, and node-$i is paused; first run: $SELF resume $i"
     done
-    if ! has_relay; then
+    if [[ -z "$is_running" ]]; then
         [[ ${#lacking[@]} -gt 0 ]] || die "no node is running; start them with: $SELF up"
         command -v python3 >/dev/null || die "network faults need python3"
+        [[ ! -S "$DIR/relay" ]] || was_lost=1
         relay start
     fi
     [[ ${#lacking[@]} -gt 0 ]] || return 0
@@ -41,7 +38,7 @@ ensure_relay() {
         stop "$i"
         start "$i" "$(kept_variables "$i")"
         wait_ready "$i"
-        wait_seen_up "$i"
+        [[ -n "$was_lost" ]] || wait_seen_up "$i"
     done
 }
 
@@ -60,12 +57,23 @@ stop_relay() {
     rm -f "$DIR/relay"
 }
 
-show_network() {
+is_any_running() { [[ -n "$(for i in $(present); do running_pid "$i" || true; done)" ]]; }
+
+# Prints the network faults that are in effect, if there are any.
+network_faults() {
     local faults
-    has_relay || return 0
-    faults="$(relay show)"
-    say "network: through a relay${faults:+, with these faults; end them with: $SELF heal}"
-    [[ -z "$faults" ]] || say "$faults"
+    [[ -S "$DIR/relay" ]] || return 0
+    if ! faults="$(relay show 2>/dev/null)"; then
+        ! is_any_running || say "the relay has ended, so the nodes can't reach each other; start it again with: $SELF heal"
+    elif [[ -n "$faults" ]]; then
+        say "network faults are in effect; end them with: $SELF heal"
+        say "$faults"
+    fi
+}
+
+show_network() {
+    ! has_relay || say "the nodes talk through a relay"
+    network_faults
 }
 
 # cut_between GROUP...: cuts each node from all nodes of the other groups. A group is numbers with spaces between them.
@@ -138,7 +146,7 @@ cmd_heal() {
     check_cluster
     if has_relay; then
         relay heal
-    elif [[ -S "$DIR/relay" && -n "$(for i in $(present); do running_pid "$i" || true; done)" ]]; then
+    elif [[ -S "$DIR/relay" ]] && is_any_running; then
         # The relay was killed, and has left the nodes without their peer ports.
         ensure_relay
     fi

@@ -29,6 +29,7 @@ upgrade() {
     [[ -x "$1" && ! -d "$1" ]] || die "$1 is no program"
     check_place
     check_cluster
+    [[ -z "$(network_faults)" ]] || die "an upgrade needs all nodes to reach each other, but $(network_faults)"
     ! is_secure || die "a cluster that was made with --secure has no plain port for the clients of this script; docs/topology.md says how to upgrade without it"
     BINARY="$(realpath "$1")"
     [[ "$("$BINARY" --version </dev/null 2>/dev/null)" == "starling "* ]] || die "$1 is no binary of starling"

@@ -1,5 +1,6 @@
 """One run of scripts/chaos.sh. The first argument is the binary of starling."""
 
+import contextlib
 import shutil
 import signal
 import sys
@@ -18,11 +19,14 @@ from .verifier import Verifier, WrongUsageError
 SOUND, ANOMALY, WRONG_USAGE, NOT_PROVED, INTERRUPTED = 0, 1, 2, 4, 130
 STOP_SIGNALS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 
-# An accepted loss explains all anomalies of `verify` except these.
+# An accepted loss explains all anomalies of `verify` except these. A second run then has to find none.
 NEVER_ALLOWED = frozenset({"unknown-value", "failed-write-shown", "replicas-differ"})
 
 # `verify` needs some successful operations, whatever the faults do.
 CALM_SECONDS = 3
+
+# The part of the grace time that is kept for `verify`, and the length of its run after an accepted loss.
+JUDGING_SECONDS, SECOND_RUN_SECONDS = 120, 8
 
 
 def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
@@ -31,8 +35,12 @@ def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
     if "loss" in chosen and (needed := packets.enter_namespace()):
         missing["loss"] = needed
     if power_cuts := [name for name in chosen if name.startswith("power-cut")]:
-        lab.library = disks.build_library(lab.folder)
-        missing |= {} if lab.library else dict.fromkeys(power_cuts, "a C compiler")
+        lab.library = disks.build_library(lab.folder, lab.binary)
+        missing |= (
+            {}
+            if lab.library
+            else dict.fromkeys(power_cuts, "a C compiler, and a temporary folder that may hold programs")
+        )
     for name, needed in missing.items():
         print(f"left out: {name}, which needs {needed}")
     if chosen and missing.keys() == set(chosen):
@@ -40,66 +48,103 @@ def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
     return [name for name in chosen if name not in missing]
 
 
-def run(operator: Operator, arguments: Arguments, faults: list[str]) -> dict[str, Any]:
-    """Plays the faults. Prints the report of `verify`, and returns it."""
-    lab = operator.lab
-    lab.start_cluster()
-    operator.prepare()
-    operator.settle_before()
-    nodes = ALL_NODES if {"join", "leave"} & set(faults) else FOUNDERS
-    verifier = Verifier(lab, nodes, arguments.seconds + GRACE_SECONDS, arguments.for_verify)
-    lab.say(f"verify runs on {', '.join(f'node-{node} (port {lab.http_port(node)})' for node in nodes)}")
-    operator.wait(CALM_SECONDS)
-    if arguments.scenario:
-        SCENARIOS[arguments.scenario][0](operator)
-        lab.say("the faults end")
-        lab.mend()
-    if (
-        arguments.scenario or schedule.play(operator, arguments.seed, faults, arguments.seconds)
-    ) and operator.settle():
-        lab.say("the cluster is healthy")
-    operator.wait(CALM_SECONDS)
-    report, text = verifier.finish()
-    print(f"\nverify: {text}")
-    operator.revive()
-    if report["repaired_by_reads"]:
-        operator.find("replicas agreed only after a read, although hints and anti-entropy had the time")
-    for node in ALL_NODES:
-        for line in [line for line in lab.log(node) if "panicked" in line][:1]:
-            operator.find(f"node-{node} has panicked: {line}")
-    return report
+class Run:
+    def __init__(self, lab: Lab, arguments: Arguments) -> None:
+        self.lab, self.arguments, self.operator = lab, arguments, Operator(lab)
+        self.faults = arguments.faults
+        self.doubts: list[str] = []
+        self.summary = ""
 
+    def make(self) -> None:
+        lab, operator, arguments = self.lab, self.operator, self.arguments
+        self.faults = playable_faults(lab, self.faults)
+        print(f"playing: {arguments.command(self.faults)}", flush=True)
+        lab.start_cluster()
+        operator.prepare()
+        operator.settle_before()
+        nodes = ALL_NODES if {"join", "leave"} & set(self.faults) else FOUNDERS
+        verifier = Verifier(lab, nodes, arguments.seconds + GRACE_SECONDS, arguments.for_verify)
+        verifier.wait_until_it_runs()
+        lab.say(f"verify runs on {', '.join(f'node-{node} (port {lab.http_port(node)})' for node in nodes)}")
+        try:
+            self.play()
+        except (NotProvedError, RelayError) as error:
+            # The operations so far may still show an anomaly.
+            self.doubts.append(str(error))
+            with contextlib.suppress(RelayError):
+                lab.mend()
+        signal.alarm(JUDGING_SECONDS)
+        if verifier.has_ended():
+            self.doubts.append("verify has ended before the faults did")
+        verifier.stop()
+        self.take(verifier.report(), is_after_a_loss=operator.has_accepted_loss)
+        if operator.has_accepted_loss and not self.doubts:
+            lab.say("a loss was accepted, so verify runs once more, with new keys")
+            again = Verifier(
+                lab, sorted(lab.members), SECOND_RUN_SECONDS, arguments.for_verify, "-after-loss"
+            )
+            self.take(again.report(), is_after_a_loss=False)
+        operator.revive()
 
-def judge(operator: Operator, report: dict[str, Any], doubt: str | None) -> tuple[int, list[str]]:
-    """The exit code, and the lines of the verdict."""
-    findings, anomalies = list(operator.findings), set(report.get("anomalies", {}))
-    if anomalies & NEVER_ALLOWED or (anomalies and not operator.has_accepted_loss):
-        findings.append(report["summary"].removeprefix("Anomaly: "))
-    if findings:
-        return ANOMALY, [f"Anomaly: {finding}" for finding in findings]
-    if doubt or report["doubts"]:
-        return NOT_PROVED, [f"Not proved: {doubt or report['doubts'][0]}."]
-    if operator.has_accepted_loss:
-        return SOUND, [
-            "Sound: the cluster has recovered. The operator accepted the loss of the writes that are gone."
-        ]
-    return SOUND, [report["summary"]]
+    def play(self) -> None:
+        operator, arguments = self.operator, self.arguments
+        operator.wait(CALM_SECONDS)
+        if arguments.scenario:
+            SCENARIOS[arguments.scenario][0](operator)
+            self.lab.say("the faults end")
+            self.lab.mend()
+        elif not schedule.play(operator, arguments.seed, self.faults, arguments.seconds):
+            return
+        if operator.settle():
+            self.lab.say("the cluster is healthy")
+            operator.wait(CALM_SECONDS)
+
+    def take(self, report: dict[str, Any], is_after_a_loss: bool) -> None:
+        """Adds a report of `verify` to the verdict."""
+        anomalies = set(report["anomalies"])
+        if anomalies & NEVER_ALLOWED or (anomalies and not is_after_a_loss):
+            self.operator.findings.append(report["summary"].removeprefix("Anomaly: "))
+        if report["repaired_by_reads"]:
+            self.operator.find(
+                "replicas agreed only after a read, although hints and anti-entropy had the time"
+            )
+        if not is_after_a_loss:
+            self.doubts += report["doubts"]
+            self.summary = report["summary"]
+
+    def look_for_panics(self) -> None:
+        for node in ALL_NODES:
+            for line in [line for line in self.lab.log(node) if "panicked" in line][:1]:
+                self.operator.find(f"node-{node} has panicked: {line}")
+
+    def verdict(self) -> tuple[int, list[str]]:
+        """The exit code, and the lines to print."""
+        if self.operator.findings:
+            return ANOMALY, [f"Anomaly: {finding}" for finding in self.operator.findings]
+        if self.doubts:
+            return NOT_PROVED, [f"Not proved: {self.doubts[0]}."]
+        if self.operator.has_accepted_loss:
+            return SOUND, [
+                "Sound: the operator accepted a loss, and the cluster showed no anomaly after that."
+            ]
+        return SOUND, [self.summary]
 
 
 def keep_evidence(lab: Lab, folder: Path) -> None:
     folder /= time.strftime("%Y%m%d-%H%M%S-") + lab.folder.name.rsplit("-", 1)[1]
     try:
         folder.mkdir(parents=True)
-        for pattern in "*.log", "history.jsonl", "report.*":
+        for pattern in "*.log", "history*.jsonl", "report*":
             for file in lab.folder.glob(pattern):
                 shutil.copy(file, folder)
-        print(f"The logs and the history are in {folder}")
+        has_history = (folder / "history.jsonl").exists()
+        print(f"The logs {'and the history ' if has_history else ''}are in {folder}")
     except OSError as error:
         print(f"The logs and the history can't be kept: {error}")
 
 
 def out_of_time(*_: object) -> None:
-    raise NotProvedError(f"the run has not ended {GRACE_SECONDS} s after its duration")
+    raise NotProvedError("the run has reached its deadline")
 
 
 def main(binary: Path, arguments: Arguments) -> int:
@@ -108,25 +153,27 @@ def main(binary: Path, arguments: Arguments) -> int:
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
     signal.signal(signal.SIGALRM, out_of_time)
-    signal.alarm(arguments.seconds + GRACE_SECONDS)
+    signal.alarm(arguments.seconds + GRACE_SECONDS - JUDGING_SECONDS)
     with Lab(binary) as lab:
-        operator, faults, doubt = Operator(lab), arguments.faults, None
-        report: dict[str, Any] = {}
+        run, is_interrupted = Run(lab, arguments), False
         try:
-            faults = playable_faults(lab, faults)
-            print(f"playing: {arguments.command(faults)}", flush=True)
-            report = run(operator, arguments, faults)
+            run.make()
         except (NotProvedError, RelayError) as error:
-            doubt = str(error)
+            run.doubts.append(str(error))
+        except KeyboardInterrupt:
+            run.doubts.insert(0, "the run was interrupted")
+            is_interrupted = True
         finally:
             signal.alarm(0)
             for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
         lab.end_processes()
-        code, lines = judge(operator, report, doubt)
-        if arguments.keep or (code != SOUND and lab.children):
+        run.look_for_panics()
+        code, lines = run.verdict()
+        code = INTERRUPTED if is_interrupted and code != ANOMALY else code
+        if arguments.keep or (code in (ANOMALY, NOT_PROVED) and lab.children):
             keep_evidence(lab, arguments.keep or Path(__file__).resolve().parents[2] / ".starling/chaos")
-        print(*lines, f"Repeat it with: {arguments.command(faults)}", sep="\n")
+        print(*lines, f"Repeat it with: {arguments.command(run.faults)}", sep="\n")
         return code
 
 

@@ -5,12 +5,14 @@ import random
 import re
 import shlex
 import sys
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from .faults import FAULTS
 from .lab import settings_from_environment
 from .scenarios import SCENARIOS
+from .verifier import OWN_OPTIONS
 
 COMMAND = "scripts/chaos.sh"
 
@@ -116,8 +118,15 @@ def parse(words: list[str]) -> Arguments:
     given = parser.parse_args(["--help"] if own == ["help"] else own)
     if given.scenario and any(it is not None for it in (given.seed, given.duration, given.faults)):
         parser.error("--scenario has its own faults: leave out --seed, --duration and --faults")
-    if given.keep and given.keep.exists() and not given.keep.is_dir():
-        parser.error(f"--keep {given.keep}: it is no folder")
+    for word in for_verify:
+        if word.partition("=")[0] in OWN_OPTIONS:
+            parser.error(f"{word}: the script gives verify its own {', '.join(OWN_OPTIONS)}")
+    if given.keep:
+        try:
+            given.keep.mkdir(parents=True, exist_ok=True)
+            tempfile.TemporaryFile(dir=given.keep).close()
+        except OSError as error:
+            parser.error(f"--keep {given.keep}: {error.strerror}")
     return Arguments(
         seed=random.randrange(1_000_000) if given.seed is None else given.seed,
         seconds=given.duration or 60,

@@ -8,13 +8,25 @@ from dataclasses import dataclass
 from pathlib import Path
 
 
-def build_library(folder: Path) -> Path | None:
-    """Compiles the library that power cuts need. None without a C compiler."""
-    library, source = folder / "synced.so", Path(__file__).with_name("synced.c")
+def preloading(library: Path, journal: Path) -> dict[str, str]:
+    """The variables with which a process notes its fsyncs. LD_PRELOAD can't have a path with spaces."""
+    folders = os.pathsep.join(filter(None, [str(library.parent), os.environ.get("LD_LIBRARY_PATH")]))
+    return {"LD_PRELOAD": library.name, "LD_LIBRARY_PATH": folders, "SYNCED_JOURNAL": str(journal)}
+
+
+def build_library(folder: Path, binary: Path) -> Path | None:
+    """Compiles the library that power cuts need. None if that fails, or if the binary does not load it.
+
+    Without the library, no data would count as synced, and a power cut would destroy the node.
+    """
+    library, source, trial = folder / "synced.so", Path(__file__).with_name("synced.c"), folder / "trial"
     if not shutil.which("cc"):
         return None
-    done = subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source], capture_output=True)
-    return library if done.returncode == 0 else None
+    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source], capture_output=True)
+    subprocess.run(
+        [binary, "--version"], env={**os.environ, **preloading(library, trial)}, capture_output=True
+    )
+    return library if trial.exists() else None
 
 
 @dataclass(frozen=True)

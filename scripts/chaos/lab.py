@@ -18,7 +18,7 @@ from typing import Any
 
 from . import packets, relay
 from .calls import Response, call, until
-from .disks import Disk, FlippedBit
+from .disks import Disk, FlippedBit, preloading
 
 FOUNDERS, ALL_NODES = (1, 2, 3, 4, 5), (1, 2, 3, 4, 5, 6)
 PR_SET_PDEATHSIG = 1
@@ -185,7 +185,7 @@ class Lab:
         folder, variables = self.node_folder(node), settings_from_environment()
         (folder / "starling.toml").write_text(self.settings(node))
         if self.library:
-            variables |= {"LD_PRELOAD": str(self.library), "SYNCED_JOURNAL": str(self.disks[node].journal)}
+            variables |= preloading(self.library, self.disks[node].journal)
         command = [str(self.binary), "server", "--config", str(folder / "starling.toml"), *flags]
         self.running[node] = self.spawn(command, self.folder / f"node-{node}.log", variables)
         (folder / "pid").write_text(str(self.running[node].pid))

@@ -12,7 +12,7 @@ from .lab import Lab, NotProvedError, names, number
 ORDINARY, EXACT = "chaos", "chaos-exact"
 
 SAFE, BY_ITSELF = "All data is safe", "This ends by itself"
-BY_ITSELF_SECONDS, SETTLE_SECONDS = 60, 90
+BY_ITSELF_SECONDS, SETTLE_SECONDS, TELLING_SECONDS = 60, 90, 15
 
 # A person takes a moment to read. Advice that is gone by then is not followed.
 READING_SECONDS = 3
@@ -63,7 +63,7 @@ class Operator:
 
     def settle(self) -> bool:
         """Follows the status until all nodes call the cluster healthy. Returns false if they never do."""
-        lab, begun = self.lab, time.monotonic()
+        lab, begun, told = self.lab, time.monotonic(), time.monotonic()
         # Since when each node has shown a text without a break.
         since: dict[tuple[int, str], float] = {}
         while True:
@@ -72,8 +72,8 @@ class Operator:
             verdicts = {node: view["verdict"] for node, view in views.items() if view.get("verdict")}
             unsettled = [node for node, view in views.items() if not self.is_settled(node, view)]
             safe = [node for node, verdict in verdicts.items() if verdict["sentence"].startswith(SAFE)]
-            if safe:
-                self.check_keys(safe[0], verdicts[safe[0]]["sentence"])
+            if safe and not self.check_keys(safe[0], verdicts[safe[0]]["sentence"]):
+                unsettled.append(safe[0])
             if not unsettled:
                 lab.remove(lab.running.keys() - lab.members)
                 lab.flipped.clear()
@@ -90,11 +90,14 @@ class Operator:
                     self.follow(node, text, verdicts[node])
                     since = {it: first for it, first in since.items() if it[1] == BY_ITSELF}
                     break
+            node = unsettled[0]
+            why = quote(node, verdicts[node]) if node in verdicts else f"node-{node} has no status"
             if now - begun > SETTLE_SECONDS:
-                node = unsettled[0]
-                why = quote(node, verdicts[node]) if node in verdicts else f"node-{node} has no status"
                 self.find(f"the cluster has not recovered {SETTLE_SECONDS} s after the faults. {why}")
                 return False
+            if now - told > TELLING_SECONDS:
+                lab.say(f"waiting: {why}")
+                told = now
             time.sleep(0.4)
 
     def is_settled(self, node: int, view: dict[str, Any]) -> bool:
@@ -135,9 +138,12 @@ class Operator:
                     self.find(f"node-{node} has ended by itself: {words}")
                 lab.start(node)
 
-    def check_keys(self, node: int, sentence: str) -> None:
+    def check_keys(self, node: int, sentence: str) -> bool:
+        """Looks for the acknowledged writes. Returns false if a bucket could not be listed."""
+        is_complete = True
         for bucket, keys in self.acknowledged.items():
             listed = self.list_values(node, bucket)
+            is_complete &= listed is not None
             gone = set() if listed is None else {key for key in keys if listed.get(key) != key}
             keys -= gone
             if gone and not self.has_accepted_loss:
@@ -145,6 +151,7 @@ class Operator:
                     f"an acknowledged write is lost without --accept-loss: {bucket}/{min(gone)}, "
                     f'{len(gone)} in all. node-{node} says "{sentence}"'
                 )
+        return is_complete
 
     def list_values(self, node: int, bucket: str) -> dict[str, str] | None:
         values, cursor = {}, ""

@@ -7,7 +7,7 @@ A cut link behaves like one that drops packets: nothing is refused, and no new c
 that were sent on an open connection arrive after the healing, as TCP would repeat them.
 
     python3 -m chaos.relay FOLDER start | serve | stop | show | heal
-    python3 -m chaos.relay FOLDER listen NODE PORT | has NODE | forget NODE
+    python3 -m chaos.relay FOLDER listen NODE PORT | nodes | forget NODE
     python3 -m chaos.relay FOLDER cut FROM:TO... | slow NODE MS | trap NODE TEXT
 """
 
@@ -24,6 +24,8 @@ from pathlib import Path
 
 FRONT, BACK = "127.0.0.1", "127.0.0.2"
 CHUNK_BYTES, QUEUED_CHUNKS = 1 << 16, 256
+# The state of an open connection in /proc/net/tcp.
+ESTABLISHED = " 01 "
 
 Link = tuple[int, int]
 
@@ -69,23 +71,46 @@ def wait_until_up(folder: Path) -> None:
             time.sleep(0.02)
 
 
-def node_of(folder: Path, port: int, to_port: int) -> int | None:
-    """The node whose process has the connection between two ports of this machine."""
-    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
-    ends = f":{port:04X}", f":{to_port:04X}"
-    names = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(ends[0]) and row[2].endswith(ends[1])}
+def nodes_by_connection(folder: Path) -> dict[tuple[int, int], int]:
+    """The node that owns each open connection, by its own port and that of the other end."""
+    owners = {}
     for file in folder.glob("node-*/pid"):
         with contextlib.suppress(OSError), os.scandir(f"/proc/{file.read_text().strip()}/fd") as handles:
             for handle in handles:
                 with contextlib.suppress(OSError):
-                    if os.readlink(handle) in names:
-                        return int(file.parent.name.removeprefix("node-"))
-    return None
+                    owners[os.readlink(handle)] = int(file.parent.name.removeprefix("node-"))
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines() if ESTABLISHED in line)
+    ports = {f"socket:[{row[9]}]": (int(row[1][-4:], 16), int(row[2][-4:], 16)) for row in rows}
+    return {ports[name]: node for name, node in owners.items() if name in ports}
+
+
+class Origins:
+    """Finds the nodes that have opened connections. One look serves all connections that wait for it.
+
+    A look for each connection would take so long on a busy machine that the nodes connect again and again.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.lock = folder, asyncio.Lock()
+        self.looked_at = 0.0
+        self.known: dict[tuple[int, int], int] = {}
+
+    async def find(self, port: int, to_port: int) -> int | None:
+        # The kernel's list may skip a connection while it changes.
+        for _ in range(2):
+            asked_at = time.monotonic()
+            async with self.lock:
+                if self.looked_at < asked_at:
+                    self.looked_at = time.monotonic()
+                    self.known = await asyncio.to_thread(nodes_by_connection, self.folder)
+                if node := self.known.get((port, to_port)):
+                    return node
+        return None
 
 
 class Relay:
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.folder, self.origins = folder, Origins(folder)
         self.listeners: dict[int, asyncio.Server] = {}
         self.cuts: set[Link] = set()
         self.delays_ms: dict[int, int] = {}
@@ -121,9 +146,8 @@ class Relay:
                 if int(node) not in self.listeners:
                     accept = partial(self.accept, int(node), int(port))
                     self.listeners[int(node)] = await asyncio.start_server(accept, FRONT, int(port))
-            case ["has", node]:
-                if int(node) not in self.listeners:
-                    raise ValueError("")
+            case ["nodes"]:
+                return " ".join(map(str, self.listeners))
             case ["cut", *links]:
                 self.cuts |= {(int(a), int(b)) for a, b in (link.split(":") for link in links)}
             case ["slow", node, ms]:
@@ -166,10 +190,8 @@ class Relay:
     async def accept(
         self, to: int, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        # The kernel's list may skip a connection while it changes. A connection of unknown origin could pass
-        # a cut, so it is closed.
-        own_port = (writer.get_extra_info("peername") or ("", 0))[1]
-        origin = node_of(self.folder, own_port, port) or node_of(self.folder, own_port, port)
+        # A connection of unknown origin could pass a cut, so it is closed.
+        origin = await self.origins.find((writer.get_extra_info("peername") or ("", 0))[1], port)
         if origin:
             task = asyncio.create_task(self.connect((origin, to), port, reader, writer))
             self.connections[task] = origin, to
@@ -250,4 +272,4 @@ if __name__ == "__main__":
     try:
         main(Path(sys.argv[1]), sys.argv[2:])
     except RelayError as error:
-        sys.exit(f"error: {error}" if str(error) else 1)
+        sys.exit(f"error: {error}")

@@ -118,6 +118,8 @@ def dead_link(operator: Operator) -> None:
         group = lab.call(leader, "GET", f"/v1/buckets/{EXACT}").json().get("group") or {}
         if group.get("leader") == f"node-{leader}":
             break
+    else:
+        require(False, "the bucket has elected another leader each time")
     responses = [show(lab, node, "PUT", f"{EXACT}/link?timeout=3s", "x") for _ in range(3)]
     if lab.is_ready(node) and all(response.status != 204 for response in responses):
         operator.find(
@@ -134,7 +136,7 @@ def split_in(phase: str, operator: Operator) -> None:
         until(lambda: lab.phase(1) in (phase, None), 30, 0.01)
         side = [2, *(before ^ lab.members)]
         lab.isolate(side)
-        if lab.phase(1):
+        if lab.phase(1) == phase:
             lab.say(f"{names(side)} are cut off in the phase {phase}")
             operator.wait(8)
             return
@@ -179,7 +181,10 @@ SCENARIOS: dict[str, Scenario] = {
         for it in (repeated_write, becoming_exact, dead_link, leavers_die, two_disks)
     },
     **{
-        f"split-in-{phase}": (partial(split_in, phase), f"the network splits in the phase {phase} of a join")
+        f"split-in-{phase}": (
+            partial(split_in, phase),
+            f"the network splits in the phase {phase} of a transition",
+        )
         for phase in ("prepare", "switch", "finish")
     },
 }

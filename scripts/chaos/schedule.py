@@ -1,4 +1,4 @@
-"""The order, targets and lengths of the faults. They depend only on the seed and the choice of faults."""
+"""The order, targets and lengths of the faults. They depend on the seed, and on which node leads."""
 
 import random
 import time
@@ -52,6 +52,7 @@ def go_together(first: Fault, second: Fault) -> bool:
 def play(operator: Operator, seed: int, chosen: Sequence[str], seconds: float) -> bool:
     """Plays rounds for so long, and at least one. Returns false if the cluster did not recover from one."""
     lab, end = operator.lab, time.monotonic() + seconds
+    unplayed = set(chosen)
     for round in rounds(seed, chosen):
         is_heavy = round.blows[0].fault.weight is not Weight.SHORT
         if is_heavy and not operator.settle():
@@ -62,6 +63,7 @@ def play(operator: Operator, seed: int, chosen: Sequence[str], seconds: float) -
             nodes = [node for node in blow.nodes if node in lab.running]
             nodes.sort(key=lambda node: not (blow.aims_at_leader and node == leader))
             if nodes:
+                unplayed.discard(blow.fault.name)
                 lab.say(
                     f"{blow.fault.name}: {blow.fault.begin(Aim(operator, nodes, random.Random(blow.seed)))}"
                 )
@@ -74,4 +76,6 @@ def play(operator: Operator, seed: int, chosen: Sequence[str], seconds: float) -
             break
         operator.wait(round.rest_seconds)
     operator.wait(end - time.monotonic())
+    if unplayed:
+        lab.say(f"the duration was too short for: {', '.join(sorted(unplayed))}")
     return True

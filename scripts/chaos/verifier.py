@@ -11,39 +11,52 @@ from .lab import Lab, NotProvedError
 
 BUCKETS = ORDINARY_BUCKET, EXACT_BUCKET = "starling-verify", "starling-verify-exact"
 
+# Users can't pass these on, because the script depends on them.
+OWN_OPTIONS = "--node", "--duration", "--settle", "--bucket", "--history", "--check", "--json"
+
 
 class WrongUsageError(Exception):
     """`verify` has refused the arguments after `--`."""
 
 
 class Verifier:
-    def __init__(self, lab: Lab, nodes: Iterable[int], seconds: int, arguments: Sequence[str]) -> None:
-        """Returns when the workloads run. They end after so many seconds at the latest."""
-        self.lab, self.history = lab, lab.folder / "history.jsonl"
+    def __init__(
+        self, lab: Lab, nodes: Iterable[int], seconds: int, arguments: Sequence[str], suffix: str = ""
+    ) -> None:
+        """Starts the workloads for so many seconds. The suffix goes into the names of the files."""
+        self.lab, self.suffix = lab, suffix
+        self.history, self.log = lab.folder / f"history{suffix}.jsonl", lab.folder / f"verify{suffix}.log"
         self.judging = [argument for argument in arguments if argument == "--expect-fresh"]
         own = ["--node", ",".join(map(lab.url, nodes)), "--duration", f"{seconds}s", "--settle", "30s"]
         own += ["--bucket", ORDINARY_BUCKET, "--history", str(self.history)]
-        self.process = lab.spawn([lab.binary, "verify", *own, *arguments], lab.folder / "verify.log")
-        # The workloads begin once the ordinary bucket has its properties.
-        until(lambda: self.process.poll() is not None or lab.bucket(ORDINARY_BUCKET).get("changes"), 60, 0.02)
-        lab.began = time.monotonic()
-        if self.process.poll() is not None:
+        self.process = lab.spawn([lab.binary, "verify", *own, *arguments], self.log)
+
+    def wait_until_it_runs(self) -> None:
+        """The workloads begin once the ordinary bucket has its properties."""
+        until(lambda: self.has_ended() or self.lab.bucket(ORDINARY_BUCKET).get("changes"), 60, 0.02)
+        self.lab.began = time.monotonic()
+        if self.has_ended():
             raise (WrongUsageError if self.process.returncode == 2 else NotProvedError)(self.last_words())
 
+    def has_ended(self) -> bool:
+        return self.process.poll() is not None
+
     def last_words(self) -> str:
-        return "".join((self.lab.folder / "verify.log").read_text(errors="replace").splitlines()[-1:])
+        return "".join(self.log.read_text(errors="replace").splitlines()[-1:])
 
-    def finish(self) -> tuple[dict[str, Any], str]:
-        """Ends the workloads. Returns the report as JSON and as text."""
+    def stop(self) -> None:
         self.process.send_signal(signal.SIGINT)
-        self.process.wait()
-        if not self.history.exists() or self.history.stat().st_size == 0:
-            raise NotProvedError(f"verify has failed: {self.last_words()}")
-        return json.loads(self.judge("report.json", "--json")), self.judge("report.txt")
 
-    def judge(self, name: str, *arguments: str) -> str:
-        file = self.lab.folder / name
-        self.lab.spawn(
-            [self.lab.binary, "verify", "--check", self.history, *self.judging, *arguments], file
-        ).wait()
+    def report(self) -> dict[str, Any]:
+        """Waits for the end. Prints the report, and returns it as JSON."""
+        self.process.wait()
+        if not self.history.exists():
+            raise NotProvedError(f"verify has failed: {self.last_words()}")
+        print(f"\nverify: {self.judge('txt')}", flush=True)
+        return dict(json.loads(self.judge("json", "--json")))
+
+    def judge(self, extension: str, *arguments: str) -> str:
+        file = self.lab.folder / f"report{self.suffix}.{extension}"
+        command = [str(self.lab.binary), "verify", "--check", str(self.history), *self.judging, *arguments]
+        self.lab.spawn(command, file).wait()
         return file.read_text()

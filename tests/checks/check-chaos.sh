@@ -53,4 +53,5 @@ for signal in TERM KILL; do
     wait $! 2>/dev/null || true
     for _ in {1..100}; do is_clean || sleep 0.2; done
     is_clean || die "SIG$signal has left processes or files"
+    [[ $signal == KILL ]] || grep -q '^The logs are in ' "$WORK/output" || die "SIG$signal has discarded the logs"
 done

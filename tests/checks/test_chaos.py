@@ -15,7 +15,7 @@ from typing import Any
 from unittest import mock
 
 from chaos import arguments, disks, operators
-from chaos.__main__ import ANOMALY, NOT_PROVED, SOUND, judge
+from chaos.__main__ import ANOMALY, NOT_PROVED, SOUND, Run
 from chaos.faults import FAULTS, Weight
 from chaos.scenarios import SCENARIOS
 from chaos.schedule import Round, rounds
@@ -59,9 +59,12 @@ class Disks(unittest.TestCase):
     def test_a_power_cut_keeps_what_was_synced_and_may_lose_the_rest(self) -> None:
         program = "import os; f = os.open('log', os.O_WRONLY | os.O_CREAT); "
         program += "os.write(f, b'synced'); os.fdatasync(f); os.write(f, b' and more')"
-        with tempfile.TemporaryDirectory() as folder:
-            disk, library, left = disks.Disk(Path(folder)), disks.build_library(Path(folder)), set()
-            variables = {**os.environ, "LD_PRELOAD": str(library), "SYNCED_JOURNAL": str(disk.journal)}
+        with tempfile.TemporaryDirectory(" with spaces") as folder:
+            self.assertIsNone(disks.build_library(Path(folder) / "missing", Path(sys.executable)))
+            library = disks.build_library(Path(folder), Path(sys.executable))
+            assert library
+            disk, left = disks.Disk(Path(folder)), set()
+            variables = {**os.environ, **disks.preloading(library, disk.journal)}
             for seed in range(5):
                 disk.wipe()
                 disk.data.mkdir()
@@ -102,19 +105,20 @@ class StuckStatus(unittest.TestCase):
 
 
 class Verdict(unittest.TestCase):
-    def code(self, anomaly: str | None, has_accepted_loss: bool, doubts: list[str]) -> int:
-        report: dict[str, Any] = {
-            "anomalies": {anomaly: 1} if anomaly else {},
-            "summary": "",
-            "doubts": doubts,
-        }
-        return judge(mock.Mock(findings=[], has_accepted_loss=has_accepted_loss), report, None)[0]
+    def code(self, *reports: tuple[str | None, bool], doubts: tuple[str, ...] = ()) -> int:
+        """Each report has an anomaly or none, and may have met an accepted loss."""
+        run = Run(mock.Mock(), arguments.parse([]))
+        for anomaly, is_after_a_loss in reports:
+            report: dict[str, Any] = {"summary": "", "doubts": doubts, "repaired_by_reads": 0}
+            run.take({**report, "anomalies": {anomaly: 1} if anomaly else {}}, is_after_a_loss)
+        return run.verdict()[0]
 
-    def test_only_an_accepted_loss_allows_lost_writes(self) -> None:
-        self.assertEqual(self.code("lost-write", False, []), ANOMALY)
-        self.assertEqual(self.code("lost-write", True, []), SOUND)
-        self.assertEqual(self.code("unknown-value", True, []), ANOMALY)
-        self.assertEqual(self.code(None, False, ["too few operations"]), NOT_PROVED)
+    def test_an_accepted_loss_excuses_lost_writes_but_nothing_later(self) -> None:
+        self.assertEqual(self.code(("lost-write", False)), ANOMALY)
+        self.assertEqual(self.code(("lost-write", True), (None, False)), SOUND)
+        self.assertEqual(self.code(("lost-write", True), ("stale-read", False)), ANOMALY)
+        self.assertEqual(self.code(("unknown-value", True), (None, False)), ANOMALY)
+        self.assertEqual(self.code((None, False), doubts=("too few operations",)), NOT_PROVED)
 
 
 if __name__ == "__main__":
