@@ -193,11 +193,15 @@ async fn a_disk_full_to_the_last_byte_loses_nothing_that_was_acknowledged() {
     drop(cluster);
 }
 
-/// Deletes all that was written. The log and the files with the deletions take some space at first.
+/// Deletes all that was written. A flush needs space until its log is deleted, and may take the disk below the limit
+/// for deletions meanwhile.
 async fn delete_all(cluster: &Cluster, written: usize) {
     for number in 0..written {
         let target = format!("/v1/kv/full/{number}");
-        cluster.ask(0, Request::delete(&target)).await.expect(204);
+        eventually("the delete is accepted", Duration::from_secs(30), || async {
+            cluster.ask(0, Request::delete(&target)).await.status == 204
+        })
+        .await;
     }
 }
 
@@ -206,7 +210,12 @@ async fn values_can_be_deleted_from_a_full_disk_which_takes_writes_again_then() 
     let Some((mut cluster, disk)) = cluster_on_small_disk(1, FLOOR).await else { return };
     let (written, refusal) = fill(&cluster, 0, "").await;
     refusal.expect_problem(507, "disk-full");
-    disk.leave(48 << 20);
+    eventually("deletes are accepted while writes are not", Duration::from_secs(30), || async {
+        disk.leave(48 << 20);
+        let delete = cluster.ask(0, Request::delete("/v1/kv/full/0")).await;
+        delete.status == 204 && !takes_writes(&cluster).await
+    })
+    .await;
     delete_all(&cluster, written).await;
     eventually("writes go on", Duration::from_secs(60), || async { takes_writes(&cluster).await })
         .await;
