@@ -229,13 +229,13 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
         let text = format!("late messages arrived, and {text}");
         return violations.push(Violation::new(CONVERGES, text));
     }
-    // Lets background work finish.
+    // Lets background work finish. A state that is decided meanwhile may cause more of it.
+    let mut epoch = epoch(world);
     sleep(LONGEST_OPERATION).await;
     equal(world, violations);
     trees_are_right(world, violations).await;
     // A change that an operator asked for may be decided late. Then everything is checked again.
     for _ in 0..3 {
-        let epoch = epoch(world);
         let found = quiet(world).await;
         if epoch == self::epoch(world) {
             violations.extend(found);
@@ -244,6 +244,7 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
         if let Err(text) = settled(world).await {
             return violations.push(Violation::new(CONVERGES, text));
         }
+        epoch = self::epoch(world);
         sleep(LONGEST_OPERATION).await;
     }
     bounded(world, violations);
