@@ -30,6 +30,7 @@ use starling_verify::report::Verdict;
 use starling_verify::{History, Plan, Progress, Report, judge};
 
 const AFTER_HELP: &str = "\
+It works in two buckets of its own, causes no faults, and deletes its keys afterwards.
 The first run creates the two buckets. That needs the right admin, and all nodes up. Later runs need read and write.
 Ctrl-C ends the workloads early, and still gives a verdict. A second Ctrl-C ends the command at once.
 
