@@ -305,7 +305,7 @@ class Lab:
         return self.call(node, "GET", "/readyz").status == 200
 
     def view(self, node: int) -> dict[str, Any]:
-        """What `starling cluster status` shows through a node. Empty if the node does not tell."""
+        """The data of `starling cluster status` through a node. Empty if the node does not tell."""
         response = self.call(node, "GET", "/v1/cluster")
         return response.json() if response.status == 200 else {}
 

@@ -18,7 +18,7 @@ pub struct SeenKey {
     pub value: Option<u64>,
 }
 
-/// What a step does with its key.
+/// The action of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub enum Deed {
@@ -32,13 +32,13 @@ pub enum Deed {
 pub struct ExactStep {
     /// The key.
     pub key: String,
-    /// What is done with it.
+    /// The action.
     pub deed: Deed,
     /// `Some(None)`: the key must have no value. Otherwise the revision that its value must have.
     pub condition: Option<Option<u64>>,
 }
 
-/// What a client was told.
+/// The response that a client got.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExactResponse {
     /// For each step, its key afterwards.
@@ -47,7 +47,7 @@ pub enum ExactResponse {
     Refused(Vec<usize>),
     /// All keys with this prefix that have values.
     Listed(&'static str, BTreeMap<String, SeenKey>),
-    /// What one member had of the key.
+    /// The key on one member, which may be out of date.
     Stale(SeenKey),
     /// A repeated request got another response than before.
     Contradicted(String),
@@ -81,7 +81,7 @@ impl ExactCall {
         self.steps.iter().filter(|step| step.deed != Deed::Get)
     }
 
-    /// What the response shows of a key.
+    /// The state of a key in the response.
     fn seen(&self, key: &str) -> Option<SeenKey> {
         match &self.response {
             ExactResponse::Listed(prefix, listed) => {
@@ -121,7 +121,7 @@ pub enum ExactFault {
 /// The first calls that no order explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contradiction {
-    /// What is wrong.
+    /// The kind of contradiction.
     pub fault: ExactFault,
     /// The key that shows it, if a single one does.
     pub key: Option<String>,

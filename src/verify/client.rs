@@ -51,10 +51,10 @@ pub(crate) struct Seen {
     context: Option<String>,
 }
 
-/// What a write replaces.
+/// The versions that a write replaces.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Basis<'a> {
-    /// Whatever the key holds.
+    /// All versions that the key holds.
     Blind,
     /// The versions that were seen, by `Starling-Context`. In an exact bucket, this is a condition.
     Context(&'a Seen),

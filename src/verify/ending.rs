@@ -49,7 +49,7 @@ async fn settle_writes(run: &Run, deadline: Instant) {
     settled.await;
 }
 
-/// What the replicas of a key hold.
+/// The result of comparing the replicas of a key.
 enum Comparison {
     Equal,
     /// Most replicas are equal. Those on these nodes are down or incomplete.

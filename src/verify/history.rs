@@ -49,7 +49,7 @@ pub struct RunFacts {
 pub struct Operation {
     /// The name of its workload.
     pub workload: String,
-    /// What it is.
+    /// Its kind.
     pub kind: Kind,
     /// When its first attempt was sent, in microseconds since the beginning of the run.
     pub begun_us: u64,
@@ -172,7 +172,7 @@ impl History {
     /// Writes the file.
     ///
     /// # Errors
-    /// Those of the file.
+    /// If the file can't be written.
     pub fn write(&self, mut file: impl Write) -> anyhow::Result<()> {
         let head =
             Head { format: FORMAT, operations: self.operations.len(), run: self.run.clone() };

@@ -144,7 +144,7 @@ impl Response {
         self.header("starling-error")
     }
 
-    /// What the response says of a write.
+    /// The outcome of a write that got this response.
     pub fn outcome(&self) -> Outcome {
         match self.status {
             200..300 => Outcome::Ok,

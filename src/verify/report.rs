@@ -33,7 +33,7 @@ pub struct Report {
     pub errors: BTreeMap<String, u64>,
 }
 
-/// What a run has shown.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -127,7 +127,7 @@ pub struct NodeFigures {
     pub node: String,
     /// The requests that it got.
     pub requests: u64,
-    /// Those that failed.
+    /// The requests that failed.
     pub failed: u64,
     /// Its longest outage for the ordinary bucket: the time from a request until the next success of the same kind.
     pub ordinary_outage_seconds: f64,

@@ -20,7 +20,7 @@ use crate::{buckets, ending};
 /// How long a node has for a request before or after the workloads.
 const UNHURRIED: Duration = Duration::from_secs(5);
 
-/// What a run does.
+/// The settings of a run.
 pub struct Plan {
     /// The cluster.
     pub nodes: Nodes,

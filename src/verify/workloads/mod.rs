@@ -19,7 +19,7 @@ mod sets;
 pub(crate) static WORKLOADS: &[Workload] =
     &[register::WORKLOAD, bank::WORKLOAD, sets::WORKLOAD, deletes::WORKLOAD, one_writer::WORKLOAD];
 
-/// What some clients do, and what they may expect.
+/// The operations of some clients, and their check.
 pub(crate) struct Workload {
     pub name: &'static str,
     /// Whether its keys are in the exact bucket.
