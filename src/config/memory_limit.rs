@@ -59,8 +59,9 @@ fn cgroup_limit(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<Strin
         let mount = Path::new(hierarchy.mount);
         let folder = mount.join(group.trim_start_matches('/'));
         let above = folder.ancestors().take_while(|folder| folder.starts_with(mount));
+        let files = above.flat_map(|folder| hierarchy.files.iter().map(|file| folder.join(file)));
         // `max` is no number.
-        above.filter_map(|folder| read(&folder.join(hierarchy.file))?.trim().parse().ok()).min()
+        files.filter_map(|file| read(&file)?.trim().parse().ok()).min()
     });
     limits.min()
 }
@@ -70,31 +71,32 @@ struct Hierarchy<'a> {
     /// The group that is seen at `mount`.
     root: &'a str,
     mount: &'a str,
-    /// The file with the limit of a group.
-    file: &'static str,
+    /// The files with the limits of a group.
+    files: &'static [&'static str],
 }
 
 impl<'a> Hierarchy<'a> {
-    const V1: &'static str = "memory.limit_in_bytes";
-    const V2: &'static str = "memory.max";
+    const V1: &'static [&'static str] = &["memory.limit_in_bytes"];
+    /// Above `memory.high` a process is throttled.
+    const V2: &'static [&'static str] = &["memory.max", "memory.high"];
 
     /// Reads a line such as `36 27 0:32 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory`.
     fn mounted_by(line: &'a str) -> Option<Self> {
         let (place, kind) = line.split_once(" - ")?;
         let mut place = place.split(' ').skip(3);
         let mut kind = kind.split(' ');
-        let file = match kind.next()? {
+        let files = match kind.next()? {
             "cgroup2" => Self::V2,
             "cgroup" if kind.nth(1)?.split(',').any(|option| option == "memory") => Self::V1,
             _ => return None,
         };
-        Some(Self { root: place.next()?, mount: place.next()?, file })
+        Some(Self { root: place.next()?, mount: place.next()?, files })
     }
 
     /// The path in a line of `/proc/self/cgroup`, if it is in this tree: `4:memory:/a` or `0::/a`.
     fn group_in(&self, line: &'a str) -> Option<&'a str> {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let is_here = match self.file {
+        let is_here = match self.files {
             Self::V2 => controllers.is_empty(),
             _ => controllers.split(',').any(|controller| controller == "memory"),
         };
@@ -136,6 +138,8 @@ mod tests {
         assert_eq!(limit(groups, V2, &files), Some(2_000));
         assert_eq!(limit(groups, V2, &files[1..]), None, "max");
         assert_eq!(limit("0::/other", V2, &files), None);
+        let high = [files[0], ("/sys/fs/cgroup/system.slice/starling.service/memory.high", "1500")];
+        assert_eq!(limit(groups, V2, &high), Some(1_500));
     }
 
     #[test]
