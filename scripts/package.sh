@@ -16,7 +16,7 @@ Writes starling_VERSION_ARCH.deb and starling-VERSION-linux-ARCH.tar.gz into FOL
 
   --binary FILE  package this binary, such as that of scripts/release.sh. Default: build one with the profile "dist"
 
-Environment: PACKAGE_COMPRESSION (9), from 1, the quickest, to 9, the smallest.
+Environment: PACKAGE_COMPRESSION (9), from 1, the quickest, to 9, the smallest. PACKAGE_MAINTAINER ("Name <address>").
 USAGE
 }
 
@@ -28,6 +28,7 @@ wrong_usage() {
 BINARY=
 FOLDER=
 LEVEL="${PACKAGE_COMPRESSION:-9}"
+MAINTAINER="${PACKAGE_MAINTAINER:-The Starling authors <starling@localhost>}"
 while [[ $# -gt 0 ]]; do
     case "$1" in
         -h | --help | help) usage; exit 0 ;;
@@ -81,17 +82,25 @@ libraries() {
     (cd "$WORK" && dpkg-shlibdeps -O "$TREE/usr/bin/starling") | sed 's/^shlibs:Depends=//'
 }
 
+# changelog VERSION: the file that Debian's policy requires. The changes themselves are in CHANGELOG.md.
+changelog() {
+    printf 'starling (%s) stable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' \
+        "$1" "$MAINTAINER" "$(date --rfc-email --utc --reference "$BINARY")"
+}
+
 make_deb() {
-    local architecture needed size name
+    # In Debian's versions, 1.0~rc1 comes before 1.0.
+    local version="${VERSION//-/\~}" architecture needed size name
+    changelog "$version" | gzip -9n >"$TREE/usr/share/doc/starling/changelog.gz"
     architecture="$(dpkg --print-architecture)"
     install -D -m 0644 "$ROOT/deploy/systemd/starling.toml" "$TREE/etc/starling/starling.toml"
     size="$(du -sk "$TREE" | cut -f1)"
     install -D -m 0755 -t "$TREE/DEBIAN" "$ROOT"/deploy/debian/{postinst,prerm,postrm}
     install -m 0644 -t "$TREE/DEBIAN" "$ROOT/deploy/debian/conffiles"
     needed="$(libraries)"
-    # In Debian's versions, 1.0~rc1 comes before 1.0.
-    sed -e "s/@VERSION@/${VERSION//-/\~}/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@SIZE@/$size/" \
-        -e "s/@LIBRARIES@/$needed/" "$ROOT/deploy/debian/control" >"$TREE/DEBIAN/control"
+    sed -e "s/@VERSION@/$version/" -e "s/@ARCHITECTURE@/$architecture/" -e "s/@SIZE@/$size/" \
+        -e "s/@LIBRARIES@/$needed/" "$ROOT/deploy/debian/control" |
+        MAINTAINER="$MAINTAINER" awk '$2 == "@MAINTAINER@" { $2 = ENVIRON["MAINTAINER"] } 1' >"$TREE/DEBIAN/control"
     (cd "$TREE" && find usr -type f -exec md5sum {} + | sort -k2 >DEBIAN/md5sums)
     name="starling_${VERSION}_$architecture.deb"
     dpkg-deb --build --root-owner-group -Zgzip "-z$LEVEL" "$TREE" "$WORK/$name" >/dev/null

@@ -1,4 +1,5 @@
-# With three replicas of each key, a quorum survives the loss of one pod.
+# With three replicas of each key, a quorum survives the loss of one pod. A budget ignores minReadySeconds: run
+# `starling cluster wait` between two drains.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

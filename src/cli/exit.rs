@@ -10,6 +10,9 @@ pub(super) const CODES: &str = "\
 Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage;
 3 `get` found siblings; 4 and 5 `cluster status --check` found a warning, or worse";
 
+/// `EX_CONFIG`, which the systemd unit does not restart. Outside systemd, scripts expect 1.
+const WRONG_SETTINGS_OF_SERVICE: u8 = 78;
+
 /// The result of a command that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -76,7 +79,12 @@ pub(super) fn in_one_line(error: &anyhow::Error) -> String {
 }
 
 pub(super) fn of_failure(error: &anyhow::Error) -> u8 {
-    if is_wrong_usage(error) { 2 } else { 1 }
+    let is_service = std::env::var_os("NOTIFY_SOCKET").is_some();
+    match error {
+        _ if is_wrong_usage(error) => 2,
+        _ if is_service && error.is::<SettingsErrors>() => WRONG_SETTINGS_OF_SERVICE,
+        _ => 1,
+    }
 }
 
 fn is_wrong_usage(error: &anyhow::Error) -> bool {

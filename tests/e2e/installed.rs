@@ -45,6 +45,19 @@ async fn a_node_that_reports_that_it_serves_is_ready() {
     cluster.ask(0, Request::get("/readyz")).await.expect(200);
 }
 
+#[test]
+fn systemd_does_not_restart_a_node_with_wrong_settings() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("starling.toml");
+    std::fs::write(&file, "partitions = 3").expect("written");
+    let mut server = process::command(&["server", "--config", file.to_str().expect("UTF-8")]);
+    let ended =
+        server.env("NOTIFY_SOCKET", folder.path().join("notify")).output().expect("it runs");
+    assert_eq!(ended.status.code(), Some(78), "{ended:?}");
+    let unit = include_str!("../../deploy/systemd/starling.service");
+    assert!(unit.contains("\nRestartPreventExitStatus=2 78\n"));
+}
+
 #[tokio::test]
 async fn completions_know_the_flags_of_subcommands() {
     for shell in ["bash", "zsh", "fish"] {

@@ -22,6 +22,8 @@ apt_get install ./starling_*.deb
 is_stopped
 [[ -z "$(dpkg --verify starling)" ]]
 test -s /usr/share/man/man1/starling-server.1.gz
+dpkg-deb --field starling_*.deb Maintainer | grep -q ' <.*@.*>$'
+zgrep -q '^starling (' /usr/share/doc/starling/changelog.gz
 bash -c 'source /usr/share/bash-completion/completions/starling && complete -p starling'
 [[ "$(stat -c '%U %G %a' /etc/starling)" == "root starling 750" ]]
 starling check-config "$SETTINGS"
@@ -49,14 +51,26 @@ grep -q 'max_siblings = 50' "$SETTINGS"
 systemctl restart starling
 has_the_value
 
+echo "== wrong settings make the service fail, without restarts"
+sed -i '1i partitions = 3' "$SETTINGS"
+systemctl restart starling && false
+[[ "$(systemctl is-active starling)" == failed ]]
+sed -i 1d "$SETTINGS"
+systemctl start starling
+
 echo "== removing the package stops the node, and keeps settings and data"
 apt_get remove starling
 is_stopped
 test ! -e /usr/bin/starling
 test -s "$SETTINGS"
 
-echo "== a purge keeps the data"
+echo "== the service is still enabled when the package is installed again"
+apt_get install ./starling_*.deb
+systemctl is-enabled --quiet starling
+
+echo "== a purge disables the service, and keeps the data"
 apt_get purge starling
+test ! -L /etc/systemd/system/multi-user.target.wants/starling.service
 test ! -e /etc/starling
 test -s /var/lib/starling/CURRENT
 
