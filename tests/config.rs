@@ -72,6 +72,7 @@ fn the_page_on_limits_has_the_defaults() {
     for (name, default) in [
         ("max_value_bytes", mib(settings.max_value_bytes)),
         ("max_in_flight_bytes", mib(settings.max_in_flight_bytes)),
+        ("max_receipt_bytes", mib(settings.max_receipt_bytes)),
         ("max_siblings", settings.max_siblings.to_string()),
         ("max_connections", settings.max_connections.to_string()),
         ("max_requests", settings.max_requests.to_string()),

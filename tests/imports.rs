@@ -47,6 +47,7 @@ const PARTS: [(&str, &[&str]); 14] = [
             "below",
             "runtime",
             "layout",
+            "memory",
             "replica",
             "peers",
             "reach",

@@ -245,6 +245,9 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub exact: Option<Option<bool>>,
+    /// In an exact bucket: later writes get greater revisions than this. It can't be lowered again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_revision: Option<u64>,
 }
 
 impl BucketPatch {
@@ -268,6 +271,7 @@ impl From<BucketChange> for BucketPatch {
             ttl: Some(ttl),
             group_by,
             exact: exact.map(Some),
+            min_revision: None,
         }
     }
 }

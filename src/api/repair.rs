@@ -1,9 +1,12 @@
 //! `/v1/repair`.
 
+use std::fmt;
+use std::str::FromStr;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use starling_types::NodeId;
+use starling_types::{Bucket, NodeId};
 
 /// How far a node's replicas agree with others, and what it keeps for them.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -70,4 +73,30 @@ pub struct PairView {
 pub struct RepairBegun {
     /// Keys that were given up because their only copies were damaged.
     pub released: u64,
+}
+
+/// The copy of an exact bucket that an operator chooses, written as `BUCKET=NODE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChosenCopy {
+    /// Which bucket.
+    pub bucket: Bucket,
+    /// The node that has the copy.
+    pub node: NodeId,
+}
+
+impl FromStr for ChosenCopy {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = text.split_once('=').and_then(|(bucket, node)| {
+            Some(Self { bucket: Bucket::new(bucket).ok()?, node: NodeId::new(node).ok()? })
+        });
+        parsed.ok_or("a copy is named by its bucket and its node, as in tickets=node-2")
+    }
+}
+
+impl fmt::Display for ChosenCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.bucket, self.node)
+    }
 }

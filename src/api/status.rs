@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use starling_types::{Bucket, NodeId};
+
 /// What a node said of itself when it was last asked.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
@@ -41,6 +43,12 @@ pub struct StatusView {
     /// If its disk is slow: how long a sync takes.
     #[serde(default)]
     pub slow_sync_ms: Option<u64>,
+    /// The exact buckets that it should hold, and in which it has not caught up.
+    #[serde(default)]
+    pub behind_in: Vec<Bucket>,
+    /// The nodes that are up, and that it does not reach.
+    #[serde(default)]
+    pub unreached: Vec<NodeId>,
 }
 
 /// The alarms that a node no longer reports.

@@ -93,6 +93,9 @@ struct ChangeArgs {
     /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: no expiry
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<Lifetime>,
+    /// In an exact bucket: give later writes greater revisions than this. It can't be lowered again
+    #[arg(long, value_name = "REVISION")]
+    min_revision: Option<u64>,
 }
 
 /// How long values live; `None`: without end.
@@ -142,7 +145,8 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
 }
 
 async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
-    let ChangeArgs { n, r, w, resolve, sloppy, changes, exact, ttl, group_by } = change;
+    let ChangeArgs { n, r, w, resolve, sloppy, changes, exact, ttl, group_by, min_revision } =
+        change;
     let patch = BucketPatch {
         n: n.map(Some),
         r: r.map(Some),
@@ -153,6 +157,7 @@ async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
         ttl,
         group_by,
         exact: exact.map(Some),
+        min_revision,
     };
     of.change(of.node.client()?.request("PATCH", &of.path()).json(&patch)).await
 }

@@ -7,7 +7,7 @@ use super::value::{Sourced, Table, Value};
 
 /// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
 /// the name of a bucket does not fit into the name of a variable.
-pub(super) const KEYS: [&str; 67] = [
+pub(super) const KEYS: [&str; 68] = [
     "id",
     "http",
     "peer",
@@ -34,6 +34,7 @@ pub(super) const KEYS: [&str; 67] = [
     "max_requests",
     "max_watchers",
     "max_in_flight_bytes",
+    "max_receipt_bytes",
     "header_timeout",
     "body_timeout",
     "idle_timeout",

@@ -160,6 +160,7 @@ fn read(mut root: Section<'_>) -> Settings {
         max_requests: root.take_or("max_requests", Count(1_024)).0,
         max_watchers: root.take_or("max_watchers", Count(2_048)).0,
         max_in_flight_bytes: size(&mut root, "max_in_flight_bytes", 512 * MIB),
+        max_receipt_bytes: size(&mut root, "max_receipt_bytes", 256 * MIB),
         header_timeout: root.take_or("header_timeout", Duration::from_secs(10)),
         body_timeout: root.take_or("body_timeout", Duration::from_secs(10)),
         idle_timeout: root.take_or("idle_timeout", LEAST_IDLE),

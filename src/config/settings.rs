@@ -86,6 +86,9 @@ pub struct Settings {
     /// a little and is then answered with 429. At least twice `max_value_bytes`. Default 512 MiB, or less
     /// where the node has little memory.
     pub max_in_flight_bytes: usize,
+    /// `max_receipt_bytes`: the values that one exact bucket keeps for repeated atomic batches; further batches that
+    /// read and write are answered with 429. Default 256 MiB.
+    pub max_receipt_bytes: usize,
     /// `header_timeout`: how long a request's head may take, in all. Default 10 s.
     pub header_timeout: Duration,
     /// `body_timeout`: the longest pause while a body is sent or received. Default 10 s.

@@ -22,8 +22,8 @@ use starling_protocol::listing::{Cursor, Selection};
 use starling_telemetry::parent_in;
 use starling_tls::invitation::{Claim, Invitation};
 use starling_types::{
-    Bucket, BucketPattern, Key, KeyPath, Lifespan, MessageVersions, NodeId, Order, Right, Serial,
-    WebOrigin, Weight,
+    Bucket, BucketPattern, ClusterId, Key, KeyPath, Lifespan, MessageVersions, NodeId, Order,
+    Right, Serial, WITNESSES_SINCE, WebOrigin, Weight,
 };
 
 pub(super) static TARGETS: [Target; 6] = [
@@ -129,11 +129,12 @@ fn read_cursor(bytes: &[u8]) -> ParsedShape {
     let (bucket, prefix) = (path().bucket, Bytes::from_static(b"a/"));
     let selection =
         Selection { bucket, prefix, start: Bytes::new(), end: None, order: Order::Ascending };
-    let (of, key) = ((&selection, None), key());
-    let foreign = text(bytes).map(|text| Cursor::open(text, of, &key, 0));
+    let (of, key, cluster) = ((&selection, None), key(), ClusterId::new(1));
+    let foreign = text(bytes).map(|text| Cursor::open(text, of, (&key, cluster), 0));
     assert!(!matches!(foreign, Ok(Ok(_))), "nobody has signed it");
     let cursor: Cursor = postcard::from_bytes(bytes).map_err(|_| shape("no cursor"))?;
-    let opened = Cursor::open(&cursor.seal(of, &key), of, &key, cursor.made_ms);
+    let sealed = cursor.seal(of, &key, (cluster, WITNESSES_SINCE));
+    let opened = Cursor::open(&sealed, of, (&key, cluster), cursor.made_ms);
     assert_eq!(opened.as_ref(), Ok(&cursor));
     Ok(shape(cursor.bound.map(|bound| magnitude(bound.len()))))
 }

@@ -53,7 +53,11 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
     let bucket = target::bucket(name)?;
     query::none(call.head.uri.query())?;
     let view = app.service.bucket(&bucket)?;
-    Ok(answer::json(&BucketView { group: app.service.exact_group(&bucket).await, ..view }))
+    let group = match may_count(app, call, &bucket) {
+        true => app.service.exact_group(&bucket).await,
+        false => None,
+    };
+    Ok(answer::json(&BucketView { group, ..view }))
 }
 
 /// `PUT` and `DELETE /v1/buckets/{bucket}`: answers with the bucket's new properties; 202 if its

@@ -14,7 +14,7 @@ use super::query;
 use super::{audit, json};
 use starling_api::changes::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
 use starling_api::cluster::{PhaseView, TransitionView};
-use starling_api::repair::RepairBegun;
+use starling_api::repair::{ChosenCopy, RepairBegun};
 use starling_types::NodeId;
 
 /// `GET /v1/cluster`.
@@ -111,23 +111,40 @@ pub async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::json(&app.service.tasks_of(node).await?.ok_or_else(silent)?))
 }
 
-/// `POST /v1/repair?accept_loss=`.
+/// `POST /v1/repair?accept_loss=&from=`.
 ///
 /// # Errors
 /// `not-ready`; `invalid-parameter`; `internal` where not all nodes have given up their damaged
-/// keys.
+/// keys; with `from`, those of a change.
 pub async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
-    let accept_loss = match query::only(call.head.uri.query(), "accept_loss")?.as_deref() {
+    let wrong = |detail| Failure::new(Code::InvalidParameter, detail);
+    let (mut accept_loss, mut from) = (None, None);
+    for pair in query::pairs(call.head.uri.query()) {
+        match pair? {
+            (name, value) if name == "accept_loss" => query::keep(&mut accept_loss, &name, value)?,
+            (name, value) if name == "from" => query::keep(&mut from, &name, value)?,
+            (name, _) => return Err(query::unknown(&name, "this call takes accept_loss and from")),
+        }
+    }
+    let accept_loss = match accept_loss.as_deref() {
         None | Some("false") => false,
         Some("true") => true,
-        Some(_) => {
-            let detail = "accept_loss is true or false";
-            return Err(Failure::new(Code::InvalidParameter, detail));
-        }
+        Some(_) => return Err(wrong("accept_loss is true or false")),
     };
-    call.subject = accept_loss.then(|| "accept_loss".to_owned());
-    let released = app.service.begin_repair(accept_loss).await?;
-    Ok(accepted(&RepairBegun { released }))
+    let Some(from) = from else {
+        call.subject = accept_loss.then(|| "accept_loss".to_owned());
+        let released = app.service.begin_repair(accept_loss).await?;
+        return Ok(accepted(&RepairBegun { released }));
+    };
+    let chosen: ChosenCopy = from.parse().map_err(wrong)?;
+    if !accept_loss {
+        return Err(wrong(
+            "from gives up the other copies of the bucket, so it needs accept_loss=true",
+        ));
+    }
+    call.subject = Some(format!("accept_loss, from {chosen}"));
+    app.service.choose_copy(chosen.bucket, chosen.node).await?;
+    Ok(accepted(&RepairBegun { released: 1 }))
 }
 
 /// `POST /v1/cluster/plan`.

@@ -93,8 +93,9 @@ pub async fn drive(
     let Guest { address, newcomer, visitor } = guest;
     let exchanges = Arc::new(Exchanges::new(app.limits, newcomer));
     let room = &*app.service.memory().clients;
-    let wire = Wire::new(stream, Arc::clone(&exchanges), Arc::clone(app));
     let shown = Arc::new(Shown::new(address, visitor));
+    let wire =
+        Wire::new(stream, Arc::clone(&exchanges), Arc::clone(app), Arc::clone(&shown.presence));
     let service = service_fn(|request| exchange(&api, &exchanges, &shown, request));
     let mut connection = protocol.serve_connection(wire, service);
     let mut timer = pin!(sleep_until(exchanges.phase(room).1.expect("a new connection is idle")));
@@ -159,7 +160,7 @@ async fn exchange(
     // the path in any case, and for the service that it leads to.
     let answer = match router::find_key(request.uri().path()) {
         Some(route) => {
-            // The caller's rights are checked again after a wait.
+            // A wait watches its connection, and the caller's rights are checked again after it.
             if request.uri().query().is_some_and(|query| query.contains("wait")) {
                 request.extensions_mut().insert(Arc::clone(shown));
             }

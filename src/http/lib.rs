@@ -52,6 +52,7 @@ pub mod parameters;
 mod port;
 #[doc(hidden)]
 pub mod preconditions;
+mod presence;
 mod query;
 mod refusal;
 pub mod router;

@@ -8,6 +8,7 @@ use constant_time_eq::constant_time_eq;
 use http::HeaderValue;
 
 use super::access::bearer;
+use super::presence::Presence;
 use starling_protocol::bearer::BearerToken;
 use starling_tls::Visitor;
 use starling_types::ClientCertificate;
@@ -17,6 +18,7 @@ use starling_types::ClientCertificate;
 pub struct Shown {
     /// The other end of the connection.
     pub(super) address: Option<SocketAddr>,
+    pub(super) presence: Arc<Presence>,
     visitor: Option<Visitor>,
     last: Mutex<Option<Last>>,
 }
@@ -37,7 +39,7 @@ impl fmt::Debug for Shown {
 impl Shown {
     /// On a new connection, whose client may have a certificate.
     pub fn new(address: Option<SocketAddr>, visitor: Option<Visitor>) -> Self {
-        Self { address, visitor, last: Mutex::default() }
+        Self { address, presence: Arc::default(), visitor, last: Mutex::default() }
     }
 
     /// The certificate, if there is one that counts now.

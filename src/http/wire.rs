@@ -29,12 +29,16 @@ use super::allowance::Allowance;
 use super::app::App;
 use super::framing::{Extent, Framing, Outgoing, RequestLine};
 use super::limits::HttpLimits;
+use super::presence::Presence;
 use starling_node::memory::Room;
 use starling_tls::Newcomer;
 
 /// Built once: every answer's head is searched.
 static HEAD_END: LazyLock<memmem::Finder<'static>> =
     LazyLock::new(|| memmem::Finder::new("\r\n\r\n"));
+
+/// The most that is read ahead during a wait.
+const MOST_AHEAD_BYTES: usize = 16 << 10;
 
 /// What carries a connection to a client.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -197,12 +201,36 @@ pub struct Wire<S> {
     app: Arc<App>,
     /// What hyper is writing.
     message: Outgoing,
+    presence: Arc<Presence>,
+    /// The bytes of further requests that came during a wait.
+    ahead: Vec<u8>,
 }
 
 impl<S: Stream> Wire<S> {
     /// Wraps a connection.
-    pub fn new(stream: S, exchanges: Arc<Exchanges>, app: Arc<App>) -> Self {
-        Self { io: TokioIo::new(stream), exchanges, app, message: Outgoing::NONE }
+    pub fn new(
+        stream: S,
+        exchanges: Arc<Exchanges>,
+        app: Arc<App>,
+        presence: Arc<Presence>,
+    ) -> Self {
+        let (io, message) = (TokioIo::new(stream), Outgoing::NONE);
+        Self { io, exchanges, app, message, presence, ahead: Vec::new() }
+    }
+
+    /// Reads during a wait, to notice the end of the connection.
+    fn read_ahead(&mut self, cx: &mut Context<'_>) {
+        while self.presence.is_waiting() && self.ahead.len() < MOST_AHEAD_BYTES {
+            let mut bytes = [0; 512];
+            let mut came = ReadBuf::new(&mut bytes);
+            match Pin::new(self.io.inner_mut()).poll_read(cx, &mut came) {
+                Poll::Pending => return,
+                Poll::Ready(Ok(())) if !came.filled().is_empty() => {
+                    self.ahead.extend(came.filled())
+                }
+                Poll::Ready(_) => self.presence.note_gone(),
+            }
+        }
     }
 
     /// The connection.
@@ -255,6 +283,7 @@ impl<S: Stream> Wire<S> {
 /// Reads from the client for hyper, and sheds requests on the way.
 struct Inlet<'a, S> {
     stream: &'a mut S,
+    ahead: &'a mut Vec<u8>,
     exchanges: &'a Exchanges,
     app: &'a App,
 }
@@ -267,6 +296,12 @@ impl<S: Stream> AsyncRead for Inlet<'_, S> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let inlet = &mut *self;
+        if !inlet.ahead.is_empty() {
+            let taken = inlet.ahead.len().min(buf.remaining());
+            buf.put_slice(inlet.ahead.drain(..taken).as_slice());
+            inlet.exchanges.received(&buf.filled()[before..]);
+            return Poll::Ready(Ok(()));
+        }
         let mut stream = Pin::new(&mut *inlet.stream);
         loop {
             ready!(stream.as_mut().poll_read(cx, buf))?;
@@ -288,8 +323,12 @@ impl<S: Stream> Read for Wire<S> {
         buf: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         let wire = &mut *self;
-        let inlet =
-            Inlet { stream: wire.io.inner_mut(), exchanges: &wire.exchanges, app: &wire.app };
+        let inlet = Inlet {
+            stream: wire.io.inner_mut(),
+            ahead: &mut wire.ahead,
+            exchanges: &wire.exchanges,
+            app: &wire.app,
+        };
         Pin::new(&mut TokioIo::new(inlet)).poll_read(cx, buf)
     }
 }
@@ -339,7 +378,9 @@ impl<S: Stream> Write for Wire<S> {
         self.io.is_write_vectored()
     }
 
+    /// hyper flushes each time that it has polled a request, also one that waits.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.read_ahead(cx);
         Pin::new(&mut self.io).poll_flush(cx)
     }
 

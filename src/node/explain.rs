@@ -132,7 +132,6 @@ impl Node {
         let failed =
             |error: String| OperationError::Internal { message: error, maybe_applied: true };
         let mut released = self.accept_loss().await.map_err(|error| failed(error.to_string()))?;
-        released += self.cluster.founder.accept_loss().await;
         let deadline = Instant::now() + ACCEPT_TIMEOUT;
         let asked = layout.others().filter(|peer| peer.is_up());
         let asked = asked
@@ -144,7 +143,8 @@ impl Node {
                 Err(failure) => return Err(failed(failure.to_string())),
             }
         }
-        Ok(released)
+        // This comes last, because it changes the cluster state.
+        Ok(released + self.cluster.founder.accept_loss().await)
     }
 
     /// Gives up the damaged records and hints of this node, and returns how many there were.

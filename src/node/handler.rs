@@ -306,6 +306,7 @@ impl Node {
             Request::Inspect { path } => Ok(Answer::Held(self.held(path).await?)),
             Request::Take { path, table } => self.transfer.source.answer_take(path, table).await,
             Request::Purge { vnode, order } => self.repair.answer_purge(&at, vnode, order).await,
+            Request::Witness(seen) => Ok(Answer::Witness(self.changes.answer_witness(seen))),
             Request::AcceptLoss => Ok(Answer::Released(self.accept_loss().await?)),
             Request::Vote(ask) => self.cluster.register.answer_vote(&at, *ask).await,
             Request::Upgrade(ask) => self.cluster.upgrades.answer(ask).await,

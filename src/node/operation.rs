@@ -324,6 +324,13 @@ pub trait Service: Send + Sync + 'static {
     /// [`OperationError::NotReady`]; [`OperationError::Internal`] where not all nodes have done it.
     fn begin_repair(&self, accept_loss: bool) -> BoxFuture<'_, Result<u64, OperationError>>;
 
+    /// Has an exact bucket that waits for an operator go on from one node's copy. Writes that only other copies have
+    /// are lost.
+    fn choose_copy(&self, bucket: Bucket, _: NodeId) -> BoxFuture<'_, Result<(), TopologyError>> {
+        let wrong = TopologyError::Wrong(format!("bucket {bucket} is not exact"));
+        Box::pin(std::future::ready(Err(wrong)))
+    }
+
     /// A bucket's properties.
     ///
     /// # Errors

@@ -64,14 +64,28 @@ impl Node {
         }
         outcome
     }
+
+    /// Drops the outcome of a read if its bucket is closed by now.
+    fn unless_closed<T>(
+        &self,
+        bucket: &Bucket,
+        outcome: Result<T, OperationError>,
+    ) -> Result<T, OperationError> {
+        self.layout.refuse_reads_of(bucket)?;
+        outcome
+    }
 }
 
 impl Service for Arc<Node> {
     fn get(&self, get: Get) -> BoxFuture<'_, Result<GetAnswer, OperationError>> {
         match self.exact.has(&get.path.bucket) {
-            true => Box::pin(async move { self.exact.get(&get).await }),
+            true => {
+                Box::pin(
+                    async move { self.unless_closed(&get.path.bucket, self.exact.get(&get).await) },
+                )
+            }
             false => Box::pin(async move {
-                let answer = self.coordinator.get(&get).await;
+                let answer = self.unless_closed(&get.path.bucket, self.coordinator.get(&get).await);
                 self.unless_exact(&get.path.bucket, answer)
             }),
         }
@@ -95,7 +109,13 @@ impl Service for Arc<Node> {
             |get| self.get(get),
             move |gets| async move {
                 let answers = self.coordinator.get_all(&gets).await.into_iter().zip(&gets);
-                answers.map(|(answer, get)| self.unless_exact(&get.path.bucket, answer)).collect()
+                let checked = |(answer, get): (_, &Get)| {
+                    self.unless_exact(
+                        &get.path.bucket,
+                        self.unless_closed(&get.path.bucket, answer),
+                    )
+                };
+                answers.map(checked).collect()
             },
         ))
     }
@@ -127,11 +147,14 @@ impl Service for Arc<Node> {
 
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>> {
         match self.exact.has(&list.selection.bucket) {
-            true => Box::pin(self.exact.list(list)),
+            true => Box::pin(async move {
+                let bucket = list.selection.bucket.clone();
+                Ok(self.unless_closed(&bucket, Ok(self.exact.list(list).await?))?)
+            }),
             false => Box::pin(async move {
                 let bucket = list.selection.bucket.clone();
                 let page = self.coordinator.list(list).await?;
-                Ok(self.unless_exact(&bucket, Ok(page))?)
+                Ok(self.unless_exact(&bucket, self.unless_closed(&bucket, Ok(page)))?)
             }),
         }
     }
@@ -195,6 +218,14 @@ impl Service for Arc<Node> {
 
     fn begin_repair(&self, accept_loss: bool) -> BoxFuture<'_, Result<u64, OperationError>> {
         Box::pin(Node::begin_repair(self, accept_loss))
+    }
+
+    fn choose_copy(
+        &self,
+        bucket: Bucket,
+        node: NodeId,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(async move { self.cluster.founder.choose(&bucket, &node).await })
     }
 
     fn bucket(&self, bucket: &Bucket) -> Result<BucketView, OperationError> {

@@ -29,6 +29,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::PeerAddress;
+use starling_protocol::changes::Witness;
 use starling_protocol::cluster::formation::Offer;
 use starling_protocol::cluster::register::Ask;
 use starling_protocol::cluster::{Change, ClusterState, Joiner, StateStamp};
@@ -47,7 +48,7 @@ pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
 pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble,
-    QueriedKeys,
+    MemberReport, QueriedKeys, Relayed,
 };
 pub use holdings::Holdings;
 pub use list::ListAsk;
@@ -302,6 +303,8 @@ pub enum Request {
     Census(Vec<VnodeId>),
     /// About an exact bucket. Since version 13.
     Exact(Box<ExactRequest>),
+    /// Does your disk still have what it had at this moment? Since version 14.
+    Witness(Witness),
 }
 
 impl Request {

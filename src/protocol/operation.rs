@@ -311,8 +311,7 @@ pub enum ExactFailure {
     TooLarge,
     /// No leader has taken the request. Nothing was written.
     #[error(
-        "this exact bucket has no leader: it needs {} of its {} replicas, and {} are up. Nothing was done; retry, \
-         and see `starling cluster status`", .0.acks.required, .0.acks.n, up(.0)
+        "{}. Nothing was done; retry, and see `starling cluster status`", without_leader(.0)
     )]
     NoMajority(Reached),
     /// A leader may have taken the write.
@@ -321,6 +320,18 @@ pub enum ExactFailure {
          with the same Idempotency-Key, or read the key"
     )]
     Undecided(Reached),
+    /// The group has lost replicas, and too few have taken their places yet. Nothing was written.
+    #[error(
+        "a write of this exact bucket needs {} copies, and only {} can be made until the bucket is on more nodes. \
+         Nothing was done; retry, and see `starling cluster status`", .0.acks.required, .0.acks.got
+    )]
+    TooFewCopies(Reached),
+    /// Nothing was written.
+    #[error(
+        "this bucket keeps as many values for repeated batches as max_receipt_bytes allows, so nothing of the batch was \
+         done; read the values before the batch and name their ETags in it, or retry later"
+    )]
+    ReceiptsFull,
 }
 
 impl From<LevelError> for OperationError {
@@ -358,6 +369,16 @@ impl OperationError {
 fn up(reached: &Reached) -> usize {
     let is_up = |r: &&ReplicaReport| r.outcome != ReplicaOutcome::Down;
     reached.replicas.iter().filter(is_up).count()
+}
+
+fn without_leader(reached: &Reached) -> String {
+    let (Acks { required, n, .. }, up) = (reached.acks, up(reached));
+    match up < usize::from(required) {
+        true => format!(
+            "this exact bucket has no leader: it needs {required} of its {n} replicas, and {up} are up"
+        ),
+        false => "this exact bucket has no leader that this node reaches".into(),
+    }
 }
 
 fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {

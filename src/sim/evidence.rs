@@ -202,6 +202,13 @@ impl KeyEvidence {
         are_deleted || (value(a).is_some() && value(a) == value(b))
     }
 
+    /// The other versions that attempts of the same write have made.
+    pub fn other_attempts(&self, dot: Dot) -> impl Iterator<Item = Dot> {
+        let value = self.versions.get(&dot).and_then(|version| version.value);
+        let same = self.versions.iter().filter(move |(_, it)| value.is_some() && it.value == value);
+        same.map(|(other, _)| *other).filter(move |other| *other != dot)
+    }
+
     /// Whether a read may have shown a version as deleted: it is a tombstone, or expires.
     pub fn may_be_deleted(&self, dot: Dot) -> bool {
         self.versions.get(&dot).is_some_and(SeenVersion::may_be_deleted)

@@ -269,9 +269,10 @@ fn attempt_of(id: &RequestId) -> usize {
     number.expect("only requests of the simulation are made") as usize
 }
 
-/// The number that a value carries; `None` for a tombstone.
+/// The number that a value carries; `None` for a tombstone. A text may follow the number.
 pub fn value_id(version: &Version) -> Option<ValueId> {
     let body = &version.value()?.body;
-    let text = std::str::from_utf8(body).ok().and_then(|text| text.strip_prefix('v'));
+    let text =
+        std::str::from_utf8(body).ok().and_then(|text| text.split(' ').next()?.strip_prefix('v'));
     Some(text.and_then(|text| text.parse().ok()).expect("only our own values are written"))
 }

@@ -18,7 +18,9 @@ use starling_peer::loopback::LoopbackNetwork;
 use starling_peer::{Caller, Handler, PeerAddress};
 use starling_protocol::causality::Dot;
 use starling_storage::schema::MetaKey;
-use starling_storage::{Batch, BatchEntry, BoxFuture, Durability, MemoryStore, Space, Store};
+use starling_storage::{
+    Batch, BatchEntry, BoxFuture, Doubtful, Durability, MemoryStore, Space, Store,
+};
 use starling_telemetry::Metrics;
 use starling_types::{KeyPath, NodeId, Release};
 
@@ -135,6 +137,10 @@ struct MachineState {
     starts: u64,
     /// The next start fetches all data from the peers.
     is_to_rebuild: bool,
+    /// The next start finds the end of the store's log cut off.
+    has_lost_data: bool,
+    /// The next start finds damage in these ranges.
+    doubts: Vec<Doubtful>,
     /// The node's identity on the disk that was lost: for a planted bug.
     lost_identity: Vec<(Bytes, Bytes)>,
     /// Why it can never serve again.
@@ -186,6 +192,8 @@ impl Machine {
             faults: DiskFaults::default(),
             starts: 0,
             is_to_rebuild: false,
+            has_lost_data: false,
+            doubts: Vec::new(),
             lost_identity: Vec::new(),
             retired: None,
             losses: 0,
@@ -297,6 +305,17 @@ impl Machine {
         state.is_to_rebuild = true;
     }
 
+    /// Has the store report at the next start that its log was cut short.
+    pub fn cut_log_at_next_start(&self) {
+        self.lock().has_lost_data = true;
+    }
+
+    /// Has the store report at the next start that it has replaced a damaged file of this space.
+    pub fn doubt_at_next_start(&self, space: Space) {
+        let (first, last) = (Bytes::new(), Bytes::from_static(&[0xff; 16]));
+        self.lock().doubts.push(Doubtful { space, first, last });
+    }
+
     /// Works on the disk of a machine that is off.
     pub fn with_disk_at_rest<T>(&self, work: impl FnOnce(&mut MemoryStore) -> T) -> T {
         work(&mut self.lock().disk)
@@ -384,8 +403,8 @@ impl Machine {
             process: running.process.clone(),
             release,
             instruments: self.instruments(common, Arc::clone(&running.is_abandoned)),
-            has_lost_data: false,
-            doubts: Vec::new(),
+            has_lost_data: std::mem::take(&mut state.has_lost_data),
+            doubts: std::mem::take(&mut state.doubts),
             rebuild,
         };
         Some((running, seams))

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::history::ValueId;
 use super::history::value_id;
 use starling_node::record_of_hint;
-use starling_protocol::causality::{Context, Dot, Record};
+use starling_protocol::causality::{Context, Dot, Origin, Record};
 use starling_protocol::cluster::ClusterState;
 use starling_storage::schema::{MetaKey, parse_hint_key, parse_record_key};
 use starling_storage::{Batch, BatchEntry, Space, frame};
@@ -21,6 +21,8 @@ pub struct SeenVersion {
     pub value: Option<ValueId>,
     /// From when on it counts as deleted, in ms since 1970; 0: never.
     pub expires_ms: u64,
+    /// It has the receipt of an `Idempotency-Key`, and its context named no version that its minter did not know.
+    pub is_done_once: bool,
     checksum: u64,
 }
 
@@ -235,9 +237,13 @@ impl ObserverState {
         let known = self.versions.entry(path.clone()).or_default();
         for version in record.versions() {
             let (value, head) = (value_id(version), version.head());
-            let seen = SeenVersion { value, expires_ms: head.expires_ms, checksum: head.checksum };
+            let is_named = !record.receipts().within(&[head.dot].into_iter().collect()).is_empty();
+            let is_done_once = is_named && (head.origin == Origin::Plain || head.knew_replaced);
+            let (expires_ms, checksum) = (head.expires_ms, head.checksum);
+            let seen = SeenVersion { value, expires_ms, is_done_once, checksum };
             let first = *known.entry(version.dot()).or_insert(seen);
-            if first != seen {
+            // A record forgets its oldest receipts.
+            if first != (SeenVersion { is_done_once: first.is_done_once, ..seen }) {
                 let dot = version.dot();
                 self.contradictions
                     .push(format!("{path:?}: {dot} stands for {first:?} and for {seen:?}"));

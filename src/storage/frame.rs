@@ -33,7 +33,8 @@ pub enum FrameError {
 /// # Panics
 /// If the value has no postcard form (a map of unknown length). No persisted type is like that.
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Bytes {
-    let mut framed = postcard::to_extend(value, vec![version])
+    // Unlike `to_extend`, this copies a large value whole.
+    let mut framed = postcard::to_io(value, vec![version])
         .expect("persisted types have a length before they are written");
     framed.extend_from_slice(&xxh3_64(&framed).to_be_bytes());
     framed.into()

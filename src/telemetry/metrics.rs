@@ -20,7 +20,7 @@ use prometheus_client::registry::{Metric, Registry};
 use super::exposition::to_prometheus_text;
 use super::labels::{
     BuildLabels, KindLabel, MemberLabels, NodeName, OutcomeLabel, PeerLabel, ReasonLabel,
-    ReplicaCallLabels, RequestLabels, ShortText,
+    ReplicaCallLabels, RequestLabels, ShortText, StateLabel,
 };
 use super::process::ProcessCollector;
 use super::samples::{Sample, SamplesCollector};
@@ -61,6 +61,9 @@ struct MetricFamilies {
     access_refusals: Family<OutcomeLabel, Counter>,
     read_repairs: Family<OutcomeLabel, Counter>,
     changed_keys_read: Counter,
+    exact_groups: Family<StateLabel, Gauge>,
+    exact_elections: Counter,
+    exact_foundings: Counter,
     hedged_reads: Counter,
     failed_over_reads: Counter,
     actors_retired: Family<ReasonLabel, Counter>,
@@ -166,6 +169,21 @@ impl Metrics {
     /// Keys were read for the readers of a bucket's changes.
     pub fn changed_keys_read(&self, keys: u64) {
         self.shared.changed_keys_read.inc_by(keys);
+    }
+
+    /// This node's part in so many groups of exact buckets is in a state.
+    pub fn exact_groups(&self, state: &'static str, groups: usize) {
+        self.shared.exact_groups.get_or_create(&StateLabel { state }).set(groups as i64);
+    }
+
+    /// This node has become the leader of an exact bucket.
+    pub fn exact_election(&self) {
+        self.shared.exact_elections.inc();
+    }
+
+    /// This node has founded the group of an exact bucket again, from its own copy.
+    pub fn exact_founding(&self) {
+        self.shared.exact_foundings.inc();
     }
 
     /// A second replica was asked because the first was slow.
@@ -380,6 +398,24 @@ impl MetricFamilies {
                 r,
                 "changed_keys_read",
                 "Keys read at quorum for clients that follow changes",
+                <_>::default(),
+            ),
+            exact_groups: add(
+                r,
+                "exact_groups",
+                "Exact buckets that this node holds, by the state of its part in them",
+                <_>::default(),
+            ),
+            exact_elections: add(
+                r,
+                "exact_elections",
+                "Times that this node became the leader of an exact bucket",
+                <_>::default(),
+            ),
+            exact_foundings: add(
+                r,
+                "exact_foundings",
+                "Times that an exact bucket went on from this node's copy after it had lost its majority",
                 <_>::default(),
             ),
             hedged_reads: add(

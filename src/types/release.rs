@@ -37,6 +37,15 @@ pub const EXACT_SINCE: FeatureLevel = FeatureLevel(2);
 /// The feature level from which on nodes count the keys of buckets for one another.
 pub const CENSUS_SINCE: FeatureLevel = FeatureLevel(2);
 
+/// The feature level from which on exact buckets have eras, count their copies, and store what an operator has decided.
+pub const ERAS_SINCE: FeatureLevel = FeatureLevel(3);
+
+/// The feature level from which on cursors and positions name the history that they come from.
+pub const WITNESSES_SINCE: FeatureLevel = FeatureLevel(3);
+
+/// The feature level from which on a version says whether it may have replaced another attempt of its own write.
+pub const ATTEMPTS_SINCE: FeatureLevel = FeatureLevel(3);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];

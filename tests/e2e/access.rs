@@ -109,3 +109,22 @@ async fn a_token_is_renewed_under_its_name_and_has_a_metric_until_it_is_revoked(
     assert!(metrics.contains(&series) && !metrics.contains(&ids[0]), "{metrics}");
     assert!(revoke(name).await.status.success(), "one token is left with this name");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_for_other_buckets_does_not_learn_what_an_exact_bucket_holds() {
+    let cluster = guarded().await;
+    let admin = own_token(&cluster, 0);
+    let exact = Request::put("/v1/buckets/bank", r#"{"exact": true}"#);
+    cluster
+        .ask(0, with(&admin, exact.header("Content-Type", "application/json")))
+        .await
+        .expect(200);
+    cluster.ask(0, with(&admin, Request::put("/v1/kv/bank/k", "v"))).await.expect(204);
+    for (bucket, keys) in [("bank", json!(1)), ("shop", Value::Null)] {
+        let asked = json!({"name": bucket, "rights": ["read"], "buckets": [bucket]});
+        let made = make(&cluster, 0, &admin, asked).await.expect(201).json();
+        let token = made["secret"].as_str().expect("a token");
+        let shown = cluster.ask(0, with(token, Request::get("/v1/buckets/bank"))).await.expect(200);
+        assert_eq!(shown.json()["group"]["keys"], keys, "{bucket}");
+    }
+}

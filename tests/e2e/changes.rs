@@ -230,6 +230,29 @@ async fn wrong_requests_for_changes_say_what_is_right() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_ends_when_its_client_closes_the_connection() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let cluster = Cluster::with(1, "max_watchers = 1\n").await;
+    switch(&cluster, "b", true).await;
+    for (target, accept, status) in [
+        ("/v1/kv/b/k?wait=50s", "*/*", "404"),
+        ("/v1/changes/b?wait=50s", "*/*", "200"),
+        ("/v1/changes/b", "text/event-stream", "200"),
+    ] {
+        let mut stream = tokio::net::TcpStream::connect(cluster.http(0)).await.expect("it listens");
+        let request =
+            format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nAccept: {accept}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.expect("it reads");
+        stream.shutdown().await.expect("it is open");
+        let mut response = String::new();
+        let ended =
+            tokio::time::timeout(Duration::from_secs(30), stream.read_to_string(&mut response));
+        ended.await.expect("the wait ends before its time").expect("it responds");
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{target}: {response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_outlasts_silence_ends_with_its_node_and_goes_on_elsewhere() {
     let mut cluster = Cluster::with(3, "body_timeout = \"1s\"\n").await;
     switch(&cluster, "b", true).await;

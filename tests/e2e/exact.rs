@@ -28,6 +28,10 @@ fn atomic(operations: &Value) -> Request {
     json_request("POST", "/v1/batch", &json!({"atomic": true, "operations": operations}))
 }
 
+fn revision(response: &Answer) -> u64 {
+    response.header("Starling-Revision").and_then(|text| text.parse().ok()).expect("a revision")
+}
+
 fn etag(answer: &Answer) -> String {
     answer.header("ETag").expect("a value").to_owned()
 }
@@ -74,7 +78,6 @@ async fn conditions_contexts_and_repeated_writes_have_one_outcome() {
     let absent = cluster.ask(1, Request::get(key("a"))).await.expect_problem(404, "not-found");
     let first =
         cluster.ask(2, Request::put(key("a"), "1").context(absent.context())).await.expect(204);
-    assert_eq!(first.header("Starling-Revision"), Some("1"));
     for stale in [absent.context(), "none"] {
         let refused = cluster.ask(0, Request::put(key("a"), "x").context(stale)).await;
         assert_eq!(etag(&refused.expect_problem(412, "precondition-failed")), etag(&first));
@@ -82,6 +85,7 @@ async fn conditions_contexts_and_repeated_writes_have_one_outcome() {
     let second =
         Request::put(key("a"), "2").context(first.context()).header("Idempotency-Key", "k");
     let done = cluster.ask(0, second.clone()).await.expect(204);
+    assert!(revision(&first) < revision(&done) && revision(&done) < 1 << 53);
     let again = cluster.ask(1, second).await.expect(204);
     assert_eq!((etag(&again), again.header("Starling-Replayed")), (etag(&done), Some("true")));
 
@@ -184,7 +188,7 @@ async fn the_bucket_follows_the_ring_and_outlives_its_majority() {
     cluster.apply(1, json!({"join": [cluster.joiner(new)], "replace": {"node-1": "node-4"}})).await;
     wait_for_voters(&cluster, 1, &["node-2", "node-3", "node-4"]).await;
     cluster.wait_settled(new).await;
-    cluster.ask(new, Request::put(key("last"), "kept")).await.expect(204);
+    let last = cluster.ask(new, Request::put(key("last"), "kept")).await.expect(204);
     eventually("the new member has all", WITHIN, || async {
         cluster.ask(new, Request::get(key("last?r=1"))).await.status == 200
     })
@@ -204,7 +208,7 @@ async fn the_bucket_follows_the_ring_and_outlives_its_majority() {
     wait_for_value(&cluster, new, "last", "kept").await;
     assert_eq!(cluster.ask(new, Request::get(key("a"))).await.text(), large);
     let written = cluster.ask(new, Request::put(key("a"), "again")).await.expect(204);
-    assert_eq!(written.header("Starling-Revision"), Some((1_u64 << 40 | 1).to_string().as_str()));
+    assert!(revision(&written) > revision(&last));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -229,6 +233,23 @@ async fn the_bucket_survives_kills_an_older_folder_and_a_new_cluster() {
     start_all(&mut cluster, &["--new-cluster", "copy"]).await;
     wait_for_voters(&cluster, 1, &all).await;
     wait_for_value(&cluster, 1, "a", "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_at_one_hears_of_a_change_that_its_own_replica_lacks() {
+    let mut cluster = Cluster::planned(3, "");
+    let (library, hangs) =
+        (cluster.compile_library("hanging_disk"), cluster.folder().join("hangs"));
+    (0..2).for_each(|i| cluster.launch(i));
+    cluster.launch_under(2, &[("LD_PRELOAD", &library), ("HANGS_WHILE", &hangs)]);
+    cluster.wait_ready().await;
+    let cluster = make_exact(cluster).await;
+    wait_for_voters(&cluster, 0, &["node-1", "node-2", "node-3"]).await;
+    fs::write(&hangs, "").expect("written");
+    cluster.ask(0, Request::put(key("a?timeout=20s"), "new")).await.expect(204);
+    let waited = cluster.ask(2, Request::get(key("a?consistency=one&wait=20s"))).await;
+    assert_eq!(waited.expect(200).text(), "new");
+    fs::remove_file(hangs).expect("there");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -26,6 +26,8 @@ const ALARMING: PlantedBug = PlantedBug::LeftoversTakenIn;
 fn seeds_for(bug: PlantedBug) -> Range<u64> {
     if PlantedBug::OF_CHANGES.contains(&bug) {
         PLOTS_FROM..PLOTS_FROM + 2 * PLOT_COUNT
+    } else if PlantedBug::OF_EXACT_PLOTS.contains(&bug) {
+        PLOTS_FROM..PLOTS_FROM + 4 * exact::PLOT_COUNT
     } else {
         0..200
     }
@@ -42,7 +44,9 @@ fn reveals(property: &str, bug: PlantedBug) -> bool {
 
 fn finds(seed: u64, bug: PlantedBug) -> bool {
     let options = Options { bug: Some(bug), ..Options::default() };
-    let outcome = match PlantedBug::OF_EXACT_BUCKETS.contains(&bug) {
+    let is_exact =
+        PlantedBug::OF_EXACT_BUCKETS.contains(&bug) || PlantedBug::OF_EXACT_PLOTS.contains(&bug);
+    let outcome = match is_exact {
         true => exact::run(seed, &options),
         false => run(Scenario::from_seed(seed), &options),
     };
@@ -61,8 +65,13 @@ fn search(bug: PlantedBug, last_seeds: &str) -> Option<u64> {
 #[test]
 fn every_planted_bug_is_found() {
     let last_seeds = fs::read_to_string(LAST_SEEDS).expect("it is in the repository");
-    let all =
-        [&PlantedBug::ALL[..], &PlantedBug::OF_CHANGES, &PlantedBug::OF_EXACT_BUCKETS].concat();
+    let all = [
+        &PlantedBug::ALL[..],
+        &PlantedBug::OF_CHANGES,
+        &PlantedBug::OF_EXACT_BUCKETS,
+        &PlantedBug::OF_EXACT_PLOTS,
+    ]
+    .concat();
     let next = AtomicUsize::new(0);
     let work = || {
         let bugs = std::iter::from_fn(|| all.get(next.fetch_add(1, Ordering::Relaxed)));

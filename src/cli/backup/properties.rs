@@ -49,6 +49,29 @@ pub(super) async fn restore(client: &Client, bucket: &Bucket, saved: &Value) -> 
     })
 }
 
+/// Has an exact bucket give out only revisions above those of the backup, whatever the clocks say.
+pub(super) async fn raise_revisions(
+    client: &Client,
+    bucket: &Bucket,
+    revision: u64,
+) -> anyhow::Result<()> {
+    let path = format!("/v1/buckets/{bucket}");
+    let present: Value = client.get_patiently(&path).await?;
+    if present["exact"] != true || present["group"]["revision"].as_u64() >= Some(revision) {
+        return Ok(());
+    }
+    let patch = json!({"min_revision": revision});
+    let response = send_again(|| Ok(client.request("PATCH", &path).json(&patch))).await?;
+    match json_of(&response) {
+        // An older cluster, or a token that may only write.
+        Err(error) if response.status.is_client_error() => {
+            tell!("starling: new revisions of {bucket} may be below those in the backup: {error}");
+            Ok(())
+        }
+        done => done.map(drop).with_context(|| format!("can't raise the revisions of {bucket}")),
+    }
+}
+
 /// The patch that turns `present` into `saved`. It leaves out fields that only describe a bucket.
 fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = [present, saved].into_iter().filter_map(Value::as_object).flat_map(Map::keys);

@@ -198,6 +198,10 @@ impl Restoring<'_> {
                 properties::restore(&self.client, self.destination_of(bucket), saved).await?;
             }
         }
+        for (bucket, revision) in self.merged.revisions() {
+            properties::raise_revisions(&self.client, self.destination_of(bucket), *revision)
+                .await?;
+        }
         Ok(())
     }
 

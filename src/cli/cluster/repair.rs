@@ -13,7 +13,7 @@ use crate::output;
 use crate::output::tell;
 use crate::table::{Align, Table};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
-use starling_api::repair::{PairView, RepairBegun, RepairView};
+use starling_api::repair::{ChosenCopy, PairView, RepairBegun, RepairView};
 use starling_types::NodeId;
 
 /// How often nodes are asked for their progress.
@@ -32,9 +32,14 @@ pub(crate) struct RepairArgs {
     /// Wait until every node has its data, and every two replicas were compared
     #[arg(long)]
     wait: bool,
-    /// Delete keys and hints of which only damaged copies exist. These keys then read as if never written
+    /// Delete keys and hints of which only damaged copies exist. These keys then read as if never written. Exact buckets
+    /// that have lost their majority go on from their latest copies
     #[arg(long)]
     accept_loss: bool,
+    /// Have this exact bucket go on from that node's copy, and give up nothing else. `starling cluster status` shows the
+    /// copies when there is a choice
+    #[arg(long, value_name = "BUCKET=NODE", requires = "accept_loss", conflicts_with = "wait")]
+    from: Option<ChosenCopy>,
     /// Write the nodes' answers as JSON
     #[arg(long)]
     json: bool,
@@ -49,6 +54,9 @@ struct RepairedNode {
 }
 
 pub(crate) async fn run(args: RepairArgs) -> anyhow::Result<Outcome> {
+    if let Some(chosen) = &args.from {
+        return choose(chosen, &args).await;
+    }
     let mut away = if args.wait { wait_for_data(&args.node).await? } else { Vec::new() };
     let asked = nodes(&args.node).await?;
     let begun = Instant::now();
@@ -62,7 +70,7 @@ pub(crate) async fn run(args: RepairArgs) -> anyhow::Result<Outcome> {
         released += begin(node, path).await?;
     }
     if args.accept_loss {
-        tell!("{released} damaged records and hints were given up");
+        tell!("{released} damaged records, hints and lost exact buckets were given up");
     }
     if args.wait {
         away.extend(wait(&asked, begun).await?);
@@ -73,6 +81,16 @@ pub(crate) async fn run(args: RepairArgs) -> anyhow::Result<Outcome> {
         "the replicas of {} were not compared: call this again when it is back",
         away.join(", ")
     );
+    Ok(Outcome::Done)
+}
+
+async fn choose(chosen: &ChosenCopy, args: &RepairArgs) -> anyhow::Result<Outcome> {
+    let path = format!("/v1/repair?accept_loss=true&from={chosen}");
+    let begun = json(&send(args.node.client()?.request("POST", &path)).await?)?;
+    match args.json {
+        true => output::write_json(&begun)?,
+        false => tell!("{} goes on from the copy of {}", chosen.bucket, chosen.node),
+    }
     Ok(Outcome::Done)
 }
 

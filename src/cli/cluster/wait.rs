@@ -178,6 +178,8 @@ fn awaited<'a>(
 /// Why a node is no full replica.
 fn missing_of(node: &NodeView) -> Option<String> {
     let status = node.status.as_ref();
+    let behind_in =
+        status.and_then(|it| it.behind_in.first()).filter(|_| node.state == NodeState::Up);
     let why = match (node.state, node.role) {
         (NodeState::Up, NodeRole::Candidate) => "has not been added to the cluster",
         (NodeState::Up, NodeRole::Joining) => "is receiving its data",
@@ -186,7 +188,10 @@ fn missing_of(node: &NodeView) -> Option<String> {
         }
         (NodeState::Up, _) if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
         (NodeState::Up, _) if node.http.is_none() => "has not been heard yet",
-        (NodeState::Up, _) => return None,
+        (NodeState::Up, _) => {
+            return behind_in
+                .map(|it| format!("{} has not caught up in exact bucket {it}", node.id));
+        }
         _ => "is not up",
     };
     Some(format!("{} {why}", node.id))

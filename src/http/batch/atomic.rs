@@ -38,7 +38,9 @@ pub async fn run(
         prepared.push(prepare(requested, first, operation).map_err(with_place)?);
     }
     let (expected, prepared): (Vec<Both<'_>>, Vec<AtomicOperation>) = prepared.into_iter().unzip();
-    let intent = kv::intent_of_batch(&call.head.headers, body)?;
+    // A batch without writes is a read, and a read has no receipt.
+    let has_writes = prepared.iter().any(|it| !matches!(it, AtomicOperation::Read(..)));
+    let intent = kv::intent_of_batch(&call.head.headers, body)?.filter(|_| has_writes);
     for operation in &prepared {
         begun.push(match operation {
             AtomicOperation::Write(write) => Some(BegunWrite::new(app, call, write)),

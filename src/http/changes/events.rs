@@ -9,15 +9,14 @@ use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use tokio::time::Instant;
 
-use super::render;
 use super::watchers::Watcher;
+use super::{counted, render};
 use crate::access::Reader;
 use crate::answer::{Answer, Payload};
 use crate::app::{App, Call, Observer};
 use crate::error::{ErrorContext, Failure};
 use crate::parameters::MAX_TIMEOUT;
 use crate::usage;
-use starling_node::memory::SMALL_BYTES;
 use starling_node::operation::{ChangesPage, Follower, Service};
 use starling_types::{Bucket, RequestId};
 
@@ -75,7 +74,7 @@ pub fn stream(app: &App, call: &Call<'_>, source: EventSource, first: ChangesPag
 }
 
 impl EventStream {
-    /// `None` when the server stops.
+    /// `None` when the server stops, or the client has gone.
     async fn next_event(&mut self) -> Result<Option<Payload>, Failure> {
         let patience = self.source.watcher.until(Instant::now() + KEEP_ALIVE);
         if patience.is_over() {
@@ -92,12 +91,7 @@ impl EventStream {
     fn event_of(&mut self, page: &ChangesPage) -> Payload {
         self.caught_up = page.caught_up;
         usage::note_changes(&*self.observer, &self.source.bucket, page);
-        let mut event = render::event(page, self.source.with_values);
-        let bytes = usize::try_from(event.len()).unwrap_or(usize::MAX);
-        if bytes > SMALL_BYTES {
-            event.keep(Arc::new(self.service.memory().clients.take_anyway(bytes)));
-        }
-        event
+        counted(&*self.service, render::event(page, self.source.with_values))
     }
 
     /// The last event of a stream that fails.

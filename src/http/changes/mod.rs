@@ -5,6 +5,8 @@ mod options;
 mod render;
 mod watchers;
 
+use std::sync::Arc;
+
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use tokio::time::Instant;
@@ -12,12 +14,13 @@ use tokio::time::Instant;
 pub use self::events::LongPauses;
 pub use self::watchers::Watchers;
 use super::access::Reader;
-use super::answer::Answer;
+use super::answer::{Answer, Payload};
 use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::{accept, usage};
-use starling_node::operation::FollowError;
+use starling_node::memory::SMALL_BYTES;
+use starling_node::operation::{FollowError, Service};
 
 /// What changes can be sent as.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("text", "event-stream")];
@@ -45,17 +48,29 @@ pub async fn follow(
         events::stream(app, call, source, first)
     } else {
         let watcher = (!wait.is_zero()).then(|| app.begin_to_wait(call, body)).transpose()?;
-        let page = follower.next(&app.watchers.patience(call.started + wait)).await?;
+        let until = call.started + wait;
+        let patience =
+            watcher.as_ref().map_or_else(|| app.watchers.patience(until), |it| it.until(until));
+        let page = follower.next(&patience).await?;
         drop(watcher);
         reader.map_or(Ok(()), |reader| reader.check())?;
         usage::note_changes(&*app.observer, &bucket, &page);
-        let mut answer = Answer::new(render::page(&page, with_values));
+        let mut answer = Answer::new(counted(&*app.service, render::page(&page, with_values)));
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         answer
     };
     // Otherwise nginx holds events back until its buffer is full.
     answer.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(answer)
+}
+
+/// Has a large page hold a share of memory until it is sent.
+fn counted(service: &dyn Service, mut page: Payload) -> Payload {
+    let bytes = usize::try_from(page.len()).unwrap_or(usize::MAX);
+    if bytes > SMALL_BYTES {
+        page.keep(Arc::new(service.memory().clients.take_anyway(bytes)));
+    }
+    page
 }
 
 impl From<FollowError> for Failure {

@@ -10,6 +10,8 @@ use tokio_util::sync::CancellationToken;
 use crate::app::{App, Call};
 use crate::body::RequestBody;
 use crate::error::{Code, Failure};
+use crate::presence::Presence;
+use crate::shown::Shown;
 use starling_node::operation::Patience;
 
 /// The requests that wait on this node.
@@ -23,7 +25,15 @@ pub struct Watchers {
 #[derive(Debug)]
 pub struct Watcher {
     _place: OwnedSemaphorePermit,
+    /// Cancelled when the server stops, or when the client has gone.
     stop: CancellationToken,
+    presence: Option<Arc<Presence>>,
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.presence.iter().for_each(|presence| presence.end_wait());
+    }
 }
 
 impl Watchers {
@@ -71,6 +81,9 @@ impl App {
         })?;
         body.leave_place();
         call.has_waited = true;
-        Ok(Watcher { _place: place, stop: self.watchers.stop.clone() })
+        let stop = self.watchers.stop.child_token();
+        let presence = call.head.extensions.get::<Arc<Shown>>().map(|it| Arc::clone(&it.presence));
+        presence.iter().for_each(|presence| presence.begin_wait(stop.clone()));
+        Ok(Watcher { _place: place, stop, presence })
     }
 }

@@ -232,7 +232,9 @@ impl From<OperationError> for Failure {
             OperationError::Unavailable(reached)
             | OperationError::Damaged(reached)
             | OperationError::Exact(
-                ExactFailure::NoMajority(reached) | ExactFailure::Undecided(reached),
+                ExactFailure::NoMajority(reached)
+                | ExactFailure::Undecided(reached)
+                | ExactFailure::TooFewCopies(reached),
             ) => failure.with_reached(reached),
             OperationError::Timeout { reached, context, .. }
             | OperationError::LevelNotReached { reached, context, .. } => {
@@ -304,7 +306,10 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
         OperationError::Exact(ExactFailure::TooLarge) => Code::ValueTooLarge,
-        OperationError::Exact(ExactFailure::NoMajority(_)) => Code::Unavailable,
+        OperationError::Exact(ExactFailure::NoMajority(_) | ExactFailure::TooFewCopies(_)) => {
+            Code::Unavailable
+        }
+        OperationError::Exact(ExactFailure::ReceiptsFull) => Code::Overloaded,
         OperationError::Exact(ExactFailure::Undecided(_)) => Code::Timeout,
     }
 }

@@ -17,8 +17,9 @@ use crate::headers;
 use crate::parameters::{Kind, RawParameters, give, parse_wait};
 use crate::preconditions::{self, Both};
 use crate::usage;
-use starling_node::operation::{EtagSet, ExactRead, Get, GetAnswer, OperationError};
+use starling_node::operation::{EtagSet, ExactRead, Get, GetAnswer, OperationError, Terms};
 use starling_protocol::causality::{Content, Shown, Text, Value, Version};
+use starling_types::Level;
 
 /// The type of a value that was stored without one.
 pub const DEFAULT_TYPE: &str = "application/octet-stream";
@@ -74,7 +75,7 @@ async fn wait_for_change(
     let reader = Reader::of(app, call, &get.path.bucket);
     loop {
         let is_last = patience.is_over();
-        let got = usage::read(app, get.clone()).await?;
+        let got = read_in_wait(app, &get, watch.needs_quorum()).await?;
         let shown = got.set;
         let response = respond(app, call, got, false, conditions);
         let is_news = match &response {
@@ -89,6 +90,19 @@ async fn wait_for_change(
         reader.as_ref().map_or(Ok(()), Reader::check)?;
         get.terms.deadline = Instant::now() + timeout;
     }
+}
+
+/// Reads at the request's level. If a quorum is needed, that level is used only where there is none.
+async fn read_in_wait(app: &App, get: &Get, needs_quorum: bool) -> Result<GetAnswer, Failure> {
+    if needs_quorum && get.terms.level.is_some_and(|level| level != Level::Quorum) {
+        let deadline =
+            Instant::now() + get.terms.deadline.saturating_duration_since(Instant::now()) / 2;
+        let terms = Terms { level: Some(Level::Quorum), deadline, ..get.terms.clone() };
+        if let Ok(got) = usage::read(app, Get { terms, ..get.clone() }).await {
+            return Ok(got);
+        }
+    }
+    Ok(usage::read(app, get.clone()).await?)
 }
 
 /// The response to what a read has found.

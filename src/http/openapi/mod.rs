@@ -268,8 +268,8 @@ fn upkeep() -> Paths {
         "cluster",
         "postRepair",
         "Compare all shared vnodes now",
-        parameters(&["AcceptLoss", "RequestId"]),
-        with_errors(accepted, &[400, 405, 429, 500, 503]),
+        parameters(&["AcceptLoss", "From", "RequestId"]),
+        with_errors(accepted, &[400, 405, 409, 429, 500, 503]),
     );
     repair.insert("post".into(), post);
     let tasks = operation(

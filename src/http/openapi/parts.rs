@@ -268,8 +268,16 @@ fn single_parameters() -> Map<String, Value> {
             "AcceptLoss",
             query(
                 "accept_loss",
-                "Give up, on all nodes, the keys whose only copies are damaged, and hints that are",
+                "Give up, on all nodes, the keys whose only copies are damaged, and damaged hints. Exact buckets that have lost their majority go on from their latest copies",
                 json!({"type": "boolean", "default": false}),
+            ),
+        ),
+        (
+            "From",
+            query(
+                "from",
+                "BUCKET=NODE, with accept_loss: this exact bucket goes on from that node's copy, and nothing else is given up",
+                text(),
             ),
         ),
         (

@@ -83,6 +83,10 @@ impl KeyWatch for KeyWait {
             self.reported.extend(report);
         })
     }
+
+    fn needs_quorum(&self) -> bool {
+        self.reader.is_some()
+    }
 }
 
 impl KeyWait {
@@ -98,7 +102,7 @@ impl KeyWait {
 
     /// Resolves when the key has changed, or when a new reader has begun: the key may have changed before that.
     async fn follow_log(&mut self, patience: &Patience) {
-        let Some(mut reader) = self.reader.take() else {
+        let Some(reader) = &mut self.reader else {
             self.reader = self.new_reader(patience).await.ok();
             if self.reader.is_none() {
                 sleep(CALL_AGAIN).await;
@@ -107,13 +111,14 @@ impl KeyWait {
         };
         while let Ok(page) = reader.next(patience).await
             && !page.reset
-            && !patience.is_over()
         {
-            if page.changes.iter().any(|change| *change.key() == self.path.key) {
-                self.reader = Some(reader);
+            if patience.is_over()
+                || page.changes.iter().any(|change| *change.key() == self.path.key)
+            {
                 return;
             }
         }
+        self.reader = None;
     }
 
     async fn new_reader(&self, patience: &Patience) -> Result<FeedReader, FollowError> {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::lists::Asking;
 use super::round::RoundPlan;
+use crate::memory::Share;
 use crate::operation::{ExactChanges, FollowError, KeyChange, List, ListedKey, Selection, Terms};
 use starling_protocol::causality::Shown;
 use starling_protocol::changes::FeedOrigin;
@@ -21,6 +22,8 @@ pub(super) struct LogRound {
     read_to: u64,
     has_more: bool,
     complete_after: u64,
+    /// It holds the memory of the values.
+    _share: Option<Share>,
 }
 
 /// One reader's part of a [`LogRound`].
@@ -65,14 +68,14 @@ impl Asking<'_> {
 
     pub async fn log_round(&self, plan: &RoundPlan, news: u64) -> Result<LogRound, FollowError> {
         let list = self.list_of(plan.common_prefix(), plan.most_keys, plan.with_values, None);
-        let ExactChanges { keys, has_more, read_to, complete_after, .. } =
+        let ExactChanges { keys, has_more, read_to, complete_after, share, .. } =
             self.changes.exact.changes(&list, plan.after.revision()).await?;
         // The group that has answered may be a later one than the layout names.
         let origin = FeedOrigin::of(&self.changes.layout.serving()?.state, self.bucket);
         self.changes.runtime.metrics.changed_keys_read(keys.len() as u64);
         let mut changes: Vec<_> = keys.into_iter().map(change_of).collect();
         changes.sort_by_key(|(revision, _)| *revision);
-        Ok(LogRound { origin, news, changes, read_to, has_more, complete_after })
+        Ok(LogRound { origin, news, changes, read_to, has_more, complete_after, _share: share })
     }
 
     /// The first page of the bucket's keys with a prefix, at quorum.

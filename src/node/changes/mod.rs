@@ -19,6 +19,7 @@ mod log;
 mod planted;
 mod reader;
 mod round;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

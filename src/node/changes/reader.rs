@@ -6,13 +6,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::hub::{Hub, MOST_KEYS, RoundAsk, SharedRound};
+use super::lists::Asking;
 use super::log::{LogPage, LogRound};
 use super::{Changes, origin_of};
 use crate::layout::Layout;
 use crate::operation::{
     BoxFuture, ChangesPage, Follow, FollowError, Follower, KeyChange, Patience, Since,
 };
-use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps};
+use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps, Witnesses};
 
 /// How soon a round is made again that could not read all lists.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
@@ -159,7 +160,25 @@ impl FeedReader {
         layout: &Layout,
         deadline: Instant,
     ) -> Result<Option<Stride>, FollowError> {
-        let asking = self.hub.asking(&self.changes, layout, deadline);
+        let (hub, changes) = (Arc::clone(&self.hub), Arc::clone(&self.changes));
+        let asking = hub.asking(&changes, layout, deadline);
+        if let Standpoint::At(position) = &mut self.standpoint
+            && !asking.confirm(&mut position.witnesses).await
+        {
+            self.rest = None;
+            return Ok(None);
+        }
+        let mut stride = self.step_from_standpoint(&asking).await?;
+        changes.layout.refuse_reads_of(&self.follow.bucket)?;
+        stride.iter_mut().for_each(|stride| asking.renew(&mut stride.position.witnesses));
+        Ok(stride)
+    }
+
+    async fn step_from_standpoint(
+        &mut self,
+        asking: &Asking<'_>,
+    ) -> Result<Option<Stride>, FollowError> {
+        let (layout, deadline) = (asking.layout, asking.terms.deadline);
         let origin = match self.is_for_key && asking.is_exact() {
             true => FeedOrigin::of(&layout.state, &self.follow.bucket),
             false => origin_of(layout, &self.follow.bucket)?,
@@ -168,7 +187,8 @@ impl FeedReader {
             Standpoint::At(position) if position.origin == origin => (position.clone(), false),
             other => {
                 let stamps = asking.present_stamps().await?;
-                let position = FeedPosition { origin, stamps, phase: FeedPhase::CaughtUp };
+                let (phase, witnesses) = (FeedPhase::CaughtUp, Witnesses::new());
+                let position = FeedPosition { origin, stamps, phase, witnesses };
                 if matches!(other, Standpoint::Now) {
                     let changes = Vec::new();
                     return Ok(Some(Stride {
@@ -220,7 +240,7 @@ impl FeedReader {
         };
         let finished = match shared {
             SharedRound::Lists(finished) => finished,
-            SharedRound::Log(round) => return Ok(self.stride_in_log(round, &position)),
+            SharedRound::Log(round) => return Ok(self.stride_in_log(round, position)),
         };
         let page = finished.round.page(&position.stamps, prefix, *limit);
         let Some(mut page) = page.filter(|_| finished.origin == position.origin) else {
@@ -246,12 +266,12 @@ impl FeedReader {
         };
         let is_due = phase != position.phase && !page.has_more;
         self.rest = page.is_full.then_some(SharedRound::Lists(finished));
-        let position = FeedPosition { origin: position.origin, stamps: page.stamps, phase };
+        let position = FeedPosition { stamps: page.stamps, phase, ..position };
         Ok(Some(Stride { position, changes, reset: false, is_due, resume }))
     }
 
     /// `None` if the position is lost.
-    fn stride_in_log(&mut self, round: Arc<LogRound>, from: &FeedPosition) -> Option<Stride> {
+    fn stride_in_log(&mut self, round: Arc<LogRound>, from: FeedPosition) -> Option<Stride> {
         let page = round.page(from.stamps.revision(), &self.follow.prefix, self.follow.limit);
         let LogPage { changes, read_to, has_more, is_full } =
             page.filter(|_| round.origin == from.origin)?;
@@ -261,8 +281,7 @@ impl FeedReader {
         };
         self.rest = is_full.then_some(SharedRound::Log(round));
         let is_due = phase != from.phase && !has_more;
-        let position =
-            FeedPosition { origin: from.origin, stamps: Stamps::at_revision(read_to), phase };
+        let position = FeedPosition { stamps: Stamps::at_revision(read_to), phase, ..from };
         Some(Stride { position, changes, reset: false, is_due, resume })
     }
 }

@@ -189,7 +189,8 @@ fn note_read(
         }
         let shows_expired =
             expiries.next_ms.is_some_and(|date_ms| date_ms <= held.state.expired_ms);
-        replica.is_in_read = has_record && !shows_expired;
+        (replica.is_in_read, replica.has_later_mark) =
+            (has_record && !shows_expired, shows_expired);
     }
     lacked
 }

@@ -9,15 +9,16 @@ use tokio::time::sleep;
 
 use super::Register;
 use crate::below::Below;
-use crate::exact::Exact;
-use crate::layout::CurrentLayout;
+use crate::exact::{Exact, peer_with};
+use crate::layout::{CurrentLayout, Layout};
+use crate::operation::TopologyError;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_peer::messages::ExactTrouble;
 use starling_protocol::cluster::ChangeError;
 use starling_protocol::cluster::groups::with_group;
-use starling_protocol::exact::{ExactGroup, GroupHealth};
-use starling_types::Bucket;
+use starling_protocol::exact::{DiskTag, ExactGroup, GroupHealth, GroupSurvey};
+use starling_types::{Bucket, NodeId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -70,6 +71,34 @@ impl GroupFounder {
         count
     }
 
+    /// Founds a group that waits for an operator again, from one node's copy.
+    ///
+    /// # Errors
+    /// [`TopologyError`]; nothing is changed then, unless the error says that it may be.
+    pub async fn choose(&self, bucket: &Bucket, node: &NodeId) -> Result<(), TopologyError> {
+        let layout = self.layout.serving()?;
+        let survey = self.exact.survey(&layout, bucket).await;
+        let survey =
+            survey.ok_or_else(|| TopologyError::Wrong(format!("bucket {bucket} is not exact")))?;
+        if survey.orders.is_none() {
+            return Err(TopologyError::LevelTooLow("a copy can be chosen".into()));
+        }
+        let disk = chosen_disk(&layout, &survey, bucket, node)?;
+        let ended = survey.group.ended();
+        let decided = self.register.propose(|state| {
+            if state.stamp() != layout.stamp {
+                return Err(ChangeError::EpochChanged);
+            }
+            let mut next = with_group(state, bucket, ended.clone());
+            next.features.order(bucket, |orders| orders.chosen = Some((ended.generation, disk)))?;
+            Ok(next)
+        });
+        decided.await?;
+        tracing::warn!(%bucket, %node, "an exact bucket goes on from the copy that an operator has chosen");
+        self.found(bucket, false).await;
+        Ok(())
+    }
+
     /// Founds a bucket's group if it has no founders, or no majority. Returns whether it has ended a generation.
     pub(super) async fn found(&self, bucket: &Bucket, accepts_loss: bool) -> bool {
         let mut has_ended = false;
@@ -97,4 +126,31 @@ impl GroupFounder {
         }
         has_ended
     }
+}
+
+/// The disk of a node whose copy an operator may choose now.
+fn chosen_disk(
+    layout: &Layout,
+    survey: &GroupSurvey,
+    bucket: &Bucket,
+    node: &NodeId,
+) -> Result<DiskTag, TopologyError> {
+    if let Some(silent) = survey.silent().into_iter().find_map(|disk| peer_with(layout, disk)) {
+        return Err(TopologyError::Silent(format!(
+            "{} does not respond, and may have a copy of bucket {bucket}; start it, or declare it dead",
+            silent.id
+        )));
+    }
+    if !matches!(survey.health(), GroupHealth::LostWithWrites | GroupHealth::Disputed) {
+        return Err(TopologyError::Wrong(format!(
+            "bucket {bucket} does not wait for a choice, so nothing was changed; see `starling cluster status`"
+        )));
+    }
+    let disk = layout.peer(node).map(|peer| DiskTag::from(peer.incarnation));
+    let has_copy = |disk: &DiskTag| survey.report_of(*disk).is_some_and(|it| it.held.is_some());
+    disk.filter(has_copy).ok_or_else(|| {
+        TopologyError::Wrong(format!(
+            "{node} has no copy of bucket {bucket}; `starling cluster status` names the copies"
+        ))
+    })
 }

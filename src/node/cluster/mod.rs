@@ -157,7 +157,7 @@ impl Cluster {
             peers: Arc::clone(peers),
             epochs: Arc::clone(&epochs),
         });
-        let transitions = Arc::new(Transitions::new(below, &register));
+        let transitions = Arc::new(Transitions::new(below, &register, exact));
         let upgrades = Arc::new(Upgrades::new(below, &register));
         let founder = Arc::new(GroupFounder::new(below, &register, exact));
         let groups = Arc::new(Groups::new(below, &register, exact, &founder));

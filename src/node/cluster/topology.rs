@@ -17,9 +17,12 @@ use crate::view::view_of;
 use crate::view::{BucketView, PlanView};
 use starling_peer::messages::Candidate;
 use starling_protocol::cluster::{
-    BucketProperties, Change, ChangeError, ClusterState, Joiner, with_changes, with_ttl,
+    BucketProperties, Change, ChangeError, ClusterState, Joiner, edited, with_changes, with_ttl,
 };
-use starling_types::{Bucket, CHANGES_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl};
+use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
+use starling_types::{
+    Bucket, CHANGES_SINCE, ERAS_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl,
+};
 
 /// How long a candidate has to say who it is.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,10 +116,17 @@ impl Topology {
         // Without properties of its own, a bucket has no groups either, and is not exact.
         let group_by = patch.as_ref().map_or(Some(None), |patch| patch.group_by.clone());
         let is_exact = patch.as_ref().map_or(Some(false), BucketPatch::is_exact);
+        let min_revision = patch.as_ref().and_then(|patch| patch.min_revision);
+        if let Some(revision) = min_revision {
+            check_min_revision(&layout.state, &bucket, revision, is_exact)?;
+        }
         self.groups.change(&bucket, group_by, is_exact).await?;
+        if let Some(revision) = min_revision {
+            self.raise_revisions(&bucket, revision).await?;
+        }
         // The properties follow from the state that is decided on, so that two patches at the same time both count.
         let derive = |state: &ClusterState| {
-            if patch.as_ref() == Some(&BucketPatch::default()) {
+            if patch.as_ref() == Some(&BucketPatch { min_revision, ..BucketPatch::default() }) {
                 return Err(ChangeError::Nothing);
             }
             let (change, ttl) = change_of(state, &bucket, patch.as_ref())?;
@@ -143,6 +153,18 @@ impl Topology {
         let settings = self.layout.settings_with(&bucket, buckets.get(&bucket));
         let n = state.next_factor_of(&bucket).get();
         Ok((view_of(n, settings, &state.features, &bucket), moves.is_some()))
+    }
+
+    /// Has all nodes know that the next writes of an exact bucket need greater revisions than this.
+    async fn raise_revisions(&self, bucket: &Bucket, revision: u64) -> Result<(), TopologyError> {
+        let raise =
+            |orders: &mut GroupOrders| orders.least_revision = orders.least_revision.max(revision);
+        match self.register.propose(|state| edited(state, |it| it.order(bucket, raise))).await {
+            Ok(state) => drop(self.access.confirm(&state).await),
+            Err(ProposeError::Change(ChangeError::Nothing)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
     }
 
     fn refuse_other_epoch(
@@ -317,9 +339,40 @@ fn change_of(
     Ok((change(own), ttl))
 }
 
+/// `is_exact`: what the same patch makes of the bucket.
+fn check_min_revision(
+    state: &ClusterState,
+    bucket: &Bucket,
+    revision: u64,
+    is_exact: Option<bool>,
+) -> Result<(), TopologyError> {
+    if !is_exact.unwrap_or(state.features.exact(bucket).is_some()) {
+        let wrong = format!("only an exact bucket has revisions, and bucket {bucket} is not exact");
+        return Err(TopologyError::Wrong(wrong));
+    }
+    if revision > MOST_FIRST_REVISION {
+        return Err(TopologyError::Wrong(format!("min_revision is at most {MOST_FIRST_REVISION}")));
+    }
+    match state.features.level() >= ERAS_SINCE {
+        true => Ok(()),
+        false => Err(TopologyError::LevelTooLow("a bucket can have a min_revision".into())),
+    }
+}
+
 /// Whether a patch names none of the properties that change only once a bucket has moved.
 fn keeps_own(patch: &BucketPatch) -> bool {
-    let BucketPatch { n, r, w, resolve, sloppy, changes: _, ttl: _, group_by: _, exact: _ } = patch;
+    let BucketPatch {
+        n,
+        r,
+        w,
+        resolve,
+        sloppy,
+        changes: _,
+        ttl: _,
+        group_by: _,
+        exact: _,
+        min_revision: _,
+    } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()
 }
 

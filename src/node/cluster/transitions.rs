@@ -16,11 +16,13 @@ use tokio::time::Instant;
 use crate::below::Below;
 use crate::cluster::Register;
 use crate::cluster::register::ProposeError;
+use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::peers::Peers;
 use crate::peers::calls::Outgoing;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_peer::PeerAddress;
 use starling_peer::messages::{
@@ -31,7 +33,7 @@ use starling_protocol::cluster::{
     Change, ChangeError, ClusterNode, ClusterState, Moves, Role, TransitionPhase, refuse_loss,
     with_admins,
 };
-use starling_types::{ACCESS_SINCE, FeatureLevel, NodeId, Weight};
+use starling_types::{ACCESS_SINCE, Bucket, FeatureLevel, NodeId, Weight};
 
 /// How often nodes are asked for their progress.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -53,12 +55,13 @@ pub struct Transitions {
     replica: Arc<Replica>,
     peers: Arc<Peers>,
     register: Arc<Register>,
+    exact: Arc<Exact>,
     progress: Mutex<BTreeMap<NodeId, Option<Progress>>>,
     candidates: Mutex<BTreeMap<NodeId, (Candidate, Instant)>>,
 }
 
 impl Transitions {
-    pub fn new(below: &Below, register: &Arc<Register>) -> Self {
+    pub fn new(below: &Below, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
         let Below { runtime, layout, replica, peers, .. } = below.clone();
         Self {
             runtime,
@@ -66,6 +69,7 @@ impl Transitions {
             replica,
             peers,
             register: Arc::clone(register),
+            exact: Arc::clone(exact),
             progress: Mutex::default(),
             candidates: Mutex::default(),
         }
@@ -368,7 +372,30 @@ impl Transitions {
         match refuse_loss(&layout.state, &dead, is_whole) {
             Err(ChangeError::MayLose { partitions, .. }) => Err(Unfit::MayLose(partitions)),
             checked => Ok(checked?),
+        }?;
+        self.refuse_loss_of_voters(layout, &dead).await
+    }
+
+    /// Refuses to give up most voters of an exact bucket. They are not always the replicas that the ring names: after a
+    /// transition, the former replicas vote until the new ones have taken over.
+    async fn refuse_loss_of_voters(
+        &self,
+        layout: &Layout,
+        dead: &BTreeSet<NodeId>,
+    ) -> Result<(), Unfit> {
+        if self.runtime.instruments.has(PlantedBug::ConsentAssumed) {
+            return Ok(());
         }
+        let nodes = dead.iter().filter_map(|id| layout.state.node(id));
+        let disks = nodes.map(|node| node.incarnation.into()).collect();
+        let buckets = || layout.state.features.exact_buckets().map(|(bucket, _)| bucket);
+        let surveys = join_all(buckets().map(|bucket| self.exact.survey(layout, bucket))).await;
+        for (bucket, survey) in buckets().zip(surveys) {
+            if survey.is_some_and(|survey| survey.loses_writes_without(&disks)) {
+                return Err(Unfit::MayLoseVoters(bucket.clone()));
+            }
+        }
+        Ok(())
     }
 
     /// Asks a candidate at an address who it is.
@@ -418,6 +445,11 @@ pub enum Unfit {
          --accept-loss (\"accept_loss\": true)"
     )]
     MayLose(usize),
+    #[error(
+        "exact bucket {0} would lose most of its voters, and its last acknowledged writes may be only there. Bring the \
+         nodes back, or stop their machines and accept the loss with --accept-loss (\"accept_loss\": true)"
+    )]
+    MayLoseVoters(Bucket),
     #[error(transparent)]
     State(#[from] ChangeError),
 }

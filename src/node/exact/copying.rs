@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::driver::RunningMember;
+use super::running::RunningMember;
 use super::{Exact, lock, peer_with};
 use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
 use starling_protocol::exact::{MemberId, StateHead};
@@ -158,7 +158,7 @@ impl Exact {
     ) -> Option<ExactAnswer> {
         for _ in 0..TRIES {
             let layout = self.layout.get()?;
-            let peer = peer_with(&layout, from.disk())?;
+            let peer = peer_with(&layout, from.disk()).filter(|peer| layout.is_up(peer))?;
             let deadline = Instant::now() + self.runtime.time_for_records(PAGE_TIMEOUT);
             match self.call(&layout, peer, &member.bucket, ask.clone(), deadline).await {
                 Ok(answer) => return Some(answer),

@@ -3,43 +3,37 @@
 //! The task never waits for the disk or the network itself, so it keeps sending heartbeats. At most one write of the
 //! log, one round of applying and one copy are under way at a time.
 
-use std::collections::BTreeMap;
-use std::future::pending;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
+use super::applying::{AppliedRound, ApplyRound, Proposers, ROUND_BYTES, Unacknowledged};
 use super::copying::CopySources;
+use super::disk_work::{DiskWork, commit};
+use super::running::{MemberEnd, MemberEvent, Proposer, Reader, RunningMember};
 use super::seats::Seat;
-use super::stored::{ExactStoreError, command_of, log_batch, state_batch};
-use super::{Exact, lock, peer_with, wanted_members};
+use super::stored::log_batch;
+use super::{Exact, lock, needed_copies, peer_with, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
-use crate::runtime::watched::Watched;
 use starling_peer::messages::{ExactAnswer, ExactAsk, Refusal};
 use starling_protocol::exact::{
-    GroupMember, HeldState, Holding, KeyAction, LogCommand, LogEntry, LogPayload, LogPosition,
-    MemberEffect, MemberId, MemberLog, Packet, RowName, SeatReport, StateHead, StateMachine,
-    StateRow, TICK_MS, TransactionEnd, Work,
+    GroupMember, KeyAction, LogCommand, LogEntry, LogLimit, LogPayload, LogPosition, MemberEffect,
+    MemberId, MemberLog, NewEra, Packet, PacketBody, StateHead, TICK_MS, Work,
 };
+use starling_protocol::operation::Acks;
 use starling_storage::schema::CopyKeys;
-use starling_storage::{Batch, BoxFuture, Syncing};
-use starling_types::{Bucket, GroupId};
+use starling_storage::{BoxFuture, Syncing};
+use starling_types::Bucket;
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
-
-/// A leader hands over if a write to its disk takes this long.
-const STUCK_AFTER: Duration = Duration::from_millis(200);
-
-/// How long to wait before a failed read or write is tried again.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// How long a packet has to arrive, unless it is large.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,147 +47,9 @@ const STEER_EVERY: Duration = Duration::from_millis(100);
 /// The most events that are taken at once, and the most entries in one round of applying.
 const AT_ONCE: usize = 512;
 
-/// A round of applying ends once its entries and the rows that it has loaded have this many bytes.
-const ROUND_BYTES: usize = 4 << 20;
-
-/// Gets the response to a command.
-type Proposer = oneshot::Sender<ExactAnswer>;
-
-/// Gets the index that a read has to wait for, or whom to ask instead.
-type Reader = oneshot::Sender<Result<u64, Option<MemberId>>>;
-
-/// By the position of their entries.
-type Proposers = BTreeMap<LogPosition, Proposer>;
-
-/// What a member's task is told.
-pub(super) enum MemberEvent {
-    Packet(Packet),
-    Propose(Work, Proposer),
-    Confirm(Reader),
-    /// A node has named its id.
-    Applicant(MemberId),
-    /// Compare the members with the ring.
-    Look,
-    Wake,
-    End(MemberEnd),
-}
-
-/// Why a member no longer runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MemberEnd {
-    /// It may be started again with its id.
-    Stopped,
-    /// Its disk lacks entries that it had confirmed.
-    Forgotten,
-    Damaged,
-}
-
-/// What others see of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MemberView {
-    /// The copy that holds its state; `None` while it has none to read.
-    pub copy: Option<u32>,
-    /// The store has at least this state.
-    pub head: StateHead,
-    pub last: LogPosition,
-    pub leader: Option<MemberId>,
-    /// It receives a newer state, and takes no entries meanwhile.
-    pub is_copying: bool,
-    pub end: Option<MemberEnd>,
-}
-
-/// The outside of a member's task.
-pub(super) struct RunningMember {
-    pub bucket: Bucket,
-    pub group: GroupId,
-    pub generation: u32,
-    pub id: MemberId,
-    pub view: Watched<MemberView>,
-    /// Nothing is to be removed before this time, in ms since 1970.
-    pub tidy_at_ms: AtomicU64,
-    pub sources: Mutex<CopySources>,
-    inbox: mpsc::UnboundedSender<MemberEvent>,
-}
-
-impl RunningMember {
-    /// Starts the task. It ends with the node at the latest.
-    pub fn start(
-        exact: &Arc<Exact>,
-        bucket: &Bucket,
-        group: GroupId,
-        seat: Seat,
-        log: MemberLog,
-    ) -> Arc<Self> {
-        let (inbox, events) = mpsc::unbounded_channel();
-        let running = Arc::new(Self {
-            bucket: bucket.clone(),
-            group,
-            generation: seat.generation,
-            id: seat.id,
-            view: Watched::new(MemberView::default()),
-            tidy_at_ms: AtomicU64::new(0),
-            sources: Mutex::default(),
-            inbox,
-        });
-        let driver = MemberDriver {
-            exact: Arc::clone(exact),
-            running: Arc::clone(&running),
-            member: GroupMember::new(seat.id, log),
-            seat,
-            writing: None,
-            applying: None,
-            copying: None,
-            copied_from: None,
-            copied: None,
-            sending: FuturesUnordered::new(),
-            proposers: Proposers::new(),
-            reads: ReadRounds::default(),
-            applicants: Vec::new(),
-            steered: Instant::now(),
-            end: None,
-        };
-        driver.publish();
-        let tracked = exact.runtime.tasks.token();
-        exact.runtime.tasks.spawn_untracked(async move {
-            driver.run(events).await;
-            drop(tracked);
-        });
-        running
-    }
-
-    /// Tells the task something. A task that has ended drops the event, with its channel for the response.
-    pub fn tell(&self, event: MemberEvent) {
-        drop(self.inbox.send(event));
-    }
-
-    /// Ends the task, and tells why it has ended.
-    pub async fn stop(&self) -> MemberEnd {
-        self.tell(MemberEvent::End(MemberEnd::Stopped));
-        self.view.wait_for(|view| view.end.is_some()).await;
-        self.view.borrow().end.unwrap_or(MemberEnd::Stopped)
-    }
-
-    /// Appends a command to the log, and waits until it is applied.
-    pub async fn propose(&self, work: Work) -> ExactAnswer {
-        let (proposer, response) = oneshot::channel();
-        self.tell(MemberEvent::Propose(work, proposer));
-        response.await.unwrap_or(ExactAnswer::Undecided)
-    }
-
-    /// What a survey is told, without a remnant.
-    pub fn report(&self) -> SeatReport {
-        let MemberView { copy, head, last, leader, .. } = self.view.borrow().clone();
-        let (generation, holding) = (self.generation, Holding::Member);
-        let held = copy.map(|_| HeldState { generation, holding, last, head });
-        SeatReport { id: self.id, leader, held }
-    }
-}
-
-/// Work on the disk that is under way.
-struct DiskWork<T> {
-    since: Instant,
-    work: BoxFuture<'static, T>,
-}
+/// The log that is kept for a member that copies the state may be this long, or as long as the state. Beyond that, a new
+/// copy is the shorter way.
+const LOG_FOR_COPIES_BYTES: u64 = 1 << 30;
 
 /// Reads that wait for the leader to make sure of its majority. Those that arrive during a round share the next one.
 #[derive(Default)]
@@ -205,21 +61,22 @@ struct ReadRounds {
     waiting: Vec<Reader>,
 }
 
-struct MemberDriver {
+pub(super) struct MemberDriver {
     exact: Arc<Exact>,
     running: Arc<RunningMember>,
     member: GroupMember,
     seat: Seat,
     writing: Option<DiskWork<()>>,
-    /// Returns the new head, and the proposers of the entries that it has left for the next round.
-    applying: Option<DiskWork<Option<(StateHead, Proposers)>>>,
+    applying: Option<DiskWork<Option<AppliedRound>>>,
     copying: Option<DiskWork<Option<StateHead>>>,
-    copied_from: Option<MemberId>,
     /// The head of a complete copy that waits for the end of a round of applying.
     copied: Option<StateHead>,
     sending: FuturesUnordered<BoxFuture<'static, ()>>,
     proposers: Proposers,
+    unacknowledged: Vec<Unacknowledged>,
     reads: ReadRounds,
+    /// The term in which this member last began an era, and the least revision that it gave that era.
+    era: Option<(u64, u64)>,
     applicants: Vec<(MemberId, Instant)>,
     steered: Instant,
     end: Option<MemberEnd>,
@@ -237,20 +94,36 @@ impl Drop for MemberDriver {
     }
 }
 
-/// Resolves when the work is done; never if there is none.
-async fn finish<T>(slot: &mut Option<DiskWork<T>>) -> T {
-    let Some(under_way) = slot else { return pending().await };
-    let done = under_way.work.as_mut().await;
-    *slot = None;
-    done
-}
-
-fn begin<T>(work: impl Future<Output = T> + Send + 'static) -> Option<DiskWork<T>> {
-    Some(DiskWork { since: Instant::now(), work: Box::pin(work) })
-}
-
 impl MemberDriver {
-    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<MemberEvent>) {
+    pub fn new(
+        exact: &Arc<Exact>,
+        running: &Arc<RunningMember>,
+        seat: Seat,
+        log: MemberLog,
+    ) -> Self {
+        let driver = Self {
+            exact: Arc::clone(exact),
+            running: Arc::clone(running),
+            member: GroupMember::new(seat.id, log),
+            seat,
+            writing: None,
+            applying: None,
+            copying: None,
+            copied: None,
+            sending: FuturesUnordered::new(),
+            proposers: Proposers::new(),
+            unacknowledged: Vec::new(),
+            reads: ReadRounds::default(),
+            era: None,
+            applicants: Vec::new(),
+            steered: Instant::now(),
+            end: None,
+        };
+        driver.publish();
+        driver
+    }
+
+    pub async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<MemberEvent>) {
         let phase = self.exact.runtime.phase();
         let mut stopping = std::pin::pin!(phase.wait_for(|phase| phase.is_over()));
         let mut ticking = std::pin::pin!(sleep_until(Instant::now() + TICK));
@@ -262,9 +135,9 @@ impl MemberDriver {
                 biased;
                 () = &mut stopping => return,
                 () = async { while self.sending.next().await.is_some() {} }, if !self.sending.is_empty() => {}
-                () = finish(&mut self.writing) => self.member.written(),
-                applied = finish(&mut self.applying) => self.end_round(applied),
-                copied = finish(&mut self.copying) => self.copied = copied,
+                () = DiskWork::finish(&mut self.writing) => self.member.written(),
+                applied = DiskWork::finish(&mut self.applying) => self.end_round(applied),
+                copied = DiskWork::finish(&mut self.copying) => self.copied = copied,
                 _ = inbox.recv_many(&mut events, AT_ONCE), if !ticking.is_elapsed() || was_asleep => {}
                 () = &mut ticking, if !was_asleep => {
                     // What has arrived comes first: after a stall it shows that the others are well.
@@ -306,6 +179,11 @@ impl MemberDriver {
     /// A member whose disk takes no writes stays silent, so the others go on without it. Below the floor of free space
     /// it still takes entries: they may be the deletions that free some.
     fn receive(&mut self, packet: Packet) {
+        if self.exact.runtime.instruments.has(PlantedBug::SummaryIgnored)
+            && matches!(packet.body, PacketBody::Summary(..))
+        {
+            return;
+        }
         let has_room = packet.entry_bytes() == 0 || self.exact.disk.refuse_deletions().is_ok();
         if has_room && self.exact.disk.failure().is_none() {
             self.member.receive(packet);
@@ -313,26 +191,89 @@ impl MemberDriver {
     }
 
     fn propose(&mut self, proposals: Vec<(Work, Proposer)>) {
-        let (mut commands, mut proposers) = (Vec::new(), Vec::new());
         let (layout, time_ms) = (self.exact.layout.get(), self.exact.runtime.shared_ms());
+        let encode = |work| {
+            let command = postcard::to_stdvec(&LogCommand { time_ms, work });
+            Bytes::from(command.expect("plain data always encodes"))
+        };
         self.member.wake();
+        let era = layout.as_deref().and_then(|layout| self.new_era(layout));
+        let mut commands = Vec::from_iter(era.map(Work::BeginEra).map(encode));
+        let (first_place, mut proposers) = (commands.len() as u64, Vec::new());
         for (work, proposer) in proposals {
             match self.refusal(layout.as_deref(), &work) {
                 Some(refusal) => drop(proposer.send(refusal)),
                 None => {
-                    let command = postcard::to_stdvec(&LogCommand { time_ms, work });
-                    commands.push(Bytes::from(command.expect("plain data always encodes")));
+                    commands.push(encode(work));
                     proposers.push(proposer);
                 }
             }
         }
-        let first = if commands.is_empty() { None } else { self.member.propose(commands) };
-        for (place, proposer) in (0..).zip(proposers) {
+        let first = if proposers.is_empty() { None } else { self.member.propose(commands) };
+        if let Some((first, era)) = first.zip(era) {
+            self.era = Some((first.term, era.least_revision));
+        }
+        for (place, proposer) in (first_place..).zip(proposers) {
             match first {
                 Some(at) => drop(
                     self.proposers.insert(LogPosition { index: at.index + place, ..at }, proposer),
                 ),
                 None => drop(proposer.send(ExactAnswer::Elsewhere(self.member.leader()))),
+            }
+        }
+    }
+
+    /// The era that a leader has to begin before its next command, if it has to.
+    fn new_era(&self, layout: &Layout) -> Option<NewEra> {
+        let runtime = &self.exact.runtime;
+        let least_revision = layout.state.features.orders(&self.running.bucket)?.least_revision;
+        let is_begun = self.era == Some((self.member.leads()?, least_revision))
+            || (runtime.instruments.has(PlantedBug::EraContinued)
+                && self.member.log().state().era.is_some());
+        (!is_begun).then(|| NewEra {
+            salt: runtime.random.u64().max(1),
+            least_revision,
+            most_receipt_bytes: runtime.settings.max_receipt_bytes as u64,
+        })
+    }
+
+    /// How many copies a write needs, of how many, beside a count of copies.
+    fn acks(&self, layout: &Layout, got: u8) -> Acks {
+        let Acks { mut required, n, .. } = needed_copies(layout, &self.running.bucket);
+        if self.exact.runtime.instruments.has(PlantedBug::FounderAcknowledgesAlone) {
+            required = 1;
+        }
+        Acks { got: got.min(n), required, n }
+    }
+
+    /// The disks that have an entry, if they are enough to acknowledge it.
+    fn acks_of(&self, index: u64) -> Option<Acks> {
+        let acks = self.acks(&*self.exact.layout.get()?, self.member.copies_of(index));
+        (acks.got >= acks.required).then_some(acks)
+    }
+
+    /// The copies that a write would get, if they are too few. Only a group with too few voters has to count them.
+    fn lacking_copies(&self, layout: &Layout) -> Option<Acks> {
+        let (members, needed) = (&self.member.log().state().members, self.acks(layout, 0));
+        if members.majority() >= needed.required {
+            return None;
+        }
+        let is_up = |id: MemberId| peer_with(layout, id.disk()).is_some_and(|it| layout.is_up(it));
+        let ready =
+            members.all().into_iter().filter(|id| is_up(*id) && self.member.has_caught_up(*id));
+        let got = ready.count() as u8;
+        (got < needed.required).then_some(Acks { got, ..needed })
+    }
+
+    /// Responds to the transactions that enough learners have stored meanwhile.
+    fn acknowledge(&mut self) {
+        for waiting in std::mem::take(&mut self.unacknowledged) {
+            match self.acks_of(waiting.index) {
+                Some(acks) => {
+                    drop(waiting.proposer.send(ExactAnswer::Stored(waiting.outcome, acks)))
+                }
+                None if waiting.proposer.is_closed() => {}
+                None => self.unacknowledged.push(waiting),
             }
         }
     }
@@ -352,6 +293,9 @@ impl MemberDriver {
         if !is_open && actions().any(|action| !matches!(action, KeyAction::Get)) {
             return Some(ExactAnswer::Closed);
         }
+        if let Some(acks) = layout.and_then(|layout| self.lacking_copies(layout)) {
+            return Some(ExactAnswer::TooFewCopies(acks));
+        }
         let grows =
             actions().any(|action| matches!(action, KeyAction::Put(..) | KeyAction::Touch(_)));
         let disk = &self.exact.disk;
@@ -365,9 +309,8 @@ impl MemberDriver {
     }
 
     fn tick(&mut self) {
-        let oldest =
-            [self.writing.as_ref().map(|it| it.since), self.applying.as_ref().map(|it| it.since)];
-        let is_stuck = oldest.into_iter().flatten().any(|since| since.elapsed() >= STUCK_AFTER);
+        let is_stuck = self.writing.as_mut().is_some_and(|it| it.is_stuck(&self.exact))
+            | self.applying.as_mut().is_some_and(|it| it.is_stuck(&self.exact));
         if is_stuck && !self.exact.runtime.instruments.has(PlantedBug::StuckLeaderStays) {
             self.member.hand_over();
         }
@@ -388,7 +331,16 @@ impl MemberDriver {
             let is_up = peer_with(&layout, id.disk()).is_some_and(|peer| layout.is_up(peer));
             is_up && self.member.matched(id) < log.last().index
         };
-        if self.member.leads().is_some() && log.state().members.all().into_iter().any(lags) {
+        let leads = self.member.leads().is_some();
+        let mut members = if leads { log.state().members.all() } else { <_>::default() };
+        let has_work = members.iter().copied().any(lags);
+        members.retain(|id| !self.member.has_caught_up(*id));
+        let lacks_copies = leads && self.lacking_copies(&layout).is_some();
+        self.running.view.change(|view| {
+            (view.lagging, view.lacks_copies) = (members, lacks_copies);
+            false
+        });
+        if has_work {
             self.member.wake();
         }
     }
@@ -433,13 +385,16 @@ impl MemberDriver {
             if installs {
                 self.seat.replace_all(self.running.group, &mut batch);
             }
-            self.writing = begin(commit(Arc::clone(&self.exact), batch, Syncing::Always));
+            self.writing =
+                DiskWork::begin(|_| commit(Arc::clone(&self.exact), batch, Syncing::Always));
         }
         self.begin_round();
         if self.member.leads().is_none() {
             // Dropping a proposer tells its coordinator to ask the next leader. Receipts make that safe.
             self.proposers.clear();
+            self.unacknowledged.clear();
         }
+        self.acknowledge();
     }
 
     fn keys(&self) -> CopyKeys {
@@ -459,20 +414,27 @@ impl MemberDriver {
             }
             MemberEffect::Copy(from) => self.begin_copy(from),
             MemberEffect::Forgotten => self.end = Some(MemberEnd::Forgotten),
+            MemberEffect::Differs => {
+                self.exact.runtime.metrics.alarm("members-differ");
+                tracing::error!(
+                    bucket = %self.running.bucket,
+                    "this node has committed other writes of an exact bucket than its leader. It keeps its copy; \
+                     `starling cluster status` says how to choose one"
+                );
+            }
             MemberEffect::Confirmed { .. } => {}
         }
     }
 
-    /// A copy from an earlier leader is given up: that one may be dead, and no longer keeps its log for this member.
+    /// A copy from an earlier leader goes on while that node responds. Otherwise a large copy might never end.
     fn begin_copy(&mut self, from: MemberId) {
-        let is_under_way = self.copying.is_some() && self.copied_from == Some(from);
-        if is_under_way || self.copied.is_some() || self.member.is_installing() {
+        if self.copying.is_some() || self.copied.is_some() || self.member.is_installing() {
             return;
         }
         let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
         let into = self.seat.copy + 1;
-        self.copied_from = Some(from);
-        self.copying = begin(async move { exact.copy_state(&running, from, into).await });
+        self.copying =
+            DiskWork::begin(|_| async move { exact.copy_state(&running, from, into).await });
     }
 
     fn install(&mut self, copied: StateHead) {
@@ -489,6 +451,7 @@ impl MemberDriver {
             // Raft forgets a round when the term ends.
             reads.waiting.append(&mut reads.confirming);
             reads.term = term;
+            term.inspect(|_| self.exact.runtime.metrics.exact_election());
         }
         if term.is_none() {
             let leader = self.member.leader();
@@ -510,10 +473,14 @@ impl MemberDriver {
         self.running.view.change(|view| {
             let is_news = view.copy != copy || view.head.applied != log.state().applied;
             if is_news {
+                let clock = |head: &StateHead| head.era.as_ref().map(|era| era.clock);
+                if clock(&view.head) != clock(log.state()) {
+                    view.clock_seen = Some(Instant::now());
+                }
                 view.head.clone_from(log.state());
             }
             (view.copy, view.last, view.leader) = (copy, log.last(), leader);
-            view.is_copying = self.copying.is_some();
+            (view.is_copying, view.differs) = (self.copying.is_some(), self.member.differs());
             is_news
         });
     }
@@ -523,25 +490,34 @@ impl MemberDriver {
         if self.applying.is_some() {
             return;
         }
-        let mut entries: Vec<LogEntry> = self.member.committed().take(AT_ONCE).collect();
-        let change = entries.iter().position(|it| matches!(it.payload, LogPayload::Members(_)));
-        entries.truncate(change.map_or(AT_ONCE, |place| place + 1));
+        let (mut entries, mut bytes): (Vec<LogEntry>, u64) = (Vec::new(), 0);
+        for entry in self.member.committed().take(AT_ONCE) {
+            bytes += entry.bytes();
+            let is_last = bytes >= ROUND_BYTES || matches!(entry.payload, LogPayload::Members(_));
+            entries.push(entry);
+            if is_last {
+                break;
+            }
+        }
         let Some(last) = entries.last().map(|entry| entry.at) else { return };
         let later = self.proposers.split_off(&LogPosition { index: last.index + 1, ..last });
-        let round = ApplyRound {
-            exact: Arc::clone(&self.exact),
-            running: Arc::clone(&self.running),
-            keys: self.keys(),
-            proposers: std::mem::replace(&mut self.proposers, later),
-        };
-        self.applying = begin(round.run(self.member.log().state().clone(), entries));
+        let proposers = std::mem::replace(&mut self.proposers, later);
+        let acks = if proposers.is_empty() { None } else { self.acks_of(last.index) };
+        let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
+        let (keys, head) = (self.keys(), self.member.log().state().clone());
+        self.applying = DiskWork::begin(|progress| {
+            ApplyRound { exact, running, keys, progress, proposers, acks }.run(head, entries)
+        });
     }
 
-    fn end_round(&mut self, applied: Option<(StateHead, Proposers)>) {
-        let Some((head, mut proposers)) = applied else {
+    fn end_round(&mut self, applied: Option<AppliedRound>) {
+        let Some(AppliedRound { head, mut proposers, unacknowledged }) = applied else {
             return self.end = Some(MemberEnd::Damaged);
         };
         self.proposers.append(&mut proposers.split_off(&head.applied));
+        self.unacknowledged.extend(unacknowledged);
+        let for_copies =
+            LogLimit { entries: u64::MAX, bytes: head.bytes.max(LOG_FOR_COPIES_BYTES) };
         self.member.applied(head);
         let instruments = &self.exact.runtime.instruments;
         let mut needed = lock(&self.running.sources).needed_after(|id| self.member.matched(id));
@@ -549,83 +525,7 @@ impl MemberDriver {
             needed = u64::MAX;
         }
         self.member.purge(instruments.log_limit(), needed);
-    }
-}
-
-/// Applies entries, responds to their proposers, and stores the state.
-struct ApplyRound {
-    exact: Arc<Exact>,
-    running: Arc<RunningMember>,
-    keys: CopyKeys,
-    proposers: Proposers,
-}
-
-impl ApplyRound {
-    /// `None` if the state is damaged.
-    async fn run(
-        mut self,
-        head: StateHead,
-        entries: Vec<LogEntry>,
-    ) -> Option<(StateHead, Proposers)> {
-        let mut machine = StateMachine::new(self.keys.group, head);
-        let (mut bytes, mut syncing) = (0, Syncing::Later);
-        for entry in entries {
-            bytes += entry.bytes() as usize + self.apply(&mut machine, &entry).await?;
-            machine.head.applied = entry.at;
-            if let LogPayload::Members(members) = entry.payload {
-                (machine.head.members, syncing) = (members, Syncing::Always);
-            }
-            if bytes >= ROUND_BYTES {
-                break;
-            }
-        }
-        let (head, mut rows) = machine.into_changes();
-        if self.exact.runtime.instruments.has(PlantedBug::RefusalForgotten) {
-            rows.retain(|(_, row)| {
-                !matches!(row, Some(StateRow::Receipt(it) | StateRow::Named(_, it)) if matches!(it.end, TransactionEnd::Refused(_)))
-            });
-        }
-        commit(Arc::clone(&self.exact), state_batch(self.keys, &head, &rows), syncing).await;
-        let due = rows.iter().filter_map(|row| match row {
-            (RowName::Dated(dated), Some(_)) => Some(self.exact.due_ms(dated)),
-            _ => None,
-        });
-        self.running.tidy_at_ms.fetch_min(due.min().unwrap_or(u64::MAX), Ordering::Relaxed);
-        Some((head, self.proposers))
-    }
-
-    /// Returns the length of the rows that it has loaded; `None` if one is damaged.
-    async fn apply(&mut self, machine: &mut StateMachine, entry: &LogEntry) -> Option<usize> {
-        let runtime = &self.exact.runtime;
-        loop {
-            let Some(mut command) = command_of(entry).ok()? else { return Some(0) };
-            if runtime.instruments.has(PlantedBug::ExpiryByOwnClock) {
-                command.time_ms = runtime.clock.wall_ms();
-            }
-            match self
-                .exact
-                .state_copy(self.keys.group, self.keys.copy)
-                .apply(machine, command, false)
-                .await
-            {
-                Ok((outcome, bytes)) => {
-                    // The log is on a majority of the disks, so the response need not wait for the state.
-                    if let Some(proposer) = self.proposers.remove(&entry.at) {
-                        drop(proposer.send(outcome.map_or(ExactAnswer::Taken, ExactAnswer::Ended)));
-                    }
-                    return Some(bytes);
-                }
-                Err(ExactStoreError::Damaged) => return None,
-                Err(ExactStoreError::Failed(_)) => sleep(RETRY_AFTER).await,
-            }
-        }
-    }
-}
-
-/// Commits a batch, again and again until that succeeds. Doing it twice changes nothing.
-async fn commit(exact: Arc<Exact>, batch: Batch, syncing: Syncing) {
-    while exact.disk.commit(batch.clone(), syncing).await.is_err() {
-        sleep(RETRY_AFTER).await;
+        self.member.purge(for_copies, u64::MAX);
     }
 }
 

@@ -5,26 +5,34 @@
 //! | `operations` | turns clients' requests into transactions and queries, and their results into responses |
 //! | `routing` | finds the leader, and asks the next member if it is silent |
 //! | `serving` | responds to other nodes, and to this one |
-//! | `driver` | runs one member: its log, its packets, and the applying of entries |
+//! | `running`, `driver` | a member's task from outside and from inside: its log and its packets |
+//! | `applying` | applies committed entries |
+//! | `disk_work` | tells a slow disk from one that hangs |
 //! | `copying` | sends a state to a member that the log can't bring up to date |
 //! | `seats` | keeps this node's ids, and starts, founds, retires and deletes its members |
-//! | `upkeep` | once a second: applies to groups, leaves groups, and removes what has expired |
+//! | `upkeep` | once a second: applies to groups, leaves groups, and reports their troubles |
+//! | `tidying` | removes expired values, old deletions and old receipts |
 //! | `stored` | reads and changes a state on the disk |
 
+mod applying;
 mod copying;
+mod disk_work;
 mod driver;
 mod operations;
 mod routing;
+mod running;
 mod seats;
 mod serving;
 mod stored;
+mod tidying;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use self::driver::RunningMember;
 use self::routing::GroupRoute;
+use self::running::RunningMember;
 pub use self::stored::{ExactStoreError, StoredBucket};
 use crate::below::Below;
 use crate::disk::Disk;
@@ -33,9 +41,11 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 use starling_protocol::cluster::groups::partition_of_exact;
-use starling_protocol::exact::{DiskTag, MemberId, WantedMembers, WantedVoter};
+use starling_protocol::exact::{CopyOffer, DiskTag, MemberId, WantedMembers, WantedVoter};
+use starling_protocol::operation::Acks;
+use starling_protocol::quorum::majority;
 use starling_storage::ReadError;
-use starling_types::{Bucket, GroupId};
+use starling_types::{Bucket, GroupId, Weight};
 
 /// See the module's head.
 pub struct Exact {
@@ -48,8 +58,11 @@ pub struct Exact {
     seating: tokio::sync::Mutex<()>,
     /// The groups in which this node has a seat.
     seated: Mutex<BTreeSet<GroupId>>,
-    /// The groups that wait for an operator to accept a loss, by the last survey.
-    lost: Mutex<BTreeSet<GroupId>>,
+    /// The groups that wait for an operator to accept a loss, by the last survey. Each with the copies to choose from, if
+    /// none is the best.
+    lost: Mutex<BTreeMap<GroupId, Vec<CopyOffer>>>,
+    /// The length of the batches that members are writing.
+    writing_bytes: AtomicUsize,
     members: Mutex<BTreeMap<GroupId, Arc<RunningMember>>>,
     routes: Mutex<BTreeMap<GroupId, GroupRoute>>,
 }
@@ -67,6 +80,7 @@ impl Exact {
             peers,
             seating: tokio::sync::Mutex::default(),
             lost: Mutex::default(),
+            writing_bytes: AtomicUsize::new(0),
             members: Mutex::default(),
             routes: Mutex::default(),
         })
@@ -94,8 +108,15 @@ impl Exact {
 }
 
 /// The replicas of the partition that an exact bucket's name falls into.
-fn holders(layout: &Layout, bucket: &Bucket) -> ReplicaSet {
+pub fn holders(layout: &Layout, bucket: &Bucket) -> ReplicaSet {
     layout.set_in(bucket, partition_of_exact(&layout.state, bucket))
+}
+
+/// On how many disks a write of a bucket has to be: a majority of its replicas, or of all nodes if those are fewer.
+fn needed_copies(layout: &Layout, bucket: &Bucket) -> Acks {
+    let n = holders(layout, bucket).n();
+    let nodes = layout.state.all_nodes().filter(|node| node.weight != Weight::ZERO);
+    Acks { got: 0, required: majority(nodes.take(n.into()).count() as u8), n }
 }
 
 /// Who should be in a bucket's group.
@@ -113,7 +134,7 @@ fn disk_of(peer: &Arc<Peer>) -> DiskTag {
 }
 
 /// The node with a data directory, if it may live.
-fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
+pub fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
     layout.peers.iter().find(|peer| disk_of(peer) == disk)
 }
 

@@ -13,11 +13,12 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::routing::reached;
 use super::{Exact, disk_of, holders, peer_with};
 use crate::layout::{Layout, Peer};
-use crate::memory::{SMALL_BYTES, Share};
+use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, Get, GetAnswer,
     List, ListAnswer, ListError, ListedKey, Terms, Write,
 };
+use crate::runtime::instruments::PlantedBug;
 use crate::view::{
     ExplainReplica, ExplainVersion, ExplainView, GroupMemberView, GroupView, MemberRole, rfc3339,
 };
@@ -32,9 +33,9 @@ use starling_protocol::exact::{
 };
 use starling_protocol::listing::Cursor;
 use starling_protocol::operation::{
-    ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
+    Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
-use starling_types::{Bucket, GroupId, Key, KeyPath, Level, PartitionId};
+use starling_types::{Bucket, ERAS_SINCE, GroupId, Key, KeyPath, Level, PartitionId};
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
 const WAIT_AGAIN: Duration = Duration::from_millis(500);
@@ -51,6 +52,10 @@ struct BucketCall<'a> {
     terms: &'a Terms,
     /// It is a read at the level `one`.
     is_stale: bool,
+    /// The members that have taken part, as the leader has counted them. Below feature level 3 it does not tell.
+    acks: Option<Acks>,
+    /// The memory of the values that it has read.
+    share: Option<Share>,
 }
 
 impl Exact {
@@ -81,12 +86,21 @@ impl Exact {
                 "bucket {bucket} is exact: writes use the level quorum, reads use quorum or one, and neither is sloppy"
             )));
         }
-        Ok(BucketCall { exact: self, layout, bucket, group, terms, is_stale })
+        Ok(BucketCall {
+            exact: self,
+            layout,
+            bucket,
+            group,
+            terms,
+            is_stale,
+            acks: None,
+            share: None,
+        })
     }
 
     /// Reads a key.
     pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
-        let call = self.begin(&get.path.bucket, &get.terms, true)?;
+        let mut call = self.begin(&get.path.bucket, &get.terms, true)?;
         let mut page =
             call.query(QueriedKeys::One(get.path.key.clone()), 1, get.with_bodies).await?;
         let mut state = page.keys.pop().map(|(_, state)| state).unwrap_or_default();
@@ -118,14 +132,22 @@ impl Exact {
     /// Does operations at one moment, or none of them.
     pub async fn atomic(&self, atomic: Atomic) -> Result<AtomicAnswer, OperationError> {
         let Atomic { bucket, operations, intent, terms } = atomic;
-        let call = self.begin(&bucket, &terms, false)?;
+        let mut call = self.begin(&bucket, &terms, false)?;
         let intent = intent.or_else(|| intent_of_one(&operations));
         let operations: Vec<KeyOperation> =
-            operations.into_iter().map(|it| it.into_key_operation(call.group)).collect();
+            operations.into_iter().map(|it| it.into_key_operation()).collect();
         let is_read = |operation: &KeyOperation| matches!(operation.action, KeyAction::Get);
         let keys: Vec<(Key, bool)> =
             operations.iter().map(|it| (it.key.clone(), is_read(it))).collect();
-        let TransactionOutcome { end, is_replay, .. } = call.transact(operations, intent).await?;
+        let is_planted = self.runtime.instruments.has(PlantedBug::ReadsKeepReceipts);
+        let (end, is_replay) = if keys.iter().all(|(_, is_read)| *is_read) && !is_planted {
+            let end = call.read_together(operations).await?;
+            self.layout.refuse_reads_of(&bucket)?;
+            (end, false)
+        } else {
+            let outcome = call.transact(operations, intent).await?;
+            (outcome.end, outcome.is_replay)
+        };
         let (is_done, results) = match end {
             TransactionEnd::Done(states) if states.len() == keys.len() => {
                 let result = |((key, is_read), state): (&(Key, bool), KeyState)| match is_read {
@@ -146,6 +168,7 @@ impl Exact {
                 (false, (0..).zip(&keys).map(result).collect())
             }
             TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
+            TransactionEnd::ReceiptsFull => return Err(ExactFailure::ReceiptsFull.into()),
             TransactionEnd::Done(_) | TransactionEnd::KeyReused => {
                 return Err(OperationError::KeyReused);
             }
@@ -161,10 +184,12 @@ impl Exact {
     /// A page of a bucket's keys, in their order and all at one moment.
     pub async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
         let (selection, now_ms) = (&list.selection, self.runtime.clock.wall_ms());
-        let call = self.begin(&selection.bucket, &list.terms, true)?;
-        let (key, mut range) = (self.layout.token_key_of(&call.layout), selection.range());
+        let mut call = self.begin(&selection.bucket, &list.terms, true)?;
+        let layout = Arc::clone(&call.layout);
+        let (key, mut range) = (self.layout.token_key_of(&layout), selection.range());
         if let Some(cursor) = &list.cursor
-            && let Some(bound) = Cursor::open(cursor, (selection, None), key, now_ms)?.bound
+            && let Some(bound) =
+                Cursor::open(cursor, (selection, None), (key, layout.state.cluster), now_ms)?.bound
         {
             range = range.left_from(bound, selection.order);
         }
@@ -173,10 +198,13 @@ impl Exact {
             .await?;
         let next = page.keys.last().filter(|_| page.has_more).map(|(last, _)| {
             let bound = Some(selection.order.behind(last.as_bytes()));
-            Cursor { made_ms: now_ms, partition: PartitionId::new(0), bound }
-                .seal((selection, None), key)
+            Cursor { made_ms: now_ms, partition: PartitionId::new(0), bound }.seal(
+                (selection, None),
+                key,
+                (layout.state.cluster, layout.state.features.level()),
+            )
         });
-        let shares = call.share_for(page.keys.iter().map(|(_, state)| state)).into_iter().collect();
+        let shares = call.share.take().into_iter().collect();
         let live = page.keys.into_iter().filter(|(_, state)| !call.has_expired(state));
         let keys = live.map(|(key, state)| call.listed(key, state, list.with_values)).collect();
         Ok(ListAnswer { keys, is_sorted: true, is_stale: call.is_stale, next, shares })
@@ -184,7 +212,7 @@ impl Exact {
 
     /// The keys of a list's bucket and prefix that have changed behind a revision, deleted ones too.
     pub async fn changes(&self, list: &List, after: u64) -> Result<ExactChanges, OperationError> {
-        let call = self.begin(&list.selection.bucket, &list.terms, false)?;
+        let mut call = self.begin(&list.selection.bucket, &list.terms, false)?;
         let keys = QueriedKeys::Changed(after, Bytes::clone(&list.selection.prefix));
         let ExactPage { keys, has_more, read_to, revision, complete_after } =
             call.query(keys, list.limit, list.with_values).await?;
@@ -192,7 +220,8 @@ impl Exact {
             .into_iter()
             .map(|(key, state)| call.listed(key, state, list.with_values))
             .collect();
-        Ok(ExactChanges { group: call.group, keys, has_more, read_to, revision, complete_after })
+        let (group, share) = (call.group, call.share);
+        Ok(ExactChanges { group, keys, has_more, read_to, revision, complete_after, share })
     }
 
     /// Waits until some member has applied a later revision than this one. False if none has by the deadline.
@@ -244,6 +273,11 @@ impl Exact {
         // A leader that was cut off may not know of its successor yet.
         let term = |id: &MemberId| survey.report_of(id.disk())?.held.as_ref().map(|held| held.last);
         let leader = head.members.all().into_iter().filter(leads).max_by_key(term);
+        // A leader that sleeps does not notice that the others are gone.
+        let runs = |id: MemberId| {
+            survey.report_of(id.disk()).is_some_and(|it| it.id == id && it.member_head().is_some())
+        };
+        let leader = leader.filter(|_| head.members.has_majority(runs));
         let leader =
             leader.and_then(|id| peer_with(&layout, id.disk())).map(|peer| peer.id.clone());
         Some(GroupView {
@@ -318,7 +352,7 @@ fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
 }
 
 impl AtomicOperation {
-    fn into_key_operation(self, group: GroupId) -> KeyOperation {
+    fn into_key_operation(self) -> KeyOperation {
         let (write, is_touch) = match self {
             Self::Read(key, conditions) => {
                 return KeyOperation { key, conditions, action: KeyAction::Get };
@@ -328,7 +362,7 @@ impl AtomicOperation {
         };
         let (mutation, lifespan) = (write.mutation, write.lifespan);
         let mut conditions = mutation.conditions;
-        conditions.extend(mutation.seen.as_condition(group));
+        conditions.extend(mutation.seen.as_condition());
         let action = match mutation.content {
             _ if is_touch => KeyAction::Touch(lifespan),
             Content::Value(value) => KeyAction::Put(value, lifespan),
@@ -339,42 +373,82 @@ impl AtomicOperation {
 }
 
 impl BucketCall<'_> {
-    async fn ask(&self, ask: ExactAsk) -> Result<ExactAnswer, OperationError> {
+    async fn ask(&mut self, ask: &ExactAsk) -> Result<ExactAnswer, OperationError> {
         let runtime = &self.exact.runtime;
         let _serving = runtime.clients.serve();
-        runtime.tasks.track(self.exact.ask_group(self.bucket, self.group, &ask, self.terms)).await
+        let asking = self.exact.ask_group(self.bucket, self.group, ask, self.terms);
+        let answer = runtime.tasks.track(asking).await?;
+        if let ExactAnswer::Stored(_, acks) | ExactAnswer::Confirmed(_, acks) = &answer {
+            self.acks = Some(*acks);
+        }
+        Ok(answer.without_counts())
     }
 
     async fn transact(
-        &self,
+        &mut self,
         operations: Vec<KeyOperation>,
         intent: Option<Intent>,
     ) -> Result<TransactionOutcome, OperationError> {
         let (open, ttl) =
             (self.exact.open_request(self.group), self.exact.layout.ttl_of(self.bucket));
-        match self
-            .ask(ExactAsk::Transact(Transaction { request: open.number, intent, ttl, operations }))
-            .await?
-        {
+        let transaction = Transaction { request: open.number, intent, ttl, operations };
+        match self.ask(&ExactAsk::Transact(transaction)).await? {
             ExactAnswer::Ended(outcome) => Ok(outcome),
             _ => Err(ExactFailure::Undecided(self.reached()).into()),
         }
     }
 
+    /// Does a transaction of reads, and stores nothing. Below feature level 3 it has to go through the log.
+    async fn read_together(
+        &mut self,
+        operations: Vec<KeyOperation>,
+    ) -> Result<TransactionEnd, OperationError> {
+        if self.layout.state.features.level() < ERAS_SINCE {
+            return Ok(self.transact(operations, None).await?.end);
+        }
+        let keys = operations.iter().map(|operation| operation.key.clone()).collect();
+        let page = self.query(QueriedKeys::Each(keys), operations.len(), true).await?;
+        if page.has_more {
+            return Ok(TransactionEnd::TooLarge);
+        }
+        let states: Vec<KeyState> = page.keys.into_iter().map(|(_, state)| state).collect();
+        let fails = |(place, (operation, state)): (u32, (&KeyOperation, &KeyState))| {
+            let holds = operation.conditions.iter().all(|it| state.head.meets(it, self.group));
+            (!holds).then_some((place, state.head))
+        };
+        let refused: Vec<_> = (0..).zip(operations.iter().zip(&states)).filter_map(fails).collect();
+        Ok(if refused.is_empty() {
+            TransactionEnd::Done(states)
+        } else {
+            TransactionEnd::Refused(refused)
+        })
+    }
+
+    /// Reads keys. If their values find no memory, it drops them, waits, and reads again.
     async fn query(
-        &self,
+        &mut self,
         keys: QueriedKeys,
         limit: usize,
         with_bodies: bool,
     ) -> Result<ExactPage, OperationError> {
         let query =
             ExactQuery { keys, limit: u32::try_from(limit).unwrap_or(u32::MAX), with_bodies };
-        match self
-            .ask(if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) })
-            .await?
-        {
-            ExactAnswer::Found(page) => Ok(page),
-            _ => Err(ExactFailure::NoMajority(self.reached()).into()),
+        let ask = if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) };
+        let (mut share, room) = (Growing::default(), &self.exact.runtime.memory.clients);
+        loop {
+            share.begin();
+            let ExactAnswer::Found(page) = self.ask(&ask).await? else {
+                return Err(ExactFailure::NoMajority(self.reached()).into());
+            };
+            if share.has_room(room, page.value_bytes()) {
+                self.share = share.take_share();
+                return Ok(page);
+            }
+            drop(page);
+            let until = (Instant::now() + PATIENCE).min(self.terms.deadline);
+            if !Box::pin(share.wait(room, until)).await {
+                return Err(OperationError::Overloaded);
+            }
         }
     }
 
@@ -384,7 +458,8 @@ impl BucketCall<'_> {
     }
 
     fn reached(&self) -> Reached {
-        reached(&self.layout, self.bucket, self.is_stale, |_| ReplicaOutcome::Ok)
+        let reached = reached(&self.layout, self.bucket, self.is_stale, |_| ReplicaOutcome::Ok);
+        Reached { acks: self.acks.unwrap_or(reached.acks), ..reached }
     }
 
     fn context(&self, key: &Key, head: &KeyHead) -> String {
@@ -396,13 +471,6 @@ impl BucketCall<'_> {
         )
     }
 
-    /// Counts large values towards the memory of requests while the response holds them.
-    fn share_for<'s>(&self, states: impl Iterator<Item = &'s KeyState>) -> Option<Share> {
-        let bytes: usize =
-            states.filter_map(|it| it.value.as_ref()).map(|value| value.body.len()).sum();
-        (bytes > SMALL_BYTES).then(|| self.exact.runtime.memory.clients.take_anyway(bytes))
-    }
-
     /// The last write of a key as a version; `None` if nothing is known of the key.
     fn version(&self, KeyState { head, value }: KeyState) -> Option<Version> {
         let new = New {
@@ -412,8 +480,8 @@ impl BucketCall<'_> {
         Some(Version::new(head.dot(self.group)?, head.stamp, new))
     }
 
-    fn found(&self, key: &Key, state: KeyState) -> GetAnswer {
-        let (head, share) = (state.head, self.share_for([&state].into_iter()).map(Arc::new));
+    fn found(&mut self, key: &Key, state: KeyState) -> GetAnswer {
+        let (head, share) = (state.head, self.share.take().map(Arc::new));
         let version = self.version(state);
         // The leader has decided that the value is alive, whatever this node's clock says.
         let dated = version.as_ref().map(|version| VersionHead { expires_ms: 0, ..version.head() });

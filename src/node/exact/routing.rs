@@ -1,7 +1,8 @@
 //! Takes a client's request to the leader of a group.
 //!
 //! If a member is silent, the next one is asked too, and the first call stays open: with slow disks it may be the only
-//! one that is ever answered. All copies of a transaction have the same number, so it takes effect once.
+//! one that is ever answered. All copies of a transaction have the same number, so it takes effect once. A member that
+//! names a leader which this node does not reach is asked to pass the request on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,17 +12,19 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
+use super::disk_work::time_for;
 use super::{Exact, disk_of, holders, lock, peer_with};
 use crate::layout::{Layout, Peer};
 use crate::operation::Terms;
 use crate::peers::calls::PeerFailure;
 use crate::runtime::instruments::PlantedBug;
+use starling_peer::Condition;
 use starling_peer::messages::{Answer, ExactAnswer, ExactAsk, ExactRequest, Request};
 use starling_protocol::exact::{DiskTag, RequestNumber};
 use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, ReplicaReport,
 };
-use starling_types::{Bucket, GroupId, RequestId};
+use starling_types::{Bucket, ERAS_SINCE, GroupId, RequestId};
 
 /// How long a member may be silent before the next one is asked.
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(150);
@@ -57,7 +60,14 @@ impl Drop for OpenRequest<'_> {
 
 /// The search for a member that does one request.
 struct LeaderSearch<'a> {
+    exact: &'a Exact,
     bucket: &'a Bucket,
+    /// How long a member may be silent before the next one is asked.
+    patience: Duration,
+    /// The member that is to pass the request on next.
+    relay: Option<Arc<Peer>>,
+    /// No member is asked to pass it on before this time; `None` if none may be asked.
+    next_relay: Option<Instant>,
     /// Whom to ask next, if anybody was named.
     hint: Option<DiskTag>,
     calls: usize,
@@ -84,7 +94,7 @@ impl Exact {
             .await
     }
 
-    async fn call_for(
+    pub(super) async fn call_for(
         &self,
         layout: &Layout,
         peer: &Peer,
@@ -135,8 +145,10 @@ impl Exact {
         let mut layout = self.layout.serving()?;
         let leader = self.with_route(group, |route| route.leader);
         let is_near = is_stale && self.member(&layout, bucket).is_some();
-        let mut search =
-            LeaderSearch::new(bucket, if is_near { Some(self.own_disk()) } else { leader });
+        let hint = if is_near { Some(self.own_disk()) } else { leader };
+        let mut search = LeaderSearch::new(self, bucket, hint, ask.value_bytes());
+        let may_relay = !is_stale && layout.state.features.level() >= ERAS_SINCE;
+        search.next_relay = may_relay.then(Instant::now);
         let mut open = FuturesUnordered::new();
         while Instant::now() < terms.deadline {
             if Instant::now() >= search.next_call {
@@ -150,17 +162,20 @@ impl Exact {
                     search.may_be_applied |= is_write && !open.is_empty();
                     open.clear();
                 }
-                if let Some(peer) = search.choose(&layout) {
-                    let request = ExactRequest { bucket: bucket.clone(), ask: ask.clone() };
+                if let Some((peer, ask)) = search.next_call(&layout, ask) {
+                    let is_relay = matches!(ask, ExactAsk::Relay(_));
+                    let request = ExactRequest { bucket: bucket.clone(), ask };
                     let (layout, id) = (Arc::clone(&layout), Some(terms.request_id.clone()));
                     open.push(async move {
-                        (self.call_for(&layout, &peer, request, terms.deadline, id).await, peer)
+                        let answer =
+                            self.call_for(&layout, &peer, request, terms.deadline, id).await;
+                        (answer, peer, is_relay)
                     });
                 }
             }
             tokio::select! {
                 biased;
-                Some((answer, peer)) = open.next() => match search.hear(&peer, answer, is_write) {
+                Some((answer, peer, is_relay)) = open.next() => match search.hear(&layout, (&peer, is_relay), answer, is_write) {
                     Some(Ok(answer)) => {
                         if !is_stale {
                             self.with_route(group, |route| route.leader = Some(disk_of(&peer)));
@@ -186,7 +201,7 @@ fn lacks_majority(layout: &Layout, bucket: &Bucket) -> bool {
     up.len() <= down.len() && !layout.state.has_former(set.vnode.partition)
 }
 
-/// What responses say of the members: how many took part, and how each replica has responded.
+/// The members' part in a response: how each replica has responded, and how many copies the ring requires.
 pub(super) fn reached(
     layout: &Layout,
     bucket: &Bucket,
@@ -204,9 +219,14 @@ pub(super) fn reached(
 }
 
 impl<'a> LeaderSearch<'a> {
-    fn new(bucket: &'a Bucket, hint: Option<DiskTag>) -> Self {
+    /// A large request is given more time: sending it again would only slow the leader down.
+    fn new(exact: &'a Exact, bucket: &'a Bucket, hint: Option<DiskTag>, bytes: usize) -> Self {
         Self {
+            exact,
             bucket,
+            patience: ASK_NEXT_AFTER + time_for(bytes),
+            relay: None,
+            next_relay: None,
             hint,
             calls: 0,
             silent: BTreeMap::new(),
@@ -222,7 +242,36 @@ impl<'a> LeaderSearch<'a> {
         self.silent.get(&disk).is_some_and(|(again, _)| Instant::now() < *again)
     }
 
-    /// The member to ask now: the one that was named, or the next in turn.
+    /// Whether this node's last calls to a node have failed, or are not answered.
+    fn is_unreached(&self, layout: &Layout, peer: &Arc<Peer>) -> bool {
+        !Arc::ptr_eq(peer, layout.this())
+            && self.exact.peers.transport.condition(&peer.address()) != Condition::Good
+    }
+
+    /// The next node to ask, and the request for it.
+    fn next_call(&mut self, layout: &Layout, ask: &ExactAsk) -> Option<(Arc<Peer>, ExactAsk)> {
+        let Some(relay) = self.relay.take() else {
+            return Some((self.choose(layout)?, ask.clone()));
+        };
+        self.next_call = Instant::now() + self.patience;
+        self.next_relay = Some(Instant::now() + 4 * self.patience);
+        Some((relay, ask.relayed()?))
+    }
+
+    /// Has a member pass the request on if it names a leader that this node has not reached.
+    fn consider_relay(&mut self, layout: &Layout, member: &Arc<Peer>, leader: DiskTag) {
+        let has_failed = self.outcomes.get(&leader).is_some_and(|it| *it != ReplicaOutcome::Ok);
+        let is_unreached =
+            |peer: &Arc<Peer>| !layout.is_up(peer) || self.is_unreached(layout, peer);
+        if self.next_relay.is_some_and(|at| at <= Instant::now())
+            && !Arc::ptr_eq(member, layout.this())
+            && (has_failed || peer_with(layout, leader).is_some_and(is_unreached))
+        {
+            self.relay = Some(Arc::clone(member));
+        }
+    }
+
+    /// The member to ask now: the one that was named, or the next in turn. Those that this node does not reach come last.
     fn choose(&mut self, layout: &Layout) -> Option<Arc<Peer>> {
         let set = holders(layout, self.bucket);
         let in_turn = set
@@ -232,11 +281,17 @@ impl<'a> LeaderSearch<'a> {
             .skip(self.calls % set.peers.len().max(1))
             .take(set.peers.len());
         let named = self.hint.take().and_then(|disk| peer_with(layout, disk));
-        let mut candidates = named.into_iter().chain(in_turn.filter(|peer| layout.is_up(peer)));
-        let peer = candidates.find(|peer| !self.is_awaited(disk_of(peer))).cloned();
-        self.next_call = Instant::now() + ASK_NEXT_AFTER;
+        let candidates = named.into_iter().chain(in_turn.filter(|peer| layout.is_up(peer)));
+        let mut candidates = candidates.filter(|peer| !self.is_awaited(disk_of(peer)));
+        let first = candidates.next();
+        let is_reached = |peer: &&Arc<Peer>| !self.is_unreached(layout, peer);
+        let is_untried = |peer: &&Arc<Peer>| !self.outcomes.contains_key(&disk_of(peer));
+        let reached =
+            first.filter(is_reached).or_else(|| candidates.filter(is_untried).find(is_reached));
+        let peer = reached.or(first).cloned();
+        self.next_call = Instant::now() + self.patience;
         let disk = disk_of(peer.as_ref()?);
-        let patience = 2 * self.silent.get(&disk).map_or(ASK_NEXT_AFTER, |(_, patience)| *patience);
+        let patience = 2 * self.silent.get(&disk).map_or(self.patience, |(_, patience)| *patience);
         self.silent.insert(disk, (Instant::now() + patience, patience));
         self.outcomes.insert(disk, ReplicaOutcome::Timeout);
         self.calls += 1;
@@ -246,19 +301,37 @@ impl<'a> LeaderSearch<'a> {
     /// Takes a response. Returns the result if it ends the search.
     fn hear(
         &mut self,
-        peer: &Arc<Peer>,
+        layout: &Layout,
+        (peer, is_relay): (&Arc<Peer>, bool),
         answer: Result<ExactAnswer, PeerFailure>,
         is_write: bool,
     ) -> Option<Result<ExactAnswer, OperationError>> {
         let disk = disk_of(peer);
-        self.silent.remove(&disk);
-        self.outcomes.insert(
-            disk,
-            answer.as_ref().map_or_else(PeerFailure::outcome, |_| ReplicaOutcome::Ok),
-        );
+        if !is_relay {
+            self.silent.remove(&disk);
+            let outcome = answer.as_ref().map_or_else(PeerFailure::outcome, |_| ReplicaOutcome::Ok);
+            self.outcomes.insert(disk, outcome);
+        }
         match answer {
-            Ok(done @ (ExactAnswer::Ended(_) | ExactAnswer::Found(_))) => return Some(Ok(done)),
-            Ok(ExactAnswer::Elsewhere(leader)) => self.hint = leader.map(|id| id.disk()),
+            Ok(
+                done @ (ExactAnswer::Ended(_)
+                | ExactAnswer::Found(_)
+                | ExactAnswer::Stored(..)
+                | ExactAnswer::Confirmed(..)),
+            ) => return Some(Ok(done)),
+            Ok(ExactAnswer::Elsewhere(leader)) => {
+                self.hint = leader.map(|id| id.disk());
+                if let Some(leader) = self.hint.filter(|_| !is_relay) {
+                    self.consider_relay(layout, peer, leader);
+                }
+            }
+            // A learner may catch up at any moment.
+            Ok(ExactAnswer::TooFewCopies(acks)) => {
+                let reached = reached(layout, self.bucket, false, |_| ReplicaOutcome::NotSent);
+                self.refusal = Some(ExactFailure::TooFewCopies(Reached { acks, ..reached }).into());
+                (self.hint, self.next_call) = (Some(disk), Instant::now() + ASK_NEXT_AFTER);
+                return None;
+            }
             Ok(ExactAnswer::Closed) => {
                 let why = format!(
                     "the properties of bucket {} are being changed; retry in a moment",
@@ -276,7 +349,9 @@ impl<'a> LeaderSearch<'a> {
             Ok(_) => self.may_be_applied |= is_write,
             Err(failure) => self.may_be_applied |= is_write && !failure.is_unbegun(),
         }
-        if !self.hint.is_some_and(|leader| self.is_awaited(leader)) {
+        if self.relay.is_some() {
+            self.next_call = Instant::now();
+        } else if !self.hint.is_some_and(|leader| self.is_awaited(leader)) {
             self.next_call = Instant::now() + if self.calls < 3 { Duration::ZERO } else { PAUSE };
         }
         None

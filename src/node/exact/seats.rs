@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::driver::{MemberEnd, RunningMember};
+use super::running::{MemberEnd, RunningMember};
 use super::stored::{ExactStoreError, StateCopy, decode, encode, state_batch};
 use super::{Exact, lock, wanted_members};
 use crate::layout::Layout;
@@ -20,7 +20,7 @@ use starling_protocol::exact::{
 };
 use starling_storage::schema::{CopyKeys, MetaKey};
 use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
-use starling_types::{Bucket, GroupId};
+use starling_types::{Bucket, ERAS_SINCE, GroupId};
 
 /// See the module's head. It is kept among the node's own metadata, which no damage goes unnoticed in.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -59,6 +59,8 @@ pub(super) async fn groups_on(store: &dyn Store) -> Result<BTreeSet<GroupId>, Re
 
 impl Exact {
     /// Retires from each group whose data may lack what this node has confirmed. Call this before the node serves.
+    ///
+    /// A store whose log was cut short has lost only its last batches. Its data is an older copy, not a damaged one.
     pub async fn retire_after_loss(
         &self,
         is_behind: bool,
@@ -75,8 +77,10 @@ impl Exact {
                     && doubt.first <= last
                     && first <= doubt.last
             };
-            let is_damaged = has_lost_data || doubts.iter().any(concerns);
-            if let Some(seat) = self.read_seat(group).await?.filter(|_| is_behind || is_damaged) {
+            let is_planted = self.runtime.instruments.has(PlantedBug::CutLogCountsAsDamage);
+            let is_damaged = doubts.iter().any(concerns) || (is_planted && has_lost_data);
+            let may_lack = is_behind || has_lost_data || is_damaged;
+            if let Some(seat) = self.read_seat(group).await?.filter(|_| may_lack) {
                 self.retire(group, Some(seat), seat.generation, is_damaged).await?;
             }
         }
@@ -203,6 +207,9 @@ impl Exact {
             batch.put(Space::Log, keys.head(), encode(&LogHead::behind(&head)));
             founder.replace_all(group.id, &mut batch);
             self.disk.commit(batch, Syncing::Always).await?;
+            if seat.remnant.is_some() {
+                self.runtime.metrics.exact_founding();
+            }
             *seat = founder;
         }
         let spare = self.state_copy(group.id, seat.copy + 1);
@@ -259,7 +266,14 @@ impl Exact {
     ) -> Result<Option<SeatReport>, ExactStoreError> {
         self.take_seat(layout, bucket).await?;
         let Some(group) = layout.state.features.exact(bucket) else { return Ok(None) };
-        let running = self.member(layout, bucket).map(|member| member.report());
+        let mut running = self.member(layout, bucket).map(|member| member.report());
+        if layout.state.features.level() < ERAS_SINCE {
+            // Older releases don't know a member that differs.
+            running
+                .iter_mut()
+                .flat_map(|it| &mut it.held)
+                .for_each(|it| it.holding = Holding::Member);
+        }
         if running.as_ref().is_some_and(|report| report.held.is_some()) {
             return Ok(running);
         }

@@ -6,17 +6,20 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use super::Exact;
-use super::driver::{MemberEnd, MemberEvent, RunningMember};
+use super::running::{MemberEnd, MemberEvent, RunningMember};
 use super::stored::{ExactStoreError, StateCopy};
+use super::{Exact, holders, peer_with};
+use crate::layout::Layout;
+use crate::memory::Growing;
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{
-    ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, QueriedKeys, Refusal,
+    ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, QueriedKeys, Refusal, Relayed,
 };
-use starling_protocol::exact::{Dated, KeyState, Work};
+use starling_protocol::exact::{Dated, KeyState, MemberId, Work};
+use starling_protocol::operation::Acks;
 use starling_storage::ScanLimit;
-use starling_types::Key;
+use starling_types::{ERAS_SINCE, Key};
 
 /// A page ends once its values have this many bytes.
 const PAGE_BYTES: usize = 2 << 20;
@@ -41,23 +44,33 @@ impl Exact {
         }
         let Some(member) = member else { return Ok(ExactAnswer::Elsewhere(None)) };
         let late = match ask {
-            ExactAsk::Transact(_) => ExactAnswer::Undecided,
+            ExactAsk::Transact(_) | ExactAsk::Relay(Relayed::Transact(_)) => ExactAnswer::Undecided,
             _ => ExactAnswer::Elsewhere(None),
         };
-        Ok(timeout_at(terms.deadline, self.answer_as(&member, ask)).await.unwrap_or(late))
+        let answering = self.answer_as(&layout, &member, ask, terms);
+        let answer = timeout_at(terms.deadline, answering).await.unwrap_or(late);
+        let has_counts = layout.state.features.level() >= ERAS_SINCE;
+        Ok(if has_counts { answer } else { answer.without_counts() })
     }
 
-    async fn answer_as(&self, member: &RunningMember, ask: ExactAsk) -> ExactAnswer {
+    async fn answer_as(
+        &self,
+        layout: &Layout,
+        member: &RunningMember,
+        ask: ExactAsk,
+        terms: &CallTerms,
+    ) -> ExactAnswer {
         let done = match ask {
             ExactAsk::Packet(packet) => {
                 member.tell(MemberEvent::Packet(packet));
                 Some(ExactAnswer::Taken)
             }
-            ExactAsk::Transact(transaction) => {
-                Some(member.propose(Work::Transaction(transaction)).await)
+            ExactAsk::Transact(transaction) => Some(member.transact(transaction).await),
+            ExactAsk::Read(query) => self.read_as_leader(layout, member, &query, terms).await,
+            ExactAsk::ReadStale(query) => {
+                self.read_within_memory(member, &query, terms).await.map(ExactAnswer::Found)
             }
-            ExactAsk::Read(query) => self.read_as_leader(member, &query).await,
-            ExactAsk::ReadStale(query) => self.read(member, &query).await.map(ExactAnswer::Found),
+            ExactAsk::Relay(relayed) => Box::pin(self.relay(layout, member, relayed, terms)).await,
             ExactAsk::Copy(to, cursor) => self.copy_page(member, to, cursor).await,
             ExactAsk::Wait(revision) => {
                 member
@@ -71,12 +84,32 @@ impl Exact {
         done.unwrap_or(ExactAnswer::Elsewhere(None))
     }
 
+    /// Passes a request on to this member's leader. That one passes nothing on, so no request goes in a circle.
+    async fn relay(
+        &self,
+        layout: &Layout,
+        member: &RunningMember,
+        relayed: Relayed,
+        terms: &CallTerms,
+    ) -> Option<ExactAnswer> {
+        let leader: MemberId = member.view.borrow().leader?;
+        let peer = peer_with(layout, leader.disk()).filter(|peer| layout.is_up(peer))?;
+        let is_write = matches!(relayed, Relayed::Transact(_));
+        let request = ExactRequest { bucket: member.bucket.clone(), ask: relayed.into() };
+        match self.call_for(layout, peer, request, terms.deadline, terms.request_id.clone()).await {
+            Ok(answer) => Some(answer),
+            Err(failure) => (is_write && !failure.is_unbegun()).then_some(ExactAnswer::Undecided),
+        }
+    }
+
     /// Reads once the majority is confirmed. A value that has expired is first removed through the log, so that a
     /// later leader with a slower clock can't show it again.
     async fn read_as_leader(
         &self,
+        layout: &Layout,
         member: &RunningMember,
         query: &ExactQuery,
+        terms: &CallTerms,
     ) -> Option<ExactAnswer> {
         let now_ms = self.runtime.shared_ms();
         let is_trusted = self.runtime.instruments.has(PlantedBug::LeaderReadsAlone)
@@ -94,14 +127,39 @@ impl Exact {
                     .wait_for(|view| view.head.applied.index >= index || view.end.is_some())
                     .await;
             }
-            let page = self.read(member, query).await?;
+            let page = self.read_within_memory(member, query, terms).await?;
             let expired = page.keys.iter().filter(|(_, state)| state.head.has_expired(now_ms));
             let expired: Vec<Dated> =
                 expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect();
             if expired.is_empty() {
-                return Some(ExactAnswer::Found(page));
+                // A round of confirming ends with the response that makes a majority.
+                let (got, n) = (
+                    member.view.borrow().head.members.majority(),
+                    holders(layout, &member.bucket).n(),
+                );
+                let got = got.min(n);
+                return Some(ExactAnswer::Confirmed(page, Acks { got, required: got, n }));
             }
             matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
+        }
+    }
+
+    /// Reads once there is memory for the response: many large values may be asked for at once.
+    async fn read_within_memory(
+        &self,
+        member: &RunningMember,
+        query: &ExactQuery,
+        terms: &CallTerms,
+    ) -> Option<ExactPage> {
+        let (mut share, room) = (Growing::default(), &self.runtime.memory.peers);
+        loop {
+            share.begin();
+            let page = self.read(member, query).await?;
+            if share.has_room(room, page.value_bytes()) {
+                return Some(page);
+            }
+            drop(page);
+            Box::pin(share.wait(room, terms.deadline)).await.then_some(())?;
         }
     }
 
@@ -109,7 +167,7 @@ impl Exact {
     async fn read(&self, member: &RunningMember, query: &ExactQuery) -> Option<ExactPage> {
         let (number, revision) = {
             let view = member.view.borrow();
-            (view.copy?, view.head.revision)
+            (view.copy.filter(|_| !view.differs)?, view.head.revision)
         };
         let copy = self.state_copy(member.group, number);
         let page = match &query.keys {
@@ -122,6 +180,11 @@ impl Exact {
                 let values = copy.values(range, *order, limit).await;
                 values.map(|(keys, has_more)| ExactPage { keys, has_more, ..ExactPage::default() })
             }
+            QueriedKeys::Each(keys) => Box::pin(copy.each(keys)).await.map(|found| ExactPage {
+                has_more: found.is_none(),
+                keys: found.unwrap_or_default(),
+                ..ExactPage::default()
+            }),
             QueriedKeys::Changed(after, prefix) => {
                 changed(copy, *after, prefix, query.limit, revision).await
             }

@@ -4,20 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use starling_protocol::causality::Value;
 use starling_protocol::exact::{
-    Dated, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition, LogWrite,
-    MemberId, MemberLog, RowName, StateHead, StateMachine, StateRow, TransactionOutcome,
+    Dated, EraHead, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition,
+    LogWrite, MOST_READ_BYTES, MemberId, MemberLog, RowName, StateHead, StateMachine, StateRow,
 };
 use starling_storage::schema::CopyKeys;
 use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Store, frame};
 use starling_types::{GroupId, Key, Order};
 
-/// The format of all values of exact buckets.
+/// The format of the values of exact buckets.
 const FORMAT: u8 = 1;
+
+/// The format of a state's head from its first era on: the head, then its [`EraHead`].
+const ERA_FORMAT: u8 = 2;
+
+/// How many rows are read from the disk at once.
+const ROWS_AT_ONCE: usize = 16;
 
 /// How much is read at once.
 pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
@@ -56,6 +63,22 @@ pub(super) fn decode<T: DeserializeOwned>(stored: &[u8]) -> Result<T, ExactStore
     frame::decode(stored, FORMAT).map_err(|_| ExactStoreError::Damaged)
 }
 
+fn encode_head(head: &StateHead) -> Bytes {
+    match &head.era {
+        Some(era) => frame::encode(ERA_FORMAT, &(head, era)),
+        None => encode(head),
+    }
+}
+
+fn decode_head(stored: &[u8]) -> Result<StateHead, ExactStoreError> {
+    if stored.first() != Some(&ERA_FORMAT) {
+        return decode(stored);
+    }
+    let (head, era): (StateHead, EraHead) =
+        frame::decode(stored, ERA_FORMAT).map_err(|_| ExactStoreError::Damaged)?;
+    Ok(StateHead { era: Some(era), ..head })
+}
+
 /// See the module's head.
 #[derive(Clone, Copy)]
 pub(super) struct StateCopy<'a> {
@@ -74,7 +97,8 @@ impl StateCopy<'_> {
 
     /// The head of the state; `None` if there is no state.
     pub async fn head(self) -> Result<Option<StateHead>, ExactStoreError> {
-        self.get(Space::Exact, self.keys.head()).await
+        let stored = self.store.get(Space::Exact, self.keys.head()).await?;
+        stored.map(|stored| decode_head(&stored)).transpose()
     }
 
     /// Whether any row of the state is there.
@@ -128,6 +152,33 @@ impl StateCopy<'_> {
         })
     }
 
+    /// These keys with their values, all at one moment; `None` if the values are too large together.
+    pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
+        let snapshot = self.store.snapshot()?;
+        let row = async |name: RowName| {
+            let key = self.keys.row(&name);
+            let range = KeyRange::new(key.clone(), [&key[..], &[0]].concat());
+            let page = snapshot.scan(Space::Exact, range, ScanLimit::ONE).await?;
+            page.entries.first().map(|(_, stored)| decode::<StateRow>(stored)).transpose()
+        };
+        let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        for key in keys {
+            let state = match row(RowName::Value(key.clone())).await? {
+                Some(StateRow::Value(head, value)) => KeyState { head, value: Some(value) },
+                _ => match row(RowName::Key(key.clone())).await? {
+                    Some(StateRow::Key(head)) => KeyState { head, value: None },
+                    _ => KeyState::default(),
+                },
+            };
+            bytes += state.head.bytes.unwrap_or_default();
+            if bytes > MOST_READ_BYTES {
+                return Ok(None);
+            }
+            found.push((key.clone(), state));
+        }
+        Ok(Some(found))
+    }
+
     /// The first values of a range, all at one moment, and whether there are more.
     pub async fn values(
         self,
@@ -175,27 +226,25 @@ impl StateCopy<'_> {
         Ok(all)
     }
 
-    /// Loads the rows that a command needs, and applies it. Returns its response, and the length of the loaded rows.
-    /// `forgives`: a damaged row counts as absent.
-    pub async fn apply(
+    /// Loads rows into a machine, and returns their length. `forgives`: a damaged row counts as absent.
+    pub async fn load(
         self,
         machine: &mut StateMachine,
-        command: LogCommand,
+        names: &BTreeSet<RowName>,
         forgives: bool,
-    ) -> Result<(Option<TransactionOutcome>, usize), ExactStoreError> {
-        let mut bytes = 0;
-        loop {
-            let lacking = machine.lacks(&command);
-            if lacking.is_empty() {
-                return Ok((machine.apply(command), bytes));
-            }
-            for name in lacking {
-                let stored = self.store.get(Space::Exact, self.keys.row(&name)).await?;
-                bytes += stored.as_ref().map_or(0, Bytes::len);
-                let row = stored.map(|stored| decode(&stored)).transpose();
-                machine.load(name, if forgives { or_default_if_damaged(row)? } else { row? });
-            }
+        note_progress: impl Fn(),
+    ) -> Result<u64, ExactStoreError> {
+        let reads: Vec<_> = names.iter().map(|it| self.keys.row(it)).collect();
+        let reads = stream::iter(reads).map(|key| self.store.get(Space::Exact, key));
+        let (mut reads, mut bytes) = (reads.buffered(ROWS_AT_ONCE), 0);
+        for name in names {
+            let stored = reads.next().await.expect("each name has a read")?;
+            note_progress();
+            bytes += stored.as_ref().map_or(0, Bytes::len) as u64;
+            let row = stored.map(|stored| decode(&stored)).transpose();
+            machine.load(name.clone(), if forgives { or_default_if_damaged(row)? } else { row? });
         }
+        Ok(bytes)
     }
 
     /// Applies the next page of the log, committed or not. False at the end of the log, or at a gap in a damaged one.
@@ -206,7 +255,12 @@ impl StateCopy<'_> {
                 break;
             }
             if let Some(command) = or_default_if_damaged(command_of(&entry))? {
-                self.apply(machine, command, true).await?;
+                while let lacking = machine.lacks(&command)
+                    && !lacking.is_empty()
+                {
+                    self.load(machine, &lacking, true, || ()).await?;
+                }
+                machine.apply(command);
             }
             machine.head.applied = entry.at;
         }
@@ -245,7 +299,7 @@ pub(super) fn state_batch(
             None => batch.delete(Space::Exact, keys.row(name)),
         }
     }
-    batch.put(Space::Exact, keys.head(), encode(head));
+    batch.put(Space::Exact, keys.head(), encode_head(head));
     batch
 }
 
@@ -269,6 +323,8 @@ pub struct StoredBucket<'a> {
     copy: StateCopy<'a>,
     /// Of two stores with the same bucket, the one with the greater rank has every write that the other had committed.
     pub rank: (u64, LogPosition),
+    /// The revision of its last write.
+    pub revision: u64,
     /// The values that the rest of the log has changed.
     replayed: BTreeMap<Key, Option<(KeyHead, Value)>>,
 }
@@ -308,7 +364,8 @@ impl<'a> StoredBucket<'a> {
             (RowName::Value(key), _) => Some((key, None)),
             _ => None,
         });
-        Ok(Self { copy, rank: (head.generation(), head.applied), replayed: replayed.collect() })
+        let (rank, revision) = ((head.generation(), head.applied), head.revision);
+        Ok(Self { copy, rank, revision, replayed: replayed.collect() })
     }
 
     /// The sets of voters in the state and in the rest of the log. Any of them may have committed the last writes.

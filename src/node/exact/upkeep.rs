@@ -1,38 +1,27 @@
-//! What a node does for its groups once a second: it starts members, applies to groups that the ring gives it, leaves
-//! those that have gone on without it, and removes what has expired.
+//! What a node does for its groups once a second: it starts members, applies to groups that the ring gives it, and
+//! leaves those that have gone on without it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
-use super::driver::{MemberEvent, RunningMember};
-use super::{Exact, disk_of, lock, wanted_members};
+use super::running::{MemberEvent, RunningMember};
+use super::{Exact, disk_of, lock, peer_with, wanted_members};
 use crate::layout::{Layout, Peer};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, Stand};
-use starling_peer::messages::{ExactAnswer, ExactAsk, ExactTrouble, Progress};
-use starling_protocol::causality::REMEMBERED_MS;
+use starling_peer::messages::{ExactAnswer, ExactAsk, ExactTrouble, MemberReport, Progress};
 use starling_protocol::cluster::{StateStamp, TransitionId};
-use starling_protocol::exact::{Dated, DatedRow, GroupHealth, GroupSurvey, MemberId, Work};
+use starling_protocol::exact::{GroupHealth, GroupSurvey, MemberId};
 use starling_types::{Bucket, GroupId, LayoutVersion, RecoveryNumber};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// How long a node has to tell its part in a group.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The most receipts of `Idempotency-Key`s that a bucket keeps.
-const MOST_NAMED: u64 = 1_000_000;
-
-/// The most rows of each kind that one command removes.
-const TIDIED_AT_ONCE: usize = 500;
-
-/// A follower wakes its group if something is overdue by this many ms: the leader may have died in its sleep.
-const OVERDUE_MS: u64 = 2_000;
 
 /// Starts members as soon as a cluster state names their groups.
 struct SeatRounds {
@@ -101,7 +90,9 @@ impl Recurring for ExactRounds {
             drop(timeout(LOOK_EVERY, exact.tidy(member)).await);
         }))
         .await;
-        match exact.troubles(&layout).first() {
+        let troubles = exact.troubles(&layout);
+        exact.count_groups(&troubles);
+        match troubles.first() {
             Some((bucket, trouble)) => Stand::Waiting(format!("bucket {bucket}: {trouble}")),
             None => Stand::Done,
         }
@@ -132,15 +123,22 @@ impl Exact {
         };
         let asked = layout.peers.iter().filter(|peer| layout.is_up(peer)).map(ask);
         let reports = join_all(asked).await.into_iter().flatten().collect();
+        let features = &layout.state.features;
+        let is_planted = self.runtime.instruments.has(PlantedBug::ConsentAssumed);
         let survey = GroupSurvey {
             group,
             wanted,
             listed: layout.peers.iter().map(disk_of).collect(),
             reports,
+            is_loss_accepted: features.is_loss_accepted() || is_planted,
+            orders: features.orders(bucket),
         };
+        let mut lost = lock(&self.lost);
         match survey.health() {
-            GroupHealth::LostWithWrites => lock(&self.lost).insert(survey.group.id),
-            _ => lock(&self.lost).remove(&survey.group.id),
+            GroupHealth::LostWithWrites | GroupHealth::Disputed => {
+                lost.insert(survey.group.id, survey.offers())
+            }
+            GroupHealth::MayLive | GroupHealth::Lost => lost.remove(&survey.group.id),
         };
         Some(survey)
     }
@@ -151,21 +149,50 @@ impl Exact {
         buckets.filter_map(|it| Some((it.clone(), self.trouble(layout, it)?))).collect()
     }
 
+    /// The reports of this node's running members.
+    pub fn member_reports(&self, layout: &Layout) -> Vec<MemberReport> {
+        let report = |member: Arc<RunningMember>| {
+            let offers = lock(&self.lost).get(&member.group).cloned().unwrap_or_default();
+            let view = member.view.borrow();
+            MemberReport {
+                bucket: member.bucket.clone(),
+                generation: member.generation,
+                id: member.id,
+                applied: view.head.applied,
+                members: view.head.members.clone(),
+                lagging: view.lagging.clone(),
+                lacks_copies: view.lacks_copies,
+                differs: view.differs,
+                offers,
+            }
+        };
+        let buckets = layout.state.features.exact_buckets();
+        buckets.filter_map(|(bucket, _)| self.member(layout, bucket)).map(report).collect()
+    }
+
     fn trouble(&self, layout: &Layout, bucket: &Bucket) -> Option<ExactTrouble> {
         let (wanted, disk) = (wanted_members(layout, bucket), self.own_disk());
+        let member = self.member(layout, bucket);
+        // Its copy may have writes that no other has, so it does not leave.
+        if member.as_ref().is_some_and(|member| member.view.borrow().differs) {
+            return Some(ExactTrouble::Lost);
+        }
         if !wanted.contains(disk) {
             let group = layout.state.features.exact(bucket)?.id;
             return lock(&self.seated).contains(&group).then_some(ExactTrouble::Leaving);
         }
-        let Some(member) = self.member(layout, bucket) else { return Some(ExactTrouble::NoLeader) };
+        let Some(member) = member else { return Some(ExactTrouble::NoLeader) };
         let view = member.view.borrow();
         let members = &view.head.members;
         let is_own = |id: &MemberId| id.disk() == disk;
         let is_in = view.copy.is_some() && members.all().into_iter().filter(is_own).eq([member.id]);
-        match view.leader {
+        // A member that sleeps does not notice that its leader, or the majority, has gone.
+        let is_up = |id: MemberId| peer_with(layout, id.disk()).is_some_and(|it| layout.is_up(it));
+        let leader = view.leader.filter(|leader| peer_with(layout, leader.disk()).is_some());
+        match leader.filter(|_| members.has_majority(is_up)) {
             // No voter is left to receive it from. The group is founded again once the transition is finished.
             None if wanted.live_voters().next().is_none() => None,
-            None if lock(&self.lost).contains(&member.group) => Some(ExactTrouble::Lost),
+            None if lock(&self.lost).contains_key(&member.group) => Some(ExactTrouble::Lost),
             None => Some(ExactTrouble::NoLeader),
             Some(_) if !is_in || view.is_copying => Some(ExactTrouble::Joining),
             Some(_) if !wanted.are_voters(members) => Some(ExactTrouble::Changing),
@@ -208,62 +235,18 @@ impl Exact {
         }
     }
 
-    /// When a dated row is to be removed, in ms since 1970.
-    pub(super) fn due_ms(&self, dated: &Dated) -> u64 {
-        let grace_ms =
-            u64::try_from(self.runtime.settings.gc_grace.as_millis()).unwrap_or(u64::MAX);
-        dated.ms.saturating_add(match dated.row {
-            DatedRow::Expiry(_) => 0,
-            DatedRow::Deletion(_) => grace_ms.max(REMEMBERED_MS),
-            DatedRow::Named(_) => REMEMBERED_MS,
-            // A session is dated up to an hour before its last request.
-            DatedRow::Session(_) => 2 * REMEMBERED_MS,
-        })
-    }
-
-    /// Has a leader remove what is due.
-    async fn tidy(&self, member: &RunningMember) -> Option<()> {
-        loop {
-            let (copy, leads, mut surplus) = {
-                let view = member.view.borrow();
-                (
-                    view.copy?,
-                    view.leader == Some(member.id),
-                    view.head.named.saturating_sub(MOST_NAMED),
-                )
-            };
-            let now_ms =
-                self.runtime.shared_ms().saturating_sub(if leads { 0 } else { OVERDUE_MS });
-            if member.tidy_at_ms.load(Ordering::Relaxed) > now_ms && (surplus == 0 || !leads) {
-                return None;
-            }
-            // Set before the read, so that rows which are applied meanwhile count. The guard covers every way out.
-            member.tidy_at_ms.store(u64::MAX, Ordering::Relaxed);
-            let mut next = NextTidy(member, 0);
-            let mut due = self.state_copy(member.group, copy).dated(TIDIED_AT_ONCE).await.ok()?;
-            next.1 = due.iter().map(|dated| self.due_ms(dated)).min().unwrap_or(u64::MAX);
-            drop(next);
-            due.retain(|dated| {
-                let is_surplus = matches!(dated.row, DatedRow::Named(_)) && surplus > 0;
-                surplus -= u64::from(is_surplus);
-                is_surplus || self.due_ms(dated) <= now_ms
-            });
-            if due.is_empty() {
-                return None;
-            }
-            // A follower only wakes the group by this.
-            matches!(member.propose(Work::Tidy(due)).await, ExactAnswer::Taken).then_some(())?;
-            let last = member.view.borrow().last;
-            member.view.wait_for(|view| view.head.applied >= last || view.end.is_some()).await;
+    /// Counts this node's groups for the metrics.
+    fn count_groups(&self, troubles: &[(Bucket, ExactTrouble)]) {
+        let metrics = &self.runtime.metrics;
+        metrics.exact_groups("settled", lock(&self.seated).len().saturating_sub(troubles.len()));
+        for (state, trouble) in [
+            ("lost", ExactTrouble::Lost),
+            ("no-leader", ExactTrouble::NoLeader),
+            ("joining", ExactTrouble::Joining),
+            ("changing", ExactTrouble::Changing),
+            ("leaving", ExactTrouble::Leaving),
+        ] {
+            metrics.exact_groups(state, troubles.iter().filter(|(_, it)| *it == trouble).count());
         }
-    }
-}
-
-/// Lowers a member's time of the next removal when it is dropped.
-struct NextTidy<'a>(&'a RunningMember, u64);
-
-impl Drop for NextTidy<'_> {
-    fn drop(&mut self) {
-        self.0.tidy_at_ms.fetch_min(self.1, Ordering::Relaxed);
     }
 }

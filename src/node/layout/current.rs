@@ -176,6 +176,18 @@ impl CurrentLayout {
         if self.get().as_ref().is_some_and(is_closed) { Err(Refusal::Closed) } else { Ok(()) }
     }
 
+    /// Refuses to show what a closed bucket holds. The other nodes may have changed its kind, and taken writes since.
+    pub fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
+        let is_closed =
+            self.layout.load().as_ref().is_some_and(|it| it.state.features.is_closed(bucket));
+        if is_closed && !self.runtime.instruments.has(PlantedBug::ClosedBucketRead) {
+            let why =
+                format!("the properties of bucket {bucket} are being changed; retry in a moment");
+            return Err(OperationError::NotReady(why));
+        }
+        Ok(())
+    }
+
     /// Whether this node has moved on from an epoch.
     pub fn is_past(&self, at: &StateStamp) -> bool {
         self.refuse_stale(at) == Err(Refusal::StaleEpoch)

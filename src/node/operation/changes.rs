@@ -139,4 +139,10 @@ pub trait KeyWatch: Send {
     /// Resolves when the key should be read again: it may have other versions than those that the last read has shown, or
     /// the wait is over.
     fn changed<'a>(&'a mut self, shown: EtagSet, patience: &'a Patience) -> BoxFuture<'a, ()>;
+
+    /// Whether the next read has to be at quorum. The wait hears of changes from a leader, which a single replica may
+    /// be behind.
+    fn needs_quorum(&self) -> bool {
+        false
+    }
 }

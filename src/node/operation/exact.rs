@@ -1,6 +1,7 @@
 //! What only exact buckets offer.
 
 use super::{Condition, GetAnswer, ListedKey, OperationError, Terms, Write, WriteAnswer};
+use crate::memory::Share;
 use starling_protocol::causality::Intent;
 use starling_types::{Bucket, GroupId, Key};
 
@@ -89,4 +90,6 @@ pub struct ExactChanges {
     pub revision: u64,
     /// The list lacks no deletion behind this revision.
     pub complete_after: u64,
+    /// The memory of large values.
+    pub share: Option<Share>,
 }

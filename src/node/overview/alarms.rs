@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use starling_telemetry::Metrics;
 
 /// Every kind of alarm.
-const KINDS: [&str; 13] = [
+const KINDS: [&str; 14] = [
     "corrupt-hint",
     "corrupt-record",
     "failed-batch",
@@ -17,6 +17,7 @@ const KINDS: [&str; 13] = [
     "forked-state",
     "lost-history",
     "malformed-record",
+    "members-differ",
     "no-common-version",
     "one-dot-two-values",
     "read-failed",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::copies::Copies;
+use super::groups::ReportedGroup;
 use super::verdict::{Away, Change, ExpiringToken, Facts};
 use super::{Overview, Said, clocks};
 use crate::layout::{Layout, Peer};
@@ -40,6 +41,7 @@ pub(super) struct Look<'a> {
     pub(super) view: &'a ClusterView,
     pub(super) said: &'a BTreeMap<NodeId, Said>,
     pub(super) copies: &'a Copies,
+    pub(super) groups: &'a [ReportedGroup<'a>],
     /// Why this node can't tell how the others are.
     pub(super) unready: Option<String>,
 }
@@ -168,6 +170,23 @@ impl Look<'_> {
         ends.collect()
     }
 
+    /// Pairs of nodes of which one does not reach the other. A node that nobody reaches is about to count as down.
+    fn dead_links(&self) -> Vec<(NodeId, NodeId)> {
+        let fresh =
+            || self.said.iter().filter(|(id, said)| said.at.elapsed() < FRESH && !self.is_down(id));
+        let is_reached = |id: &NodeId| {
+            fresh().any(|(other, said)| other != id && !said.status.unreached.contains(id))
+        };
+        let is_up =
+            |id: &NodeId| self.layout.peer(id).is_some_and(|it| it.state() == NodeState::Up);
+        let mut links = BTreeSet::new();
+        for (id, said) in fresh() {
+            let others = said.status.unreached.iter().filter(|it| is_up(it) && is_reached(it));
+            links.extend(others.map(|other| (id.min(other).clone(), id.max(other).clone())));
+        }
+        links.into_iter().collect()
+    }
+
     fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
         let fresh = self.said.iter().filter(|(_, said)| said.at.elapsed() < FRESH);
         clocks::wrong(
@@ -258,6 +277,8 @@ impl Overview {
             starting,
             wrong_clocks: look.wrong_clocks(),
             exact: look.statuses().flat_map(|(_, status)| status.exact.clone()).collect(),
+            groups: look.groups.iter().map(ReportedGroup::facts).collect(),
+            dead_links: look.dead_links(),
             slow_disks: look.slow_disks(),
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
         }
@@ -274,7 +295,7 @@ impl Overview {
     }
 
     /// For how long a peer has been up, or down, as far as this node has seen.
-    fn in_its_state(&self, peer: &Peer) -> Duration {
+    pub(super) fn in_its_state(&self, peer: &Peer) -> Duration {
         self.peers.membership.since(peer).map_or(self.begun, |changed| changed.at).elapsed()
     }
 

@@ -7,6 +7,7 @@ mod alarms;
 mod clocks;
 mod copies;
 mod facts;
+mod groups;
 mod own;
 mod verdict;
 mod views;

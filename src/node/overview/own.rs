@@ -1,18 +1,26 @@
 //! What this node says of itself.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{MEMORY, Overview};
-use crate::layout::Layout;
+use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
 use crate::view::{HintsView, PairView, TaskView};
+use starling_peer::Condition;
 use starling_peer::messages::{
     Comparison, Envelope, KeptHints, Refusal, Request, StartStage, Status, Task, VnodeSet,
 };
+use starling_types::{ERAS_SINCE, NodeId};
 
 /// So many lost keys are named, by their hashes.
 const MOST_NAMED: usize = 100;
+
+/// A link counts as dead after this time without a response.
+const DEAD_LINK_AFTER: Duration = Duration::from_secs(3);
 
 impl Overview {
     /// How this node is. Worked out at most once a second, however many ask.
@@ -54,6 +62,7 @@ impl Overview {
         let named = lost.iter().take(MOST_NAMED);
         let lately = self.runtime.tally.lately();
         let statistics = store.statistics();
+        let may_tell = layout.state.features.level() >= ERAS_SINCE;
         Status {
             started_ms: self.started_ms,
             disk_bytes: statistics.disk_bytes,
@@ -79,7 +88,20 @@ impl Overview {
             sync_ms: statistics.usual_sync.as_millis() as u64,
             starting: None,
             exact: self.exact.troubles(layout),
+            members: if may_tell { self.exact.member_reports(layout) } else { Vec::new() },
+            unreached: if may_tell { self.unreached(layout) } else { Vec::new() },
         }
+    }
+
+    /// The nodes that others still hear from, and that this node's calls don't reach.
+    fn unreached(&self, layout: &Layout) -> Vec<NodeId> {
+        let is_unreached = |peer: &&Arc<Peer>| {
+            peer.is_up()
+                && self.peers.transport.condition(&peer.address()) != Condition::Good
+                && !peer.latency.has_responded_within(DEAD_LINK_AFTER)
+                && self.in_its_state(peer) > DEAD_LINK_AFTER
+        };
+        layout.others().filter(is_unreached).map(|peer| peer.id.clone()).collect()
     }
 }
 

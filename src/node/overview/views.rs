@@ -2,6 +2,7 @@
 
 use super::copies::Lacking;
 use super::facts::Look;
+use super::groups::{self, ReportedGroup};
 use super::verdict::verdict;
 use super::{Overview, Said};
 use crate::layout::Layout;
@@ -11,7 +12,7 @@ use crate::view::{
 };
 use starling_peer::messages::{Comparison, KeptHints, Requests, Task};
 use starling_protocol::operation::OperationError;
-use starling_types::NodeId;
+use starling_types::{Bucket, NodeId};
 
 impl Overview {
     /// The cluster with all that its nodes say of themselves, and what that means. `unready` says why this node can't
@@ -32,11 +33,15 @@ impl Overview {
         let refusing = refusing.map(|(id, _)| id.clone()).collect();
         let lacking = Lacking { incomplete: incomplete.collect(), refusing };
         let copies = self.copies.of(&layout, lacking);
-        let look = Look { layout: &layout, view: &view, said: &said, copies: &copies, unready };
+        let groups = &groups::reported(&layout, &said);
+        let look =
+            Look { layout: &layout, view: &view, said: &said, copies: &copies, groups, unready };
         let facts = self.facts(&look);
         view.verdict = Some(verdict(&facts));
         for node in &mut view.nodes {
-            let is_needed = copies.left.without_quorum > 0 || copies.needed.contains(&node.id);
+            let is_needed = copies.left.without_quorum > 0
+                || copies.needed.contains(&node.id)
+                || groups.iter().any(|group| group.needs(&node.id));
             let is_listed = is_live(&layout, node);
             node.may_stop = !is_listed || !is_needed;
             let said = said.get(&node.id).filter(|_| is_listed);
@@ -45,6 +50,8 @@ impl Overview {
             node.status = said.map(|said| StatusView {
                 clock_ahead_ms: of_node(&facts.wrong_clocks, &node.id),
                 slow_sync_ms: of_node(&facts.slow_disks, &node.id),
+                behind_in: behind_in(groups, &node.id),
+                unreached: said.status.unreached.clone(),
                 ..status_view(said)
             });
         }
@@ -110,6 +117,10 @@ fn is_live(layout: &Layout, node: &NodeView) -> bool {
     }
 }
 
+fn behind_in(groups: &[ReportedGroup<'_>], node: &NodeId) -> Vec<Bucket> {
+    groups.iter().filter(|it| it.is_behind(node)).map(|it| it.bucket.clone()).collect()
+}
+
 fn of_node<T: Copy>(all: &[(NodeId, T)], id: &NodeId) -> Option<T> {
     all.iter().find(|(node, _)| node == id).map(|(_, value)| *value)
 }
@@ -140,6 +151,8 @@ fn status_view(said: &Said) -> StatusView {
         latency_ms: LatencyView { read_p50, read_p99, write_p50, write_p99 },
         clock_ahead_ms: None,
         slow_sync_ms: None,
+        behind_in: Vec::new(),
+        unreached: Vec::new(),
     }
 }
 

@@ -138,6 +138,24 @@ pub enum PlantedBug {
     ExpiryByOwnClock,
     /// The leader of a group does not hand over when its disk hangs.
     StuckLeaderStays,
+    /// A node that is declared dead counts as the operator's consent to lose its writes.
+    ConsentAssumed,
+    /// A copy whose log was cut short counts as damaged, and loses against any whole one.
+    CutLogCountsAsDamage,
+    /// A group acknowledges a write once its voters have it, however few they are.
+    FounderAcknowledgesAlone,
+    /// Members don't compare their eras with the leader's.
+    SummaryIgnored,
+    /// A new leader goes on with the era of the last one.
+    EraContinued,
+    /// A reader's position is taken although the disks have gone back behind it.
+    WitnessesIgnored,
+    /// A bucket that is closed still serves reads.
+    ClosedBucketRead,
+    /// A leader removes receipts by its wall clock.
+    ReceiptsAgeByWallClock,
+    /// An atomic batch of reads goes through the log, and gets a receipt.
+    ReadsKeepReceipts,
 }
 
 impl PlantedBug {
@@ -173,6 +191,19 @@ impl PlantedBug {
         Self::LogPurgedByLength,
         Self::ExpiryByOwnClock,
         Self::StuckLeaderStays,
+    ];
+
+    /// The bugs that only the plots with an exact bucket meet.
+    pub const OF_EXACT_PLOTS: [Self; 9] = [
+        Self::ConsentAssumed,
+        Self::CutLogCountsAsDamage,
+        Self::FounderAcknowledgesAlone,
+        Self::SummaryIgnored,
+        Self::EraContinued,
+        Self::WitnessesIgnored,
+        Self::ClosedBucketRead,
+        Self::ReceiptsAgeByWallClock,
+        Self::ReadsKeepReceipts,
     ];
 
     /// All others.

@@ -12,6 +12,7 @@ mod comparing;
 mod deletes;
 mod duplicates;
 mod durability;
+mod exact;
 mod expiry;
 mod faults;
 mod founders;

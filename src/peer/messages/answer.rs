@@ -116,6 +116,9 @@ pub enum Answer {
     Census(Vec<(starling_types::Bucket, super::BucketCount)>),
     /// To [`Request::Exact`](super::Request::Exact). Since version 13.
     Exact(Box<ExactAnswer>),
+    /// To [`Request::Witness`](super::Request::Witness): the witness of the present moment, or `None` if the disk has
+    /// gone back. Since version 14.
+    Witness(Option<starling_protocol::changes::Witness>),
 }
 
 /// A node's keys in some leaves of a vnode.

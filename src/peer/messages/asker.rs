@@ -41,6 +41,7 @@ impl Request {
             | Self::Write(_)
             | Self::Inspect { .. }
             | Self::Census(_)
+            | Self::Witness(_)
             | Self::Page { .. }
             | Self::Digests { .. }
             | Self::Husks { .. }

@@ -1,12 +1,16 @@
 //! What nodes ask one another about exact buckets. Since version 13.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::Lane;
 use starling_protocol::exact::{
-    KeyAction, KeyState, MemberId, Packet, SeatReport, Transaction, TransactionOutcome,
+    CopyOffer, GroupMembers, KeyAction, KeyState, LogPosition, MemberId, Packet, PacketBody,
+    SeatReport, Transaction, TransactionOutcome,
 };
+use starling_protocol::operation::Acks;
 use starling_types::{Bucket, Key, KeyRange, Order};
 
 /// A request about the group that a bucket has in the sender's cluster state.
@@ -35,6 +39,26 @@ pub enum ExactAsk {
     ReadStale(ExactQuery),
     /// Respond once your state has a later revision than this one.
     Wait(u64),
+    /// Pass this on to your leader, which the sender does not reach. Since version 14.
+    Relay(Relayed),
+}
+
+/// A request that a member passes on once.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Relayed {
+    /// As [`ExactAsk::Transact`].
+    Transact(Transaction),
+    /// As [`ExactAsk::Read`].
+    Read(ExactQuery),
+}
+
+impl From<Relayed> for ExactAsk {
+    fn from(relayed: Relayed) -> Self {
+        match relayed {
+            Relayed::Transact(transaction) => Self::Transact(transaction),
+            Relayed::Read(query) => Self::Read(query),
+        }
+    }
 }
 
 /// Where a copy goes on.
@@ -66,6 +90,8 @@ pub enum QueriedKeys {
     Range(KeyRange, Order),
     /// The keys with a prefix that have changed behind a revision, in the order of their changes.
     Changed(u64, Bytes),
+    /// These keys, all at one moment. The page is cut short if their values are too large. Since version 14.
+    Each(Vec<Key>),
 }
 
 /// What a query found.
@@ -104,13 +130,70 @@ pub enum ExactAnswer {
     Closed,
     /// Nothing was done: the leader's disk is nearly full.
     DiskFull,
+    /// Takes the place of [`Self::Ended`], and says how many disks have the transaction. Since version 14.
+    Stored(TransactionOutcome, Acks),
+    /// Takes the place of a leader's [`Self::Found`], and says how many voters have confirmed it. Since version 14.
+    Confirmed(ExactPage, Acks),
+    /// Nothing was done: too few members have the bucket to keep a write. Since version 14.
+    TooFewCopies(Acks),
+}
+
+impl ExactAnswer {
+    /// The first version of the peer protocol that can say this.
+    pub(super) const fn since(&self) -> u8 {
+        match self {
+            Self::Stored(..) | Self::Confirmed(..) | Self::TooFewCopies(_) => 14,
+            _ => 13,
+        }
+    }
+
+    /// The same response for a cluster below feature level 3.
+    #[must_use]
+    pub fn without_counts(self) -> Self {
+        match self {
+            Self::Stored(outcome, _) => Self::Ended(outcome),
+            Self::Confirmed(page, _) => Self::Found(page),
+            Self::TooFewCopies(_) => Self::Elsewhere(None),
+            other => other,
+        }
+    }
+}
+
+impl ExactPage {
+    /// The length of its values, in bytes.
+    pub fn value_bytes(&self) -> usize {
+        self.keys.iter().filter_map(|(_, it)| it.value.as_ref()).map(|it| it.body.len()).sum()
+    }
+}
+
+/// A running member's report on its group, for the cluster's status. Since version 14.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberReport {
+    /// Which bucket.
+    pub bucket: Bucket,
+    /// The generation that the member belongs to.
+    pub generation: u32,
+    /// Its id.
+    pub id: MemberId,
+    /// The last entry that it has applied.
+    pub applied: LogPosition,
+    /// The members as of that entry.
+    pub members: GroupMembers,
+    /// From a leader: the members that have not caught up.
+    pub lagging: BTreeSet<MemberId>,
+    /// From a leader: it refuses writes, because too few members have the bucket.
+    pub lacks_copies: bool,
+    /// It has committed other writes than the leader.
+    pub differs: bool,
+    /// The copies between which an operator has to choose.
+    pub offers: Vec<CopyOffer>,
 }
 
 /// What is unfinished in a node's part in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ExactTrouble {
-    /// The group has lost its majority, and an operator has to accept that writes may be lost.
-    #[error("most of its copies are damaged or old")]
+    /// The group has lost its majority, or its members differ. An operator has to accept that writes may be lost.
+    #[error("most of its copies are lost, damaged or old")]
     Lost,
     /// The node knows no leader.
     #[error("it has no leader")]
@@ -137,18 +220,42 @@ impl ExactAsk {
             Self::Transact(_) => ("exact-write", Lane::Data),
             Self::Read(_) | Self::ReadStale(_) => ("exact-read", Lane::Data),
             Self::Wait(_) => ("exact-wait", Lane::Data),
+            Self::Relay(_) => ("exact-relay", Lane::Data),
+        }
+    }
+
+    /// The first version of the peer protocol that can say this.
+    pub(super) const fn since(&self) -> u8 {
+        match self {
+            Self::Relay(_)
+            | Self::Read(ExactQuery { keys: QueriedKeys::Each(_), .. })
+            | Self::Packet(Packet { body: PacketBody::Summary(..), .. }) => 14,
+            _ => 13,
+        }
+    }
+
+    /// The same request for a member that is to pass it on; `None` if any member can do it.
+    pub fn relayed(&self) -> Option<Self> {
+        match self {
+            Self::Transact(transaction) => {
+                Some(Self::Relay(Relayed::Transact(transaction.clone())))
+            }
+            Self::Read(query) => Some(Self::Relay(Relayed::Read(query.clone()))),
+            _ => None,
         }
     }
 
     /// The length of the values in it, in bytes.
-    pub(super) fn value_bytes(&self) -> usize {
+    pub fn value_bytes(&self) -> usize {
         let of = |action: &KeyAction| match action {
             KeyAction::Put(value, _) => value.body.len(),
             _ => 0,
         };
         match self {
             Self::Packet(packet) => packet.entry_bytes() as usize,
-            Self::Transact(it) => it.operations.iter().map(|operation| of(&operation.action)).sum(),
+            Self::Transact(it) | Self::Relay(Relayed::Transact(it)) => {
+                it.operations.iter().map(|operation| of(&operation.action)).sum()
+            }
             _ => 0,
         }
     }

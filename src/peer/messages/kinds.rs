@@ -50,6 +50,7 @@ impl Request {
             Self::Greet(_) => ("hello", Lane::Control),
             Self::PurgeNumbers => ("purge-numbers", Lane::Control),
             Self::Survey(_) => ("survey", Lane::Control),
+            Self::Witness(_) => ("witness", Lane::Control),
             Self::Exact(request) => request.ask.kind(),
         }
     }

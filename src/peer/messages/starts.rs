@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Hello, HelloAnswer, PastBoot};
 use crate::PeerAddress;
+use starling_protocol::changes::Witness;
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::cluster::formation::{Founder, Offer};
 use starling_protocol::cluster::renewal::Renewal;
@@ -19,6 +20,12 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// The mark as a reader's position keeps it.
+    pub const fn to_witness(self) -> Witness {
+        let nonce = (self.start.nonce as u32).to_be_bytes();
+        Witness { start: self.start.number.get(), nonce, sequence: self.position }
+    }
+
     /// The mark at a fixed length, which is cheaper to write than postcard's numbers.
     pub(super) fn to_bytes(self) -> [u8; 24] {
         let mut bytes = [0; 24];

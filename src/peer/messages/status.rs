@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ExactTrouble, Refusal};
+use super::{ExactTrouble, MemberReport, Refusal};
 use starling_protocol::tagged::Tagged;
 use starling_types::{Bucket, NodeId, PartitionId, VnodeId};
 
@@ -62,6 +62,10 @@ pub struct Status {
     pub starting: Option<StartStage>,
     /// The exact buckets in which its part is unfinished.
     pub exact: Vec<(Bucket, ExactTrouble)>,
+    /// Its running members of groups. Empty below feature level 3.
+    pub members: Vec<MemberReport>,
+    /// The nodes that count as up, and that its own calls don't reach. Empty below feature level 3.
+    pub unreached: Vec<NodeId>,
 }
 
 /// How far a node is that runs and does not serve yet.
@@ -207,6 +211,8 @@ impl From<Tagged> for Status {
             sync_ms: fields.get(31).unwrap_or_default(),
             starting: fields.get(32),
             exact: fields.get(50).unwrap_or_default(),
+            members: fields.get(51).unwrap_or_default(),
+            unreached: fields.get(52).unwrap_or_default(),
         }
     }
 }
@@ -251,6 +257,12 @@ impl From<Status> for Tagged {
         }
         if !status.exact.is_empty() {
             fields.set(50, &status.exact);
+        }
+        if !status.members.is_empty() {
+            fields.set(51, &status.members);
+        }
+        if !status.unreached.is_empty() {
+            fields.set(52, &status.unreached);
         }
         fields
     }

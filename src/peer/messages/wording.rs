@@ -119,7 +119,9 @@ impl Versioned for Request {
             | Self::Holdings { .. }
             | Self::Turn { .. }
             | Self::Status => 12,
-            Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) | Self::Exact(_) => 13,
+            Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
+            Self::Exact(request) => request.ask.since(),
+            Self::Witness(_) => 14,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -175,14 +177,11 @@ impl Versioned for Reply {
                 | Answer::Status(_),
             )
             | Err(Refusal::LateByClock(_) | Refusal::Closed | Refusal::Stranger) => 12,
-            Ok(
-                Answer::Greeted(_)
-                | Answer::PurgeNumbers(_)
-                | Answer::Newcomer(_)
-                | Answer::Exact(_),
-            )
+            Ok(Answer::Greeted(_) | Answer::PurgeNumbers(_) | Answer::Newcomer(_))
             | Err(Refusal::OtherStart) => 13,
             Ok(Answer::Changes(_)) => 13,
+            Ok(Answer::Exact(answer)) => answer.since(),
+            Ok(Answer::Witness(_)) => 14,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

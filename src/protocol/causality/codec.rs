@@ -6,6 +6,7 @@
 //! - Format 2 is for states that say more: that last byte then has more bits (4 for an expiry, whose date
 //!   follows; 8 times what the writer knew), and receipts follow the versions. A state that says no more
 //!   stays in format 1, with its digest, whichever release writes it.
+//! - Format 3 is for states in which a version has the bit 2: its minter knew all that it replaced.
 //! - A record is the format number (1 byte), the state, the values in the order of their versions, and
 //!   xxh3-64 (8 bytes) over all of that. So a record's summary is read without touching a value. Every
 //!   later format keeps the first byte and the last eight as they are, so that a newer format and a
@@ -36,11 +37,15 @@ mod tests;
 /// The format of states that release 0.1.0 knows too.
 pub const FORMAT: u8 = 1;
 
+/// The format of states that releases 0.2.0 and 0.3.0 know too.
+const SECOND_FORMAT: u8 = 2;
+
 /// The format of all others, and the newest that this release reads.
-pub const NEWEST_FORMAT: u8 = 2;
+pub const NEWEST_FORMAT: u8 = 3;
 
 /// Bits of a version's last byte.
 const DELETED: u8 = 1;
+const KNEW_REPLACED: u8 = 2;
 const EXPIRES: u8 = 4;
 const ORIGIN_SHIFT: u32 = 3;
 
@@ -162,7 +167,8 @@ pub(super) fn put_state<E: Entry>(out: &mut Vec<u8>, state: &Survivors<E>) {
         put_varint(out, head.stamp.logical().into());
         out.extend_from_slice(&head.checksum.to_be_bytes());
         let expires = if head.expires_ms > 0 { EXPIRES } else { 0 };
-        out.push(u8::from(head.deleted) | expires | (head.origin as u8) << ORIGIN_SHIFT);
+        let knew = if head.knew_replaced { KNEW_REPLACED } else { 0 };
+        out.push(u8::from(head.deleted) | knew | expires | (head.origin as u8) << ORIGIN_SHIFT);
         if head.expires_ms > 0 {
             put_varint(out, head.expires_ms);
         }
@@ -176,7 +182,11 @@ pub(super) fn put_state<E: Entry>(out: &mut Vec<u8>, state: &Survivors<E>) {
 fn format_of<E: Entry>(state: &Survivors<E>) -> u8 {
     let says_no_more =
         state.receipts().is_empty() && state.heads().all(|head| head.is_of_first_format());
-    if says_no_more { FORMAT } else { NEWEST_FORMAT }
+    match says_no_more {
+        true => FORMAT,
+        false if state.heads().any(|head| head.knew_replaced) => NEWEST_FORMAT,
+        false => SECOND_FORMAT,
+    }
 }
 
 /// Splits off the checksum, having checked it.
@@ -238,7 +248,8 @@ fn decode_head(reader: &mut Reader<'_>, format: u8) -> Result<VersionHead, Malfo
         2 => Origin::Condition,
         _ => return Err(Malformed::Kind),
     };
-    if kind & 2 != 0 {
+    let knew_replaced = kind & KNEW_REPLACED != 0;
+    if knew_replaced && format < NEWEST_FORMAT {
         return Err(Malformed::Kind);
     }
     let expires_ms = if kind & EXPIRES == 0 { 0 } else { reader.varint()? };
@@ -246,5 +257,5 @@ fn decode_head(reader: &mut Reader<'_>, format: u8) -> Result<VersionHead, Malfo
         return Err(Malformed::NotCanonical);
     }
     let deleted = kind & DELETED != 0;
-    Ok(VersionHead { dot, stamp, checksum, deleted, origin, expires_ms })
+    Ok(VersionHead { dot, stamp, checksum, deleted, origin, expires_ms, knew_replaced })
 }

@@ -169,6 +169,13 @@ impl Context {
         self.runs.len()
     }
 
+    /// Its dot, if it has exactly one.
+    pub fn only_dot(&self) -> Option<Dot> {
+        let [run] = &self.runs[..] else { return None };
+        let dot = Dot::new(run.actor, self.max_counter(run.actor)).ok()?;
+        (*run == Run::of(dot)).then_some(dot)
+    }
+
     /// Index of the last run that begins at or before this dot, of whatever actor.
     fn run_up_to(&self, dot: Dot) -> Option<usize> {
         let up_to = |run: &Run| (run.actor, run.first) <= (dot.actor(), dot.counter());

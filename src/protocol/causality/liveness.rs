@@ -15,8 +15,8 @@ pub trait Liveness: Clone {
     /// Whether a reader is shown a value.
     fn shows_value(&self, policy: Resolve) -> bool;
 
-    /// The state as it reads at this time: with tombstones in place of expired values. Only to be shown: it is neither
-    /// stored nor sent.
+    /// The state as it reads at this time: with tombstones in place of expired values, and without late attempts of
+    /// writes that were replaced. Only to be shown: it is neither stored nor sent.
     fn at(&self, now_ms: u64) -> Cow<'_, Self>;
 
     /// Whether some value counts as deleted at the second of these times, and not yet at the first.
@@ -47,10 +47,12 @@ impl<E: Entry> Liveness for Survivors<E> {
 
     fn at(&self, now_ms: u64) -> Cow<'_, Self> {
         let has_expired = |version: &E| version.head().has_expired(now_ms);
-        if !self.versions.iter().any(has_expired) {
+        let hidden = self.hidden_attempts();
+        if hidden.is_empty() && !self.versions.iter().any(has_expired) {
             return Cow::Borrowed(self);
         }
         let mut shown = self.clone();
+        shown.versions.retain(|version| !hidden.contains(&version.dot()));
         for version in shown.versions.iter_mut().filter(|version| has_expired(version)) {
             *version = version.expired();
         }
@@ -77,11 +79,12 @@ impl<E: Entry> Liveness for Survivors<E> {
     }
 
     fn may_go_from(&self) -> Option<u64> {
-        let lives_on = |head: VersionHead| !head.deleted && head.expires_ms == 0;
-        if self.heads().any(lives_on) {
+        let hidden = self.hidden_attempts();
+        let values = || self.heads().filter(|head| !head.deleted && !hidden.contains(&head.dot));
+        if values().any(|head| head.expires_ms == 0) {
             return None;
         }
-        let expiries = self.heads().filter(|head| !head.deleted).map(|head| head.expires_ms);
+        let expiries = values().map(|head| head.expires_ms);
         expiries.chain(self.receipts.remembered_until_ms()).max().or(Some(0))
     }
 }

@@ -18,6 +18,7 @@
 //! section 3). Retired actors and the floor close what Riak's kv679 showed: a vnode that lost
 //! history must not count on from what it remembers.
 
+mod attempts;
 mod codec;
 mod content;
 mod context;

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::context::Context;
 use super::dot::Dot;
 use super::wire::{Malformed, Reader, put_varint};
 use starling_types::{ActorId, HlcStamp};
@@ -60,6 +61,17 @@ impl Receipts {
         let is_old =
             |receipt: &Receipt| now_ms.saturating_sub(receipt.stamp.wall_ms()) >= REMEMBERED_MS;
         self.0.iter().find(|receipt| receipt.intent.key == key && !is_old(receipt))
+    }
+
+    /// The receipts of the versions in a context.
+    #[must_use]
+    pub fn within(&self, context: &Context) -> Self {
+        Self(self.0.iter().filter(|receipt| context.contains(receipt.dot)).copied().collect())
+    }
+
+    /// All of them, the earliest first.
+    pub(super) fn all(&self) -> &[Receipt] {
+        &self.0
     }
 
     /// What a version was written as.

@@ -47,6 +47,7 @@ impl Survivors<Version> {
         assert!(last < MAX_COUNTER, "an actor is retired before its counters run out");
         let dot = Dot::new(actor, last + 1).expect("just checked");
         let at = self.versions.partition_point(|version| version.dot() < dot);
+        self.receipts.merge(&new.replaced_receipts);
         if let Some(intent) = new.intent {
             self.receipts.add(Receipt { stamp, dot, intent });
         }

@@ -169,8 +169,9 @@ fn find<E: Entry>(versions: &[E], dot: Dot) -> Result<usize, usize> {
 /// One dot must stand for one version. If it stands for two, both sides keep the same one: that
 /// with the greater checksum (then stamp, then the tombstone, then the rest).
 fn settle<E: Entry>(mine: &mut E, theirs: &E, merge: &mut Merge) {
-    let rank =
-        |head: VersionHead| (head.checksum, head.stamp, head.deleted, head.origin, head.expires_ms);
+    let rank = |head: VersionHead| {
+        (head.checksum, head.stamp, head.deleted, head.origin, head.expires_ms, head.knew_replaced)
+    };
     let (my_rank, their_rank) = (rank(mine.head()), rank(theirs.head()));
     if my_rank != their_rank {
         merge.alarms.push(mine.dot());

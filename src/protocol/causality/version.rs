@@ -2,7 +2,7 @@
 
 use super::content::{Content, Value};
 use super::dot::Dot;
-use super::receipts::Intent;
+use super::receipts::{Intent, Receipts};
 use super::survivors::Entry;
 use starling_types::HlcStamp;
 use xxhash_rust::xxh3::xxh3_64;
@@ -32,11 +32,23 @@ pub struct New {
     pub intent: Option<Intent>,
     /// The date of the key's last change before it ([`super::Modified`]).
     pub after_s: Option<u64>,
+    /// See [`VersionHead::knew_replaced`].
+    pub knew_replaced: bool,
+    /// The receipts of the versions that it replaces, as far as only other replicas have them.
+    pub replaced_receipts: Receipts,
 }
 
 impl From<Content> for New {
     fn from(content: Content) -> Self {
-        Self { content, origin: Origin::Plain, expires_ms: 0, intent: None, after_s: None }
+        Self {
+            content,
+            origin: Origin::Plain,
+            expires_ms: 0,
+            intent: None,
+            after_s: None,
+            knew_replaced: false,
+            replaced_receipts: Receipts::default(),
+        }
     }
 }
 
@@ -62,6 +74,9 @@ pub struct VersionHead {
     pub origin: Origin,
     /// From when on it counts as deleted, in ms since 1970; 0: never.
     pub expires_ms: u64,
+    /// Its minter knew all versions that the writer had seen, so none of them was an attempt of the same write. Set only
+    /// for a write with an `Idempotency-Key` that is not plain.
+    pub knew_replaced: bool,
 }
 
 impl VersionHead {
@@ -89,7 +104,7 @@ impl VersionHead {
 
     /// Whether release 0.1.0 could have written it.
     pub(super) fn is_of_first_format(&self) -> bool {
-        self.origin == Origin::Plain && self.expires_ms == 0
+        self.origin == Origin::Plain && self.expires_ms == 0 && !self.knew_replaced
     }
 }
 
@@ -101,10 +116,10 @@ fn with_expiry(checksum: u64, expires_ms: u64) -> u64 {
 impl Version {
     /// A version; takes the checksum of what was written.
     pub fn new(dot: Dot, stamp: HlcStamp, new: impl Into<New>) -> Self {
-        let New { content, origin, expires_ms, .. } = new.into();
+        let New { content, origin, expires_ms, knew_replaced, .. } = new.into();
         let checksum = with_expiry(content.checksum(), expires_ms);
         let deleted = content.is_tombstone();
-        let head = VersionHead { dot, stamp, checksum, deleted, origin, expires_ms };
+        let head = VersionHead { dot, stamp, checksum, deleted, origin, expires_ms, knew_replaced };
         Self { head, content }
     }
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use coverage::{Coverage, Holders};
 pub use position::{
     ChangeStamp, DiskId, FeedId, FeedOrigin, FeedPhase, FeedPosition, PositionError, Stamps,
+    Witness, Witnesses,
 };
 pub use round::{FeedRound, KeyRead, KeyReplica, RoundKey, RoundPage};
 

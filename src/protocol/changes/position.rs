@@ -11,9 +11,13 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::ClusterState;
+use crate::exact::DiskTag;
 use starling_types::{Bucket, DataIncarnation};
 
-const VERSION: u8 = 1;
+/// The version of positions without witnesses.
+const FIRST_VERSION: u8 = 1;
+
+const VERSION: u8 = 2;
 
 /// A place in one node's list of a bucket. The default comes before all entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -92,6 +96,28 @@ impl Stamps {
     }
 }
 
+/// How far a node's disk had got when a reader got a page. If the disk no longer has that much, all disks were put
+/// back, and the reader may hold writes that the cluster has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Witness {
+    /// The number of the node's start.
+    pub start: u64,
+    /// The end of that start's nonce: a restored disk uses the number again.
+    pub nonce: [u8; 4],
+    /// The sequence number of an fsynced write.
+    pub sequence: u64,
+}
+
+impl Witness {
+    /// Whether both belong to the same run of a node's process.
+    pub fn is_of_same_start(&self, other: &Self) -> bool {
+        (self.start, self.nonce) == (other.start, other.nonce)
+    }
+}
+
+/// The witnesses of a position, by disk.
+pub type Witnesses = BTreeMap<DiskTag, Witness>;
+
 /// What a reader gets next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedPhase {
@@ -112,6 +138,9 @@ pub struct FeedPosition {
     pub stamps: Stamps,
     /// What comes next.
     pub phase: FeedPhase,
+    /// Empty below feature level 3.
+    #[serde(skip)]
+    pub witnesses: Witnesses,
 }
 
 /// A text is no position for this bucket and prefix.
@@ -124,8 +153,11 @@ pub struct PositionError;
 impl FeedPosition {
     /// The text for the client.
     pub fn seal(&self, bucket: &Bucket, prefix: &[u8]) -> String {
-        let mut bytes =
-            postcard::to_extend(self, vec![VERSION]).expect("plain data always encodes");
+        let bytes = match self.witnesses.is_empty() {
+            true => postcard::to_stdvec(&(FIRST_VERSION, self)),
+            false => postcard::to_stdvec(&(VERSION, self, &self.witnesses)),
+        };
+        let mut bytes = bytes.expect("plain data always encodes");
         bytes.extend(check_of(bucket, prefix, &bytes));
         URL_SAFE_NO_PAD.encode(bytes)
     }
@@ -136,14 +168,17 @@ impl FeedPosition {
     /// [`PositionError`].
     pub fn open(text: &str, bucket: &Bucket, prefix: &[u8]) -> Result<Self, PositionError> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| PositionError)?;
-        match bytes.split_last_chunk() {
-            Some((payload @ [VERSION, body @ ..], check))
-                if *check == check_of(bucket, prefix, payload) =>
-            {
-                postcard::from_bytes(body).map_err(|_| PositionError)
+        let (payload, check) = bytes.split_last_chunk().ok_or(PositionError)?;
+        let position = match payload {
+            _ if *check != check_of(bucket, prefix, payload) => None,
+            [FIRST_VERSION, body @ ..] => postcard::from_bytes(body).ok(),
+            [VERSION, body @ ..] => {
+                let read = postcard::from_bytes::<(Self, Witnesses)>(body).ok();
+                read.map(|(position, witnesses)| Self { witnesses, ..position })
             }
-            _ => Err(PositionError),
-        }
+            _ => None,
+        };
+        position.ok_or(PositionError)
     }
 }
 
@@ -162,9 +197,14 @@ mod tests {
         let stamp = ChangeStamp { start: 7, count: 50_000_000 };
         let stamps = (0..5).map(|disk| (DataIncarnation::new(disk).into(), stamp)).collect();
         let (origin, phase) = (FeedOrigin([1; 8]), FeedPhase::Behind);
-        let position = FeedPosition { origin, stamps: Stamps(stamps), phase };
+        let mut position =
+            FeedPosition { origin, stamps: Stamps(stamps), phase, witnesses: Witnesses::new() };
+        let without_witnesses = position.seal(&bucket, b"a/");
+        assert_eq!(FeedPosition::open(&without_witnesses, &bucket, b"a/").as_ref(), Ok(&position));
+        let witness = Witness { start: 7, nonce: [9; 4], sequence: 200_000_000 };
+        position.witnesses.extend((0..5).map(|disk| (DataIncarnation::new(disk).into(), witness)));
         let text = position.seal(&bucket, b"a/");
-        assert!(text.len() <= 30 + 5 * 20, "{text}");
+        assert!(text.len() <= 30 + 5 * 40, "{text}");
         assert_eq!(FeedPosition::open(&text, &bucket, b"a/"), Ok(position));
         assert_eq!(FeedPosition::open(&text, &other, b"a/"), Err(PositionError));
         assert_eq!(FeedPosition::open(&text, &bucket, b"a"), Err(PositionError));

@@ -13,6 +13,8 @@ pub struct KeyReplica {
     pub held: Option<HeldKey>,
     /// Whether the key's read includes that record, and shows as expired what the replica has marked.
     pub is_in_read: bool,
+    /// Whether the read shows a value that the replica has marked as expired. The reading node's clock is behind then.
+    pub has_later_mark: bool,
 }
 
 /// How the quorum read of a listed key has ended.
@@ -49,11 +51,13 @@ impl RoundKey {
         self.holders.places.iter().position(|place| *place == (disk, entry.vnode))
     }
 
-    /// Whether a majority had this state before the position. The reader knows it then.
+    /// Whether a majority had this record before the position, with this mark or a later one. The reader knows it then.
     pub fn is_known(&self, state: KeyState, position: &Stamps) -> bool {
         let present = self.holders.places.iter().zip(&self.replicas).take(self.holders.present);
         let had_it = present.filter(|((disk, _), replica)| {
-            let held = replica.held.as_ref().filter(|held| held.state == state);
+            let held = replica.held.as_ref().filter(|held| {
+                held.state.digest == state.digest && held.state.expired_ms >= state.expired_ms
+            });
             held.and_then(|held| held.since).is_some_and(|since| since <= position.of(*disk))
         });
         had_it.count() >= self.holders.majority
@@ -172,12 +176,29 @@ impl FeedRound {
                 stopped.insert(*disk);
             }
         }
+        self.go_back_before_marks(&mut page);
         let is_read_out = || match stopped.is_empty() {
             true => self.has_majority,
             false => self.coverage().has_majority(|disk| !stopped.contains(&disk)),
         };
         page.caught_up = !page.has_more && is_read_out();
         Some(page)
+    }
+
+    /// The reader may get a value whose expiry it has passed already. It then has to get that expiry again.
+    fn go_back_before_marks(&self, page: &mut RoundPage) {
+        for key in page.keys.iter().map(|key| &self.keys[key]) {
+            for ((disk, _), replica) in key.holders.places.iter().zip(&key.replicas) {
+                let marked = replica.held.as_ref().filter(|_| replica.has_later_mark);
+                if let Some(since) = marked.and_then(|held| held.since)
+                    && since <= page.stamps.of(*disk)
+                {
+                    page.stamps.0.insert(*disk, since.previous());
+                    // This round has not listed that entry, so the next page needs another one.
+                    (page.is_full, page.is_stuck) = (false, true);
+                }
+            }
+        }
     }
 
     fn fate_of(
@@ -192,7 +213,7 @@ impl FeedRound {
         let Some((key, place)) = key.and_then(|key| Some((key, key.place_of(disk, entry)?))) else {
             return EntryFate::Passed;
         };
-        let KeyReplica { held: Some(held), is_in_read } = &key.replicas[place] else {
+        let KeyReplica { held: Some(held), is_in_read, .. } = &key.replicas[place] else {
             return EntryFate::Stuck;
         };
         match key.read {

@@ -259,6 +259,7 @@ impl ClusterState {
             node.role = Role::Lost;
         }
         next.former.retain(|former| !lost.contains(&former.node));
+        next.features.give_up_nodes(true);
         next.without_strangers()
     }
 
@@ -426,6 +427,10 @@ impl Change {
         }
         if let Some(factor) = state.still_dropped_of(&tables, &dead) {
             return Err(ChangeError::StillDroppingTable(factor));
+        }
+        let is_new = |id: &NodeId| state.node(id).is_some_and(|node| node.role != Role::Lost);
+        if self.accept_loss || dead.iter().any(is_new) {
+            next.features.give_up_nodes(self.accept_loss);
         }
         let resumed = resumed(&mut next.former, &tables, &nodes);
         next.transition = Some(Box::new(Transition {

@@ -10,9 +10,9 @@ use super::feeds::FEEDS;
 use super::tokens::{TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
 use crate::changes::FeedId;
-use crate::exact::ExactGroup;
+use crate::exact::{ExactGroup, GroupOrders};
 use crate::tagged::Tagged;
-use starling_types::{ACCESS_SINCE, Bucket, FeatureLevel, Separator, Ttl};
+use starling_types::{ACCESS_SINCE, Bucket, ERAS_SINCE, FeatureLevel, Separator, Ttl};
 
 /// The number of the field with the feature level.
 const LEVEL: u32 = 1;
@@ -29,6 +29,12 @@ const CLOSED: u32 = 4;
 /// The number of the field with the groups of exact buckets.
 const EXACT: u32 = 20;
 
+/// The number of the field with the operators' decisions about those groups.
+const GROUP_ORDERS: u32 = 21;
+
+/// The number of the field that says whether an operator has agreed to lose what the given-up nodes had.
+const LOSS_ACCEPTED: u32 = 22;
+
 /// Tagged fields of the cluster state. At feature level 0 there are none, and the state is as release
 /// 0.1.0 knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +46,7 @@ pub struct Features {
     separators: BTreeMap<Bucket, Separator>,
     closed: BTreeSet<Bucket>,
     exact: BTreeMap<Bucket, ExactGroup>,
+    orders: BTreeMap<Bucket, GroupOrders>,
     pub(super) tokens: Arc<Tokens>,
 }
 
@@ -50,6 +57,7 @@ impl From<Tagged> for Features {
             separators: fields.get(SEPARATORS).unwrap_or_default(),
             closed: fields.get(CLOSED).unwrap_or_default(),
             exact: fields.get(EXACT).unwrap_or_default(),
+            orders: fields.get(GROUP_ORDERS).unwrap_or_default(),
             tokens: fields.get(TOKENS).unwrap_or_default(),
             fields,
         }
@@ -109,6 +117,46 @@ impl Features {
             None => drop(self.exact.remove(bucket)),
         }
         self.fields.set(EXACT, &self.exact);
+        if self.exact(bucket).is_none() && self.orders.remove(bucket).is_some() {
+            self.fields.set(GROUP_ORDERS, &self.orders);
+        }
+    }
+
+    /// The operators' decisions about an exact bucket; `None` below feature level 3.
+    pub fn orders(&self, bucket: &Bucket) -> Option<GroupOrders> {
+        (self.level() >= ERAS_SINCE).then(|| self.orders.get(bucket).copied().unwrap_or_default())
+    }
+
+    /// Changes these decisions.
+    ///
+    /// # Errors
+    /// [`ChangeError::LevelTooLow`]. [`ChangeError::Properties`] if the bucket is not exact.
+    pub fn order(
+        &mut self,
+        bucket: &Bucket,
+        change: impl FnOnce(&mut GroupOrders),
+    ) -> Result<(), ChangeError> {
+        let mut orders = self.orders(bucket).ok_or(ChangeError::LevelTooLow)?;
+        if self.exact(bucket).is_none() {
+            return Err(ChangeError::Properties(format!("bucket {bucket} is not exact")));
+        }
+        change(&mut orders);
+        self.orders.insert(bucket.clone(), orders);
+        self.fields.set(GROUP_ORDERS, &self.orders);
+        Ok(())
+    }
+
+    /// Whether an operator has agreed to lose the writes that only the given-up nodes had. Below feature level 3 that
+    /// can't be stored, and giving a node up counts as agreeing.
+    pub fn is_loss_accepted(&self) -> bool {
+        self.level() < ERAS_SINCE || self.fields.get(LOSS_ACCEPTED).unwrap_or_default()
+    }
+
+    /// Notes that nodes are given up. A consent also covers the nodes that were given up earlier, but no later ones.
+    pub(super) fn give_up_nodes(&mut self, accepts_loss: bool) {
+        if self.level() >= ERAS_SINCE {
+            self.fields.set(LOSS_ACCEPTED, &accepts_loss);
+        }
     }
 
     /// The buckets that take no writes now.
@@ -244,6 +292,16 @@ pub(super) mod tests {
         assert_eq!((up.features.level(), up.epoch), (second, state.epoch.next()));
         assert_eq!(raised(&up, second), Err(ChangeError::Nothing));
         assert_eq!(raised(&up, first), Err(ChangeError::Nothing));
+    }
+
+    #[test]
+    fn a_consent_to_a_loss_does_not_cover_nodes_that_are_given_up_later() {
+        let mut features = raised(&formed(), ERAS_SINCE).expect("higher").features;
+        assert!(!features.is_loss_accepted());
+        features.give_up_nodes(true);
+        assert!(Features::from(Tagged::from(features.clone())).is_loss_accepted());
+        features.give_up_nodes(false);
+        assert!(!features.is_loss_accepted());
     }
 
     #[test]

@@ -162,6 +162,8 @@ pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     state.tables = base.tables_after(&state.nodes, &base.buckets, &BTreeMap::new());
     state.buckets.clone_from(&base.buckets);
     state.features.clone_from(&base.features);
+    // Every directory is a new one, so the groups of exact buckets have lost all their voters.
+    state.features.give_up_nodes(true);
     let former =
         state.nodes.iter().filter_map(|node| Some(to_push(state, node, folders.get(&node.id)?)));
     let mut former: Vec<Former> = former.flatten().collect();

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::era::NewEra;
 use super::rows::Dated;
 use crate::causality::{Context, Dot, Intent, Value};
 use crate::operation::{Condition, EtagSet, Seen};
@@ -27,6 +28,10 @@ pub enum Work {
     Transaction(Transaction),
     /// Removes expired values, old deletions and old receipts.
     Tidy(Vec<Dated>),
+    /// A leader's first command. Since feature level 3.
+    BeginEra(NewEra),
+    /// Advances the clock of the receipts by one step, if it has this reading. Since feature level 3.
+    AdvanceClock(u64),
 }
 
 /// Operations that take effect at one moment, or not at all.
@@ -79,6 +84,7 @@ pub enum KeyAction {
 
 /// What is known of a key's last write, without the value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "WrittenHead", into = "WrittenHead")]
 pub struct KeyHead {
     /// Counts the writes of the bucket. 0 if nothing is known of the key.
     pub revision: u64,
@@ -88,6 +94,42 @@ pub struct KeyHead {
     pub expires_ms: u64,
     /// The length of the value; `None` if there is no value.
     pub bytes: Option<u64>,
+    /// The salt of the era in which the key was written; 0 before the first era.
+    pub salt: u64,
+}
+
+/// A [`KeyHead`] as it is stored and sent: revision, stamp, expiry and the rest.
+#[derive(Serialize, Deserialize)]
+struct WrittenHead(u64, HlcStamp, u64, WrittenRest);
+
+/// The first two variants have the bytes of the `Option` that release 0.3.0 has in this place.
+#[derive(Serialize, Deserialize)]
+enum WrittenRest {
+    NoValue,
+    Value { bytes: u64 },
+    Salted { bytes: Option<u64>, salt: [u8; 8] },
+}
+
+impl From<KeyHead> for WrittenHead {
+    fn from(KeyHead { revision, stamp, expires_ms, bytes, salt }: KeyHead) -> Self {
+        let rest = match (bytes, salt) {
+            (None, 0) => WrittenRest::NoValue,
+            (Some(bytes), 0) => WrittenRest::Value { bytes },
+            _ => WrittenRest::Salted { bytes, salt: salt.to_be_bytes() },
+        };
+        Self(revision, stamp, expires_ms, rest)
+    }
+}
+
+impl From<WrittenHead> for KeyHead {
+    fn from(WrittenHead(revision, stamp, expires_ms, rest): WrittenHead) -> Self {
+        let (bytes, salt) = match rest {
+            WrittenRest::NoValue => (None, 0),
+            WrittenRest::Value { bytes } => (Some(bytes), 0),
+            WrittenRest::Salted { bytes, salt } => (bytes, u64::from_be_bytes(salt)),
+        };
+        Self { revision, stamp, expires_ms, bytes, salt }
+    }
 }
 
 /// A key at one moment.
@@ -110,6 +152,17 @@ pub enum TransactionEnd {
     TooLarge,
     /// Nothing was written: another request had the same `Idempotency-Key`.
     KeyReused,
+    /// Nothing was written: its receipt would keep values, and the receipts have reached their limit. Since feature
+    /// level 3.
+    ReceiptsFull,
+}
+
+impl TransactionEnd {
+    /// The length of the values that the transaction has read.
+    pub fn value_bytes(&self) -> u64 {
+        let Self::Done(states) = self else { return 0 };
+        states.iter().filter_map(|it| it.value.as_ref()).map(|it| it.body.len() as u64).sum()
+    }
 }
 
 /// The response to a transaction.
@@ -136,12 +189,12 @@ impl KeyHead {
 
     /// The public name of the write; `None` if nothing is known of the key.
     pub fn dot(&self, group: GroupId) -> Option<Dot> {
-        Dot::new(ActorId::new(group.get()), self.revision).ok()
+        Dot::new(ActorId::new(group.get() ^ self.salt), self.revision).ok()
     }
 
     /// The ETag of the write.
     pub fn etag(&self, group: GroupId) -> EtagSet {
-        EtagSet(xxh3_128([group.get(), self.revision].map(u64::to_be_bytes).as_flattened()))
+        etag_of(group.get() ^ self.salt, self.revision)
     }
 
     /// What the token of this state holds: the value's dot, or nothing.
@@ -154,25 +207,47 @@ impl KeyHead {
     }
 
     /// Whether a condition holds for this state.
-    pub(super) fn meets(&self, condition: &Condition, group: GroupId) -> bool {
+    pub fn meets(&self, condition: &Condition, group: GroupId) -> bool {
         condition.holds(self.is_live(), self.etag(group))
     }
 }
 
+fn etag_of(actor: u64, revision: u64) -> EtagSet {
+    EtagSet(xxh3_128([actor, revision].map(u64::to_be_bytes).as_flattened()))
+}
+
 impl Seen {
     /// The condition that a context stands for in an exact bucket.
-    pub fn as_condition(&self, group: GroupId) -> Option<Condition> {
+    pub fn as_condition(&self) -> Option<Condition> {
         match self {
             Self::OwnRead => None,
             Self::Nothing => Some(Condition::NothingLive),
             Self::Token(context) if context.is_empty() => Some(Condition::NothingLive),
             Self::Token(context) => {
-                let revision = context.max_counter(ActorId::new(group.get()));
-                let seen = KeyHead { revision, bytes: Some(0), ..KeyHead::default() };
                 // A token from before the bucket was exact matches nothing.
-                let etag = (seen.context(group) == *context).then(|| seen.etag(group));
+                let etag = context.only_dot().map(|dot| etag_of(dot.actor().get(), dot.counter()));
                 Some(Condition::SetIsOneOf(etag.into_iter().collect()))
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_without_a_salt_has_the_bytes_of_release_0_3_0() {
+        let stamp = HlcStamp::new(5, 6);
+        for bytes in [None, Some(300)] {
+            let head = KeyHead { revision: 4, stamp, expires_ms: 7, bytes, salt: 0 };
+            assert_eq!(
+                postcard::to_stdvec(&head),
+                postcard::to_stdvec(&(4_u64, stamp, 7_u64, bytes))
+            );
+            let salted = KeyHead { salt: u64::MAX, ..head };
+            let written = postcard::to_stdvec(&salted).expect("encodes");
+            assert_eq!(postcard::from_bytes(&written), Ok(salted));
         }
     }
 }

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use starling_types::{DataIncarnation, GroupId};
 
 /// Names a node's data directory in member ids.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskTag(u32);
 
 impl From<DataIncarnation> for DiskTag {
@@ -57,6 +57,21 @@ impl GroupMembers {
         self.voters.contains(&id) || self.outgoing.contains(&id)
     }
 
+    /// The sets of voters of which each needs a majority.
+    pub fn voter_sets(&self) -> impl Iterator<Item = &BTreeSet<MemberId>> {
+        [&self.voters, &self.outgoing].into_iter().filter(|voters| !voters.is_empty())
+    }
+
+    /// Whether the voters for which `is` holds can decide.
+    pub fn has_majority(&self, is: impl Fn(MemberId) -> bool) -> bool {
+        self.voter_sets().all(|set| 2 * set.iter().filter(|id| is(**id)).count() > set.len())
+    }
+
+    /// How many voters a decision needs at least.
+    pub fn majority(&self) -> u8 {
+        self.voter_sets().map(|voters| (voters.len() / 2 + 1) as u8).max().unwrap_or(1)
+    }
+
     /// Whether an id belongs to a voter or a learner.
     pub fn contains(&self, id: MemberId) -> bool {
         self.votes(id) || self.learners.contains(&id)
@@ -72,6 +87,15 @@ pub struct ExactGroup {
     pub generation: u32,
     /// The first voters of this generation. `None` until they are decided; no member runs meanwhile.
     pub founding: Option<GroupFounding>,
+}
+
+/// An operator's decisions about a group, as the cluster state has them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupOrders {
+    /// New writes get greater revisions than this.
+    pub least_revision: u64,
+    /// This generation goes on from the copy on this disk.
+    pub chosen: Option<(u32, DiskTag)>,
 }
 
 /// The first voters of a generation, and the state that they begin with.

@@ -79,12 +79,15 @@ pub struct LogLimit {
     pub bytes: u64,
 }
 
+impl LogLimit {
+    /// Keeps nothing.
+    pub const NONE: Self = Self { entries: 0, bytes: 0 };
+}
+
 #[derive(Debug)]
 struct LogSlot {
     term: u64,
     bytes: u64,
-    /// `None` once the entry is applied.
-    payload: Option<LogPayload>,
 }
 
 /// See the module's head.
@@ -92,6 +95,8 @@ struct LogSlot {
 pub struct MemberLog {
     head: LogHead,
     slots: VecDeque<LogSlot>,
+    /// The payloads of the entries that are not applied yet.
+    payloads: VecDeque<LogPayload>,
     /// The state that the applied entries have led to.
     state: StateHead,
     applied_bytes: u64,
@@ -178,6 +183,7 @@ impl MemberLog {
         Self {
             head: LogHead { commit: head.commit.max(state.applied.index), ..head },
             slots: VecDeque::new(),
+            payloads: VecDeque::new(),
             state,
             applied_bytes: 0,
             unapplied_bytes: 0,
@@ -193,12 +199,13 @@ impl MemberLog {
             return false;
         }
         let (index, bytes) = (entry.at.index, entry.bytes());
-        let payload = (index > self.state.applied.index).then_some(entry.payload);
-        match payload {
-            Some(_) => self.unapplied_bytes += bytes,
-            None => self.applied_bytes += bytes,
+        if index > self.state.applied.index {
+            self.unapplied_bytes += bytes;
+            self.payloads.push_back(entry.payload);
+        } else {
+            self.applied_bytes += bytes;
         }
-        self.slots.push_back(LogSlot { term: entry.at.term, bytes, payload });
+        self.slots.push_back(LogSlot { term: entry.at.term, bytes });
         (self.stored.end, self.changed_from) = (index + 1, index + 1);
         true
     }
@@ -236,7 +243,10 @@ impl MemberLog {
     /// An applied entry has an empty payload here.
     fn entry(&self, index: u64) -> LogEntry {
         let slot = &self.slots[self.place(index)];
-        let payload = slot.payload.clone().unwrap_or(LogPayload::Command(Bytes::new()));
+        let payload = match index.checked_sub(self.state.applied.index + 1) {
+            Some(place) => self.payloads[place as usize].clone(),
+            None => LogPayload::Command(Bytes::new()),
+        };
         LogEntry { at: LogPosition { term: slot.term, index }, payload }
     }
 
@@ -245,11 +255,13 @@ impl MemberLog {
         let Some(first) = entries.first() else { return };
         let replaced = self.slots.drain(self.place(first.index)..);
         self.unapplied_bytes -= replaced.map(|slot| slot.bytes).sum::<u64>();
+        self.payloads.truncate((first.index - self.state.applied.index - 1) as usize);
         self.changed_from = self.changed_from.min(first.index);
         for entry in entries.iter().map(LogEntry::from_raft) {
             let (term, bytes) = (entry.at.term, entry.bytes());
             self.unapplied_bytes += bytes;
-            self.slots.push_back(LogSlot { term, bytes, payload: Some(entry.payload) });
+            self.slots.push_back(LogSlot { term, bytes });
+            self.payloads.push_back(entry.payload);
         }
     }
 
@@ -267,11 +279,10 @@ impl MemberLog {
     /// Notes the state that more entries have led to.
     pub(super) fn set_state(&mut self, state: StateHead) {
         for index in self.state.applied.index + 1..=state.applied.index {
-            let place = self.place(index);
-            let slot = &mut self.slots[place];
-            slot.payload = None;
-            self.unapplied_bytes -= slot.bytes;
-            self.applied_bytes += slot.bytes;
+            let bytes = self.slots[self.place(index)].bytes;
+            self.payloads.pop_front();
+            self.unapplied_bytes -= bytes;
+            self.applied_bytes += bytes;
         }
         self.state = state;
     }
@@ -286,6 +297,17 @@ impl MemberLog {
             self.applied_bytes -= slot.bytes;
             self.head.base = LogPosition { term: slot.term, index: self.head.base.index + 1 };
         }
+    }
+
+    /// How many dropped entries are still on the disk.
+    pub(super) const fn dropped_on_disk(&self) -> u64 {
+        (self.head.base.index + 1).saturating_sub(self.stored.start)
+    }
+
+    /// Frees the memory of dropped entries.
+    pub(super) fn shrink(&mut self) {
+        self.slots.shrink_to_fit();
+        self.payloads.shrink_to_fit();
     }
 
     /// All changes since the last write.

@@ -12,8 +12,9 @@ use super::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
     Transaction, TransactionEnd, TransactionOutcome, Work,
 };
+use super::era::{CLOCK_STEP_MS, EraHead, ReceiptClock};
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
-use crate::causality::{Hlc, Value, VersionHead};
+use crate::causality::{Hlc, Intent, Value, VersionHead};
 use starling_types::{GroupId, HlcStamp, Key, Lifespan, Ttl};
 
 /// A session in use is dated again after this time, in ms.
@@ -49,10 +50,13 @@ impl StateMachine {
     pub fn lacks(&self, command: &LogCommand) -> BTreeSet<RowName> {
         let mut needed = BTreeSet::new();
         match &command.work {
-            Work::Tidy(all) => needed.extend(all.iter().map(|dated| match &dated.row {
-                DatedRow::Expiry(key) | DatedRow::Deletion(key) => RowName::Key(key.clone()),
-                DatedRow::Named(_) => RowName::Dated(dated.clone()),
-                DatedRow::Session(session) => RowName::Session(*session),
+            Work::BeginEra(_) | Work::AdvanceClock(_) => {}
+            Work::Tidy(all) => needed.extend(all.iter().flat_map(|dated| match &dated.row {
+                DatedRow::Expiry(key) | DatedRow::Deletion(key) => vec![RowName::Key(key.clone())],
+                DatedRow::Named(key) => {
+                    vec![RowName::Dated(dated.clone()), RowName::NamedBytes(*key)]
+                }
+                DatedRow::Session(session) => vec![RowName::Session(*session)],
             })),
             Work::Transaction(Transaction { request, intent, operations, .. }) => {
                 needed.insert(RowName::Session(request.session));
@@ -78,12 +82,17 @@ impl StateMachine {
     /// Applies a command. Returns the response to a transaction, except to a late copy of a request that has ended.
     pub fn apply(&mut self, command: LogCommand) -> Option<TransactionOutcome> {
         match command.work {
-            Work::Transaction(transaction) => self.once(transaction, command.time_ms),
-            Work::Tidy(all) => {
-                all.into_iter().for_each(|dated| self.tidy(dated));
-                None
+            Work::Transaction(transaction) => return self.once(transaction, command.time_ms),
+            Work::Tidy(all) => all.into_iter().for_each(|dated| self.tidy(dated)),
+            Work::BeginEra(era) => self.head.begin_era(era, command.time_ms),
+            Work::AdvanceClock(from_ms) => {
+                if let Some(era) = self.head.era.as_mut().filter(|era| era.clock.ms == from_ms) {
+                    era.clock =
+                        ReceiptClock { ms: from_ms + CLOCK_STEP_MS, wall_ms: command.time_ms };
+                }
             }
         }
+        None
     }
 
     /// The head, and each changed row with what it holds now.
@@ -112,6 +121,11 @@ impl StateMachine {
         }
     }
 
+    /// The date of a receipt or a session that is written at a leader's time.
+    fn receipt_date_ms(&self, time_ms: u64) -> u64 {
+        self.head.era.as_ref().map_or(time_ms, |era| era.clock.date_ms(time_ms))
+    }
+
     /// The row with the response to a request, if its session lists one.
     fn receipt_name(&self, request: &RequestNumber) -> Option<RowName> {
         let Some(StateRow::Session { receipts, .. }) = self.row(&RowName::Session(request.session))
@@ -135,7 +149,7 @@ impl StateMachine {
         if let Some(StateRow::Receipt(outcome)) = receipt {
             return Some(outcome.clone());
         }
-        if !self.enter_in_session(&request, time_ms) {
+        if !self.enter_in_session(&request, self.receipt_date_ms(time_ms)) {
             return None;
         }
         let outcome = self.named_once(transaction, time_ms);
@@ -184,17 +198,44 @@ impl StateMachine {
             (None, _) => (self.transact(transaction, time_ms), false),
         };
         let outcome = TransactionOutcome { end, is_replay, keys: self.head.keys };
-        if let Some(intent) = intent.filter(|it| self.row(&RowName::Named(it.key)).is_none()) {
-            let receipt = StateRow::Named(intent.request, outcome.clone());
-            self.set(RowName::Named(intent.key), Some(receipt));
-            self.set_dated(Dated { row: DatedRow::Named(intent.key), ms: time_ms });
-            self.head.named += 1;
+        let is_new = |intent: &Intent| self.row(&RowName::Named(intent.key)).is_none();
+        if let Some(intent) = intent.filter(is_new)
+            && outcome.end != TransactionEnd::ReceiptsFull
+        {
+            self.keep_named(intent, outcome.clone(), time_ms);
         }
         outcome
     }
 
+    fn keep_named(
+        &mut self,
+        Intent { key, request }: Intent,
+        outcome: TransactionOutcome,
+        time_ms: u64,
+    ) {
+        let bytes = outcome.end.value_bytes();
+        if let Some(era) = self.head.era.as_mut().filter(|_| bytes > 0) {
+            era.receipt_bytes += bytes;
+            self.set(RowName::NamedBytes(key), Some(StateRow::NamedBytes(bytes)));
+        }
+        self.set(RowName::Named(key), Some(StateRow::Named(request, outcome)));
+        self.set_dated(Dated { row: DatedRow::Named(key), ms: self.receipt_date_ms(time_ms) });
+        self.head.named += 1;
+    }
+
+    fn remove_named(&mut self, key: u128) {
+        if let Some(&StateRow::NamedBytes(bytes)) = self.row(&RowName::NamedBytes(key))
+            && let Some(era) = &mut self.head.era
+        {
+            era.receipt_bytes = era.receipt_bytes.saturating_sub(bytes);
+            self.set(RowName::NamedBytes(key), None);
+        }
+        self.set(RowName::Named(key), None);
+        self.head.named = self.head.named.saturating_sub(1);
+    }
+
     fn transact(&mut self, transaction: Transaction, time_ms: u64) -> TransactionEnd {
-        let Transaction { ttl, operations, .. } = transaction;
+        let Transaction { ttl, operations, intent, .. } = transaction;
         if self.reads_too_much(&operations) {
             return TransactionEnd::TooLarge;
         }
@@ -217,14 +258,21 @@ impl StateMachine {
         if !refused.is_empty() {
             return TransactionEnd::Refused(refused);
         }
-        let values = results.iter().filter_map(|result| result.value.as_ref());
-        if values.map(|value| value.body.len() as u64).sum::<u64>() > MOST_READ_BYTES {
+        let done = TransactionEnd::Done(results);
+        if done.value_bytes() > MOST_READ_BYTES {
             return TransactionEnd::TooLarge;
+        }
+        let are_full = |era: &EraHead| era.receipt_bytes >= era.most_receipt_bytes;
+        if intent.is_some()
+            && done.value_bytes() > 0
+            && self.head.era.as_ref().is_some_and(are_full)
+        {
+            return TransactionEnd::ReceiptsFull;
         }
         let Draft { revision, written, .. } = draft;
         self.head.revision = revision;
         written.into_iter().for_each(|(key, state)| self.replace(&key, state));
-        TransactionEnd::Done(results)
+        done
     }
 
     /// Replaces an expired value by a deletion that is dated at its expiry.
@@ -232,7 +280,8 @@ impl StateMachine {
         self.head.revision += 1;
         let before = self.key(key);
         let stamp = stamp_after(&before, before.expires_ms);
-        let head = KeyHead { revision: self.head.revision, stamp, ..KeyHead::default() };
+        let (revision, salt) = (self.head.revision, self.head.salt());
+        let head = KeyHead { revision, stamp, salt, ..KeyHead::default() };
         self.replace(key, KeyState { head, value: None });
     }
 
@@ -277,8 +326,7 @@ impl StateMachine {
                 }
             }
             DatedRow::Named(key) if self.row(&RowName::Dated(dated.clone())).is_some() => {
-                self.set(RowName::Named(*key), None);
-                self.head.named = self.head.named.saturating_sub(1);
+                self.remove_named(*key);
             }
             DatedRow::Named(_) => {}
             DatedRow::Session(session) => {
@@ -327,6 +375,7 @@ impl Draft<'_> {
             stamp: stamp_after(&before, self.time_ms),
             expires_ms,
             bytes: value.as_ref().map(|value| value.body.len() as u64),
+            salt: self.machine.head.salt(),
         };
         self.written.insert(key, KeyState { head, value });
         Some(KeyState { head, value: None })

@@ -11,7 +11,7 @@ use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, Message,
     MessageType,
 };
-use raft::{Config, RawNode, SnapshotStatus, StateRole};
+use raft::{Config, RawNode, SnapshotStatus, StateRole, Storage};
 
 use super::group::{GroupMembers, MemberId};
 use super::log::{LogEntry, LogLimit, LogPosition, LogWrite, MemberLog};
@@ -32,6 +32,12 @@ const LONGEST_ELECTION_TICKS: usize = 100;
 
 /// A group sleeps after this many ticks without work.
 const SLEEP_TICKS: usize = 15;
+
+/// A leader that is awake sends its summary once in so many ticks.
+const SUMMARY_TICKS: usize = 10;
+
+/// A member that goes to sleep deletes its dropped entries if they are this many. Its next start would read them all.
+const WORTH_DELETING: u64 = 1_000;
 
 /// A member has caught up if it is behind by this many ticks, or by up to twice as many.
 const CAUGHT_UP_TICKS: usize = 50;
@@ -56,6 +62,8 @@ pub enum MemberEffect {
     Copy(MemberId),
     /// The leader knows entries as stored here that this member lacks. Its id must not be used any longer.
     Forgotten,
+    /// This member has committed other entries than the leader. It keeps its copy, and takes no part from now on.
+    Differs,
 }
 
 /// What Raft has handed out since a write began, and what has to wait until it is on disk.
@@ -84,6 +92,7 @@ pub struct GroupMember {
     /// The leader's last message that asked for a copy.
     copy_asked: Option<Message>,
     is_asleep: bool,
+    differs: bool,
     quiet_ticks: usize,
     /// How many ticks ago a leader was known.
     leaderless_ticks: usize,
@@ -123,6 +132,7 @@ impl GroupMember {
             committed: applied,
             copy_asked: None,
             is_asleep: false,
+            differs: false,
             quiet_ticks: 0,
             leaderless_ticks: 0,
             marks: [applied; 2],
@@ -149,12 +159,31 @@ impl GroupMember {
 
     /// Whether it needs no ticks.
     pub const fn is_asleep(&self) -> bool {
-        self.is_asleep
+        self.is_asleep || self.differs
+    }
+
+    /// Whether it has committed other entries than the leader.
+    pub const fn differs(&self) -> bool {
+        self.differs
     }
 
     /// The last index that a leader knows to be on a member's disk.
     pub fn matched(&self, id: MemberId) -> u64 {
         self.raw.raft.prs().get(id.0).map_or(0, |progress| progress.matched)
+    }
+
+    /// Whether a member has all that a leader had committed a second or two ago.
+    pub fn has_caught_up(&self, id: MemberId) -> bool {
+        id == self.id || self.matched(id) >= self.marks[0].max(1)
+    }
+
+    /// On how many disks a leader knows an entry to be. Learners count too.
+    pub fn copies_of(&self, index: u64) -> u8 {
+        let members = self.log().state().members.all().into_iter();
+        let mut disks: Vec<_> =
+            members.filter(|id| self.matched(*id) >= index).map(MemberId::disk).collect();
+        disks.dedup();
+        disks.len() as u8
     }
 
     /// Whether a leader has heard from a member lately.
@@ -169,10 +198,14 @@ impl GroupMember {
 
     /// Lets [`TICK_MS`] pass.
     pub fn tick(&mut self) {
-        if self.is_asleep || self.must_not_stand() {
+        if self.is_asleep() || self.must_not_stand() {
             return;
         }
         self.raw.tick();
+        // Raft keeps the name of a silent leader until the member stands for election, which a learner never does.
+        if self.leads().is_none() && self.raw.raft.election_elapsed > LONGEST_ELECTION_TICKS {
+            self.raw.raft.leader_id = 0;
+        }
         self.quiet_ticks += 1;
         self.ticks += 1;
         if self.ticks.is_multiple_of(CAUGHT_UP_TICKS) {
@@ -182,10 +215,49 @@ impl GroupMember {
         // Between two heartbeats, when the responses to the last one are there.
         let is_between = self.raw.raft.heartbeat_elapsed() == HEARTBEAT_TICKS / 2;
         if self.quiet_ticks > SLEEP_TICKS && is_between && self.may_send_to_sleep() {
+            self.send_summary();
             self.tell_all(&PacketBody::Sleep(self.log().last()));
-            self.is_asleep = true;
+            self.fall_asleep();
+        } else if self.leads().is_some() && self.ticks.is_multiple_of(SUMMARY_TICKS) {
+            self.send_summary();
         }
         self.pump(None);
+    }
+
+    /// Lets the others compare their states with this leader's, and drops the entries that all members have.
+    fn send_summary(&mut self) {
+        let state = self.log().state();
+        let matched = state.members.all().into_iter().map(|id| self.matched(id));
+        let shared = matched.min().unwrap_or_default();
+        // Before the first era, some member may run a release that does not know the packet.
+        if state.era.is_some() {
+            self.tell_all(&PacketBody::Summary(state.trail(), shared));
+        }
+        self.purge(LogLimit::NONE, shared);
+    }
+
+    fn fall_asleep(&mut self) {
+        self.is_asleep = true;
+        self.unwritten.needs_sync |= self.log().dropped_on_disk() >= WORTH_DELETING;
+        self.raw.mut_store().shrink();
+    }
+
+    fn stand_apart(&mut self) {
+        self.differs = true;
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, 0);
+        self.effects.push(MemberEffect::Differs);
+    }
+
+    /// Whether a message names an entry with another term than the one that this member has committed there. Raft does
+    /// not look: it takes for granted that no disk goes back.
+    fn contradicts_committed(&self, message: &Message) -> bool {
+        let log = &self.raw.raft.raft_log;
+        let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
+        let mut named = [(message.index, message.log_term)].into_iter().chain(entries);
+        named.any(|(index, term)| {
+            index <= log.committed && Storage::term(self.log(), index).is_ok_and(|own| own != term)
+        })
     }
 
     /// Raft panics at an election while a copy is being installed, and if a sole voter has unwritten entries. And a
@@ -224,7 +296,7 @@ impl GroupMember {
 
     /// There is work: all members tick again.
     pub fn wake(&mut self) {
-        if self.is_asleep {
+        if self.is_asleep && !self.differs {
             self.tell_all(&PacketBody::Wake);
         }
         self.wake_alone();
@@ -241,11 +313,15 @@ impl GroupMember {
     /// Takes a packet.
     pub fn receive(&mut self, Packet { from, to, body }: Packet) {
         match body {
-            _ if to != self.id => {}
+            _ if to != self.id || self.differs => {}
+            PacketBody::Summary(trail, _) if trail.contradicts(&self.log().state().trail()) => {
+                self.stand_apart();
+            }
+            PacketBody::Summary(_, shared) => self.purge(LogLimit::NONE, shared),
             PacketBody::Wake => self.wake_alone(),
             PacketBody::Sleep(last) => {
                 if self.leader() == Some(from) && self.log().last() == last && self.is_idle() {
-                    self.is_asleep = true;
+                    self.fall_asleep();
                 } else {
                     self.tell(from, PacketBody::Wake);
                 }
@@ -274,6 +350,11 @@ impl GroupMember {
             MsgHeartbeat if message.term >= raft.term && message.commit > log.last().index => {
                 return self.effects.push(MemberEffect::Forgotten);
             }
+            MsgAppend | MsgSnapshot
+                if self.contradicts_committed(&message) && message.term >= raft.term =>
+            {
+                return self.stand_apart();
+            }
             MsgAppend if is_busy && log.unapplied_bytes() > 2 * BACKLOG_BYTES => return,
             MsgTimeoutNow if self.must_not_stand() => return,
             MsgSnapshot => {
@@ -299,6 +380,10 @@ impl GroupMember {
     /// the next write then puts it in place. A member that has caught up meanwhile does not.
     pub fn install(&mut self, copied: StateHead) -> bool {
         let Some(mut message) = self.copy_asked.take() else { return false };
+        if self.differs || copied.trail().contradicts(&self.log().state().trail()) {
+            self.stand_apart();
+            return false;
+        }
         message.set_snapshot(copied.to_snapshot());
         drop(self.raw.step(message));
         let is_taken = self.raw.snap().is_some();
@@ -355,8 +440,7 @@ impl GroupMember {
         if self.leads().is_none() || !is_free || !raft.commit_to_current_term() {
             return;
         }
-        let has_caught_up =
-            |id: MemberId| self.is_active(id) && self.matched(id) >= self.marks[0].max(1);
+        let has_caught_up = |id: MemberId| self.is_active(id) && self.has_caught_up(id);
         let members = &self.log().state().members;
         match wanted.next_step(members, self.id, applicants, has_caught_up) {
             None => {}

@@ -6,11 +6,13 @@
 //! |---|---|
 //! | `group` | what the cluster state says of a group, and who its members are |
 //! | `command`, `rows`, `machine` | what a command does to the bucket's state |
+//! | `era` | which revisions and ETags a leader gives out, and how old a receipt is |
 //! | `member`, `log`, `packet` | what one member sends, stores and applies |
 //! | `steering` | how the members follow the ring |
 //! | `survey` | whether a group has lost its majority for good, and who founds it again |
 
 mod command;
+mod era;
 mod group;
 mod log;
 mod machine;
@@ -24,11 +26,12 @@ pub use command::{
     KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
     Transaction, TransactionEnd, TransactionOutcome, Work,
 };
-pub use group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, MemberId};
+pub use era::{CLOCK_STEP_MS, EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, ReceiptClock};
+pub use group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, GroupOrders, MemberId};
 pub use log::{LogEntry, LogHead, LogLimit, LogPayload, LogPosition, LogWrite, MemberLog};
 pub use machine::StateMachine;
 pub use member::{GroupMember, MemberEffect, TICK_MS};
 pub use packet::{Packet, PacketBody};
 pub use rows::{Dated, DatedRow, RowName, StateHead, StateRow};
 pub use steering::{WantedMembers, WantedVoter};
-pub use survey::{GroupHealth, GroupSurvey, HeldState, Holding, SeatReport};
+pub use survey::{CopyOffer, GroupHealth, GroupSurvey, HeldState, Holding, SeatReport};

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
 
+use super::era::EraTrail;
 use super::group::MemberId;
 use super::log::{LogEntry, LogPosition};
 
@@ -44,6 +45,8 @@ pub enum PacketBody {
     Sleep(LogPosition),
     /// The group has work, or the sender can't sleep yet.
     Wake,
+    /// The eras of the leader's state, and the index up to which all members have its log. Since feature level 3.
+    Summary(EraTrail, u64),
 }
 
 /// The fields of Raft's message, with the same meanings.

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::command::{KeyHead, TransactionOutcome};
+use super::era::{EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, ReceiptClock};
 use super::group::{ExactGroup, GroupMembers};
 use super::log::LogPosition;
 use crate::causality::Value;
 use starling_types::Key;
 
-/// Each generation begins its revisions at a multiple of 2 to this power. So they keep growing even if the last
-/// writes were lost.
+/// Before the first era, each generation begins its revisions at a multiple of 2 to this power. So they keep growing even
+/// if the last writes were lost.
 const GENERATION_SHIFT: u32 = 40;
 
 /// What concerns the bucket as a whole. It is stored with every change of the other rows.
@@ -31,12 +32,36 @@ pub struct StateHead {
     pub bytes: u64,
     /// How many receipts of `Idempotency-Key`s there are.
     pub named: u64,
+    /// `None` before the first era. It is stored beside the other fields, and sent only with a copy of the state.
+    #[serde(skip)]
+    pub era: Option<EraHead>,
 }
 
 impl StateHead {
     /// The generation of the group that the state belongs to.
-    pub const fn generation(&self) -> u64 {
-        self.revision >> GENERATION_SHIFT
+    pub fn generation(&self) -> u64 {
+        self.era.as_ref().map_or(self.revision >> GENERATION_SHIFT, |era| era.generation.into())
+    }
+
+    /// The salt of the present era; 0 before the first one.
+    pub fn salt(&self) -> u64 {
+        self.era.as_ref().map_or(0, |era| era.salt)
+    }
+
+    /// The eras that have led to this state.
+    pub fn trail(&self) -> EraTrail {
+        let ended = self.era.iter().flat_map(|era| &era.ended).copied();
+        EraTrail(ended.chain([(self.salt(), self.revision)]).collect())
+    }
+
+    /// Begins an era at a leader's time, in ms since 1970.
+    pub(super) fn begin_era(&mut self, era: NewEra, time_ms: u64) {
+        let (generation, clock) =
+            (self.generation() as u32, ReceiptClock { ms: time_ms, wall_ms: time_ms });
+        let first = || EraHead { generation, clock, ..EraHead::default() };
+        self.era.get_or_insert_with(first).begin(era, self.revision);
+        let least = era.least_revision.max(time_ms.saturating_mul(1_000));
+        self.revision = self.revision.max(least.min(MOST_FIRST_REVISION));
     }
 
     /// The head with which a generation begins on top of this state.
@@ -46,7 +71,8 @@ impl StateHead {
         // The log begins behind an entry that nobody has, so each new member has to copy the state.
         let applied = LogPosition { term: self.applied.term + 1, index: self.applied.index + 1 };
         let members = GroupMembers { voters: group.founders(), ..GroupMembers::default() };
-        Self { applied, members, revision, complete_after: revision, ..*self }
+        let era = self.era.clone().map(|era| EraHead { generation: group.generation, ..era });
+        Self { applied, members, revision, complete_after: revision, era, ..*self }
     }
 }
 
@@ -67,6 +93,8 @@ pub enum RowName {
     Receipt(u64, u64),
     /// Holds [`StateRow::Named`], for the hash of an `Idempotency-Key`.
     Named(u128),
+    /// Holds [`StateRow::NamedBytes`], beside a receipt that has values.
+    NamedBytes(u128),
 }
 
 /// What a row holds.
@@ -93,6 +121,8 @@ pub enum StateRow {
     Receipt(TransactionOutcome),
     /// The hash of a request with an `Idempotency-Key`, and its response.
     Named(u64, TransactionOutcome),
+    /// The length of the values in that response. So a receipt is removed without being read.
+    NamedBytes(u64),
 }
 
 /// An entry in the index of what is to be removed some time.
@@ -100,7 +130,8 @@ pub enum StateRow {
 pub struct Dated {
     /// What is to be removed.
     pub row: DatedRow,
-    /// When a value expires, or when anything else was written; in ms since 1970.
+    /// When a value expires, or when anything else was written; in ms since 1970. From the first era on, receipts and
+    /// sessions are dated by the [`ReceiptClock`].
     pub ms: u64,
 }
 

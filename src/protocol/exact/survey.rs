@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, MemberId};
+use super::group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, GroupOrders, MemberId};
 use super::log::LogPosition;
 use super::rows::StateHead;
 use super::steering::WantedMembers;
@@ -46,6 +46,21 @@ pub enum Holding {
     Remnant,
     /// Like a remnant, but parts of it may be missing.
     Damaged,
+    /// It is that of a running member which has committed other entries than the leader. Since feature level 3.
+    Differing,
+}
+
+/// A copy that an operator can choose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyOffer {
+    /// Where it is.
+    pub disk: DiskTag,
+    /// The revision of the last write that it has applied.
+    pub revision: u64,
+    /// How many keys have values in it.
+    pub keys: u64,
+    /// Parts of it may be missing.
+    pub is_damaged: bool,
 }
 
 /// Whether a group can still decide.
@@ -57,6 +72,8 @@ pub enum GroupHealth {
     Lost,
     /// It has no majority, and acknowledged writes may be lost. An operator has to accept that.
     LostWithWrites,
+    /// Each of its copies may lack writes that another one has. An operator has to choose one.
+    Disputed,
 }
 
 /// The responses of all nodes, in one cluster state.
@@ -70,6 +87,17 @@ pub struct GroupSurvey {
     pub listed: BTreeSet<DiskTag>,
     /// By node. `None` from a node that has no part in the group; no entry for one that has not answered.
     pub reports: BTreeMap<DiskTag, Option<SeatReport>>,
+    /// An operator has agreed to lose the writes that only the nodes had which are no longer listed.
+    pub is_loss_accepted: bool,
+    /// `None` below feature level 3, where an operator's choice can't be stored.
+    pub orders: Option<GroupOrders>,
+}
+
+impl HeldState {
+    /// Of two copies with one history, the greater rank is the later copy.
+    const fn rank(&self) -> (u32, LogPosition) {
+        (self.generation, self.last)
+    }
 }
 
 impl SeatReport {
@@ -123,21 +151,72 @@ impl GroupSurvey {
         needed
     }
 
+    /// The members of the present generation, as the copy knows them that has applied the most.
+    fn members(&self) -> GroupMembers {
+        let present = self.held().filter(|(_, held)| held.generation == self.group.generation);
+        let remnant = present.map(|(_, held)| &held.head).max_by_key(|head| head.applied);
+        let founders = || GroupMembers { voters: self.group.founders(), ..GroupMembers::default() };
+        self.latest_head().or(remnant).map_or_else(founders, |head| head.members.clone())
+    }
+
+    /// Whether a voter is known to be gone for good: its node is no longer listed, or has another id now.
+    fn is_lost(&self, id: MemberId) -> bool {
+        let has_other_id =
+            |report: &Option<SeatReport>| report.as_ref().is_none_or(|it| it.id != id);
+        !self.listed.contains(&id.disk()) || self.reports.get(&id.disk()).is_some_and(has_other_id)
+    }
+
+    /// Whether giving up these nodes may lose acknowledged writes, because most voters would then be gone.
+    pub fn loses_writes_without(&self, given_up: &BTreeSet<DiskTag>) -> bool {
+        self.members().voter_sets().any(|voters| {
+            let is_given_up = |id: &MemberId| given_up.contains(&id.disk());
+            let gone = voters.iter().filter(|id| is_given_up(id) || self.is_lost(**id));
+            voters.iter().any(is_given_up) && gone.count() * 2 > voters.len()
+        })
+    }
+
+    /// The latest copy among those of a kind.
+    fn latest(&self, is: impl Fn(Holding) -> bool) -> Option<(MemberId, &HeldState)> {
+        self.held().filter(|(_, held)| is(held.holding)).max_by_key(|(_, held)| held.rank())
+    }
+
+    /// The copies between which only an operator can choose: the latest whole one, and each that differs from it, or
+    /// a later one that is damaged. Empty if one copy is the best.
+    pub fn offers(&self) -> Vec<CopyOffer> {
+        let whole = self.latest(|it| matches!(it, Holding::Member | Holding::Remnant));
+        let mut rivals: Vec<_> =
+            self.held().filter(|(_, held)| held.holding == Holding::Differing).collect();
+        let is_later = |damaged: &HeldState| whole.is_some_and(|it| damaged.rank() > it.1.rank());
+        rivals.extend(self.latest(|it| it == Holding::Damaged).filter(|it| is_later(it.1)));
+        if rivals.is_empty() || self.orders.is_none() {
+            return Vec::new();
+        }
+        let offer = |(id, held): (MemberId, &HeldState)| CopyOffer {
+            disk: id.disk(),
+            revision: held.head.revision,
+            keys: held.head.keys,
+            is_damaged: held.holding == Holding::Damaged,
+        };
+        whole.into_iter().chain(rivals).map(offer).collect()
+    }
+
     /// Whether the present generation can still decide.
     pub fn health(&self) -> GroupHealth {
         if self.group.founding.is_none() || !self.silent().is_empty() {
             return GroupHealth::MayLive;
         }
-        let present = self.held().filter(|(_, held)| held.generation == self.group.generation);
-        let remnant = present.map(|(_, held)| &held.head).max_by_key(|head| head.applied);
-        let founders = GroupMembers { voters: self.group.founders(), ..GroupMembers::default() };
-        let members = self.latest_head().or(remnant).map_or(&founders, |head| &head.members);
-        let is_lost = |id: &&MemberId| self.report_of(id.disk()).is_none_or(|it| it.id != **id);
+        if self.latest(|it| it == Holding::Differing).is_some() {
+            return GroupHealth::Disputed;
+        }
         let mut health = GroupHealth::MayLive;
-        for voters in [&members.voters, &members.outgoing].into_iter().filter(|it| !it.is_empty()) {
-            let lost: Vec<&MemberId> = voters.iter().filter(is_lost).collect();
+        for voters in self.members().voter_sets() {
+            let lost: Vec<&MemberId> = voters.iter().filter(|id| self.is_lost(**id)).collect();
             let are_given_up = lost.iter().all(|id| !self.listed.contains(&id.disk()));
-            if lost.len() * 2 > voters.len() && !are_given_up {
+            let may_lose_writes = lost.len() * 2 > voters.len();
+            if may_lose_writes && !self.offers().is_empty() {
+                return GroupHealth::Disputed;
+            }
+            if may_lose_writes && !(are_given_up && self.is_loss_accepted) {
                 return GroupHealth::LostWithWrites;
             }
             if lost.len() * 2 >= voters.len() {
@@ -152,9 +231,12 @@ impl GroupSurvey {
         if self.group.founding.is_some() || !self.silent().is_empty() {
             return None;
         }
-        let rank =
-            |held: &HeldState| (held.generation, held.holding != Holding::Damaged, held.last);
-        if let Some((founder, _)) = self.held().max_by_key(|(_, held)| rank(held)) {
+        let chosen = self.orders.and_then(|orders| orders.chosen);
+        let rank = |(id, held): &(MemberId, &HeldState)| {
+            let is_chosen = chosen == Some((self.group.generation, id.disk()));
+            (is_chosen, held.generation, held.holding != Holding::Damaged, held.last)
+        };
+        if let Some((founder, _)) = self.held().max_by_key(rank) {
             return Some(GroupFounding::FromRemnant(founder));
         }
         let ids = self.wanted.live_voters().map(|disk| self.report_of(disk).map(|it| it.id));
@@ -185,6 +267,8 @@ mod tests {
             wanted: WantedMembers { voters: wanted.collect(), learners: Vec::new() },
             listed: voters.iter().map(|node| disk(*node)).collect(),
             reports: voters.iter().map(report).collect(),
+            is_loss_accepted: false,
+            orders: Some(GroupOrders::default()),
         }
     }
 
@@ -199,7 +283,11 @@ mod tests {
         let mut survey = survey(&[1, 2, 3]);
         survey.reports.retain(|node, _| *node == disk(1));
         assert_eq!(survey.health(), GroupHealth::MayLive);
+        assert!(survey.loses_writes_without(&[disk(2), disk(3)].into()));
+        assert!(!survey.loses_writes_without(&[disk(2), disk(4)].into()));
         survey.listed = [disk(1)].into();
+        assert_eq!(survey.health(), GroupHealth::LostWithWrites);
+        survey.is_loss_accepted = true;
         assert_eq!(survey.health(), GroupHealth::Lost);
     }
 
@@ -226,6 +314,19 @@ mod tests {
         assert_eq!(survey.founding(), Some(GroupFounding::FromRemnant(MemberId::new(disk(2), 2))));
         survey.reports.remove(&disk(1));
         assert_eq!(survey.founding(), None);
+    }
+
+    #[test]
+    fn an_operator_chooses_between_a_whole_copy_and_a_later_damaged_one() {
+        let mut survey = survey(&[1, 2, 3]);
+        retire(&mut survey, 2, Holding::Damaged);
+        retire(&mut survey, 3, Holding::Damaged);
+        assert_eq!(survey.health(), GroupHealth::Disputed);
+        let offers: Vec<_> = survey.offers().iter().map(|it| (it.disk, it.is_damaged)).collect();
+        assert_eq!(offers, [(disk(1), false), (disk(3), true)]);
+        survey.group = survey.group.ended();
+        survey.orders = Some(GroupOrders { chosen: Some((1, disk(3))), least_revision: 0 });
+        assert_eq!(survey.founding(), Some(GroupFounding::FromRemnant(MemberId::new(disk(3), 2))));
     }
 
     #[test]

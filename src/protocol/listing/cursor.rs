@@ -7,14 +7,20 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::causality::TokenKey;
-use starling_types::{Bucket, KeyRange, Order, PartitionId, Separator};
+use starling_types::{
+    Bucket, ClusterId, FeatureLevel, KeyRange, Order, PartitionId, Separator, WITNESSES_SINCE,
+};
 
 /// For how long a cursor can be used, in milliseconds.
 const LIFETIME_MS: u64 = 24 * 60 * 60 * 1_000;
 
-const VERSION: u8 = 1;
+/// The version of cursors that name no cluster. Nodes make them below feature level 3, and always take them.
+const FIRST_VERSION: u8 = 1;
+
+const VERSION: u8 = 2;
 
 const PURPOSE: &str = "starling 2026 cursors of listings";
 
@@ -82,29 +88,35 @@ impl Cursor {
         &self,
         (selection, separator): (&Selection, Option<&Separator>),
         key: &TokenKey,
+        (cluster, level): (ClusterId, FeatureLevel),
     ) -> String {
-        let bytes = postcard::to_extend(self, vec![VERSION]);
+        let bytes = match level >= WITNESSES_SINCE {
+            true => postcard::to_stdvec(&(VERSION, self, tag_of(cluster))),
+            false => postcard::to_stdvec(&(FIRST_VERSION, self)),
+        };
         let mut bytes = bytes.expect("plain data always encodes");
         key.for_purpose(PURPOSE).sign(&selection.to_bytes(separator), &mut bytes);
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Opens a text that was made for this selection.
+    /// Opens a text that this cluster has made for this selection.
     ///
     /// # Errors
     /// [`CursorError`].
     pub fn open(
         text: &str,
         (selection, separator): (&Selection, Option<&Separator>),
-        key: &TokenKey,
+        (key, cluster): (&TokenKey, ClusterId),
         now_ms: u64,
     ) -> Result<Self, CursorError> {
         let signed = URL_SAFE_NO_PAD.decode(text).map_err(|_| CursorError::Foreign)?;
-        let payload = key.for_purpose(PURPOSE).check(&selection.to_bytes(separator), &signed);
-        let Some((&VERSION, body)) = payload.and_then(|payload| payload.split_first()) else {
-            return Err(CursorError::Foreign);
+        let body = match key.for_purpose(PURPOSE).check(&selection.to_bytes(separator), &signed) {
+            Some([FIRST_VERSION, body @ ..]) => Some(body),
+            Some([VERSION, body @ ..]) => body.strip_suffix(&tag_of(cluster)),
+            _ => None,
         };
-        let cursor: Self = postcard::from_bytes(body).map_err(|_| CursorError::Foreign)?;
+        let cursor = body.and_then(|body| postcard::from_bytes::<Self>(body).ok());
+        let cursor = cursor.ok_or(CursorError::Foreign)?;
         if now_ms.saturating_sub(cursor.made_ms) > LIFETIME_MS {
             return Err(CursorError::Old);
         }
@@ -112,9 +124,16 @@ impl Cursor {
     }
 }
 
+/// Names a cluster in a cursor. The key does not: two clusters may have the same `cluster.secret`.
+fn tag_of(cluster: ClusterId) -> [u8; 8] {
+    xxh3_64(&cluster.get().to_be_bytes()).to_be_bytes()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const CLUSTER: ClusterId = ClusterId::new(1);
 
     fn selection() -> Selection {
         Selection {
@@ -131,9 +150,9 @@ mod tests {
         let key = TokenKey::from_secret(b"secret");
         let bound = Some(Bytes::from_static(b"a/\xff\0"));
         let cursor = Cursor { made_ms: 1_000, partition: PartitionId::new(7), bound };
-        let text = cursor.seal((&selection(), None), &key);
+        let text = cursor.seal((&selection(), None), &key, (CLUSTER, WITNESSES_SINCE));
         let open = |text: &str, selection: &Selection, now_ms| {
-            Cursor::open(text, (selection, None), &key, now_ms)
+            Cursor::open(text, (selection, None), (&key, CLUSTER), now_ms)
         };
         assert_eq!(open(&text, &selection(), 1_000 + LIFETIME_MS), Ok(cursor.clone()));
         assert_eq!(open(&text, &selection(), 0), Ok(cursor), "another node's clock is behind");
@@ -148,10 +167,22 @@ mod tests {
             assert_eq!(open(&text, &other, 1_000), Err(CursorError::Foreign), "{other:?}");
         }
         let slash = Separator::new("/").expect("valid");
-        let regrouped = Cursor::open(&text, (&selection(), Some(&slash)), &key, 1_000);
+        let regrouped = Cursor::open(&text, (&selection(), Some(&slash)), (&key, CLUSTER), 1_000);
         assert_eq!(regrouped, Err(CursorError::Foreign));
         for wrong in ["", "null", "%", &text[1..], &text[..text.len() - 1]] {
             assert_eq!(open(wrong, &selection(), 1_000), Err(CursorError::Foreign), "{wrong}");
         }
+    }
+
+    #[test]
+    fn another_cluster_with_the_same_secret_refuses_a_cursor_and_an_upgrade_keeps_it() {
+        let (key, selection) = (TokenKey::from_secret(b"secret"), selection());
+        let cursor = Cursor { made_ms: 0, partition: PartitionId::new(7), bound: None };
+        let open = |level, cluster| {
+            let text = cursor.seal((&selection, None), &key, (CLUSTER, FeatureLevel::new(level)));
+            Cursor::open(&text, (&selection, None), (&key, cluster), 0)
+        };
+        assert_eq!(open(3, ClusterId::new(2)), Err(CursorError::Foreign));
+        assert_eq!(open(2, CLUSTER), Ok(cursor.clone()));
     }
 }

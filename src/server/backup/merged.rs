@@ -37,6 +37,8 @@ pub struct MergedCheckpoints {
     buckets: BTreeMap<Bucket, BTreeMap<PartitionId, Vec<Copies>>>,
     /// Each exact bucket with its group, and the index of the node that has the latest log.
     exact: BTreeMap<Bucket, (GroupId, usize)>,
+    /// The last revision of each exact bucket.
+    revisions: BTreeMap<Bucket, u64>,
 }
 
 impl MergedCheckpoints {
@@ -49,8 +51,12 @@ impl MergedCheckpoints {
         n_of: impl Fn(&Bucket) -> Option<u8>,
     ) -> anyhow::Result<Self> {
         let open_files = (OPEN_FILES / folders.len().max(1)).max(16) as i32;
-        let mut merged =
-            Self { nodes: Vec::new(), buckets: BTreeMap::new(), exact: BTreeMap::new() };
+        let mut merged = Self {
+            nodes: Vec::new(),
+            buckets: BTreeMap::new(),
+            exact: BTreeMap::new(),
+            revisions: BTreeMap::new(),
+        };
         for (node, (id, folder)) in folders.iter().enumerate() {
             let reader = CheckpointReader::open(folder, open_files);
             merged.nodes.push((id.clone(), reader.with_context(|| unreadable(id))?));
@@ -103,11 +109,19 @@ impl MergedCheckpoints {
         for (node, (id, reader)) in self.nodes.iter().enumerate() {
             if nodes.contains(id) {
                 let stored = groups::open(reader, group).with_context(|| unreadable(id))?;
-                ranks.extend(stored.map(|stored| (stored.rank, node)));
+                ranks.extend(stored.map(|stored| (stored.rank, node, stored.revision)));
             }
         }
-        self.exact.extend(ranks.into_iter().max().map(|(_, node)| (bucket, (group, node))));
+        if let Some((_, node, revision)) = ranks.into_iter().max() {
+            self.revisions.insert(bucket.clone(), revision);
+            self.exact.insert(bucket, (group, node));
+        }
         Ok(())
+    }
+
+    /// Each exact bucket with the revision of its last write.
+    pub const fn revisions(&self) -> &BTreeMap<Bucket, u64> {
+        &self.revisions
     }
 
     /// The buckets that have records, each with the partitions that have some. An exact bucket counts as one partition.

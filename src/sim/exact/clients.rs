@@ -54,7 +54,7 @@ pub struct ExactClients {
     known: Mutex<BTreeMap<String, (u64, EtagSet)>>,
 }
 
-fn terms(level: Option<Level>) -> Terms {
+pub fn terms(level: Option<Level>) -> Terms {
     Terms {
         level,
         sloppy: None,
@@ -63,7 +63,7 @@ fn terms(level: Option<Level>) -> Terms {
     }
 }
 
-fn path(bucket: &Bucket, key: &str) -> KeyPath {
+pub fn path(bucket: &Bucket, key: &str) -> KeyPath {
     KeyPath { bucket: bucket.clone(), key: Key::new(key.as_bytes().to_vec()).expect("a valid key") }
 }
 
@@ -278,7 +278,9 @@ impl ExactClients {
     async fn transact_once(&self, operations: Vec<PlannedOperation>, random: &mut StdRng) -> bool {
         let intent = Some(Intent { key: self.count().into(), request: 0 });
         let response = async {
-            let (mut first, repeats) = (None, random.random_bool(0.1));
+            // A batch of reads has no receipt.
+            let has_writes = operations.iter().any(|operation| operation.deed != Deed::Get);
+            let (mut first, repeats) = (None, random.random_bool(0.1) && has_writes);
             for _ in 0..TRIES {
                 let members = self.stage.members();
                 match (

@@ -189,10 +189,6 @@ impl Episodes<'_> {
         self.calm();
     }
 
-    async fn apply(&self, what: &str, request: ChangeRequest) -> Played {
-        self.stage.operate(what, async move |node, _| node.apply(request).await.is_ok()).await
-    }
-
     /// Starts a machine that waits to join.
     fn spare(&mut self) -> JoinRequest {
         let number = self.next_spare;
@@ -210,7 +206,8 @@ impl Episodes<'_> {
         let new = self.spare();
         let replace = [(node_id(old), new.id.clone())].into();
         let what = format!("replaces {} by {}", node_id(old), new.id);
-        self.apply(&what, ChangeRequest { join: vec![new], replace, ..ChangeRequest::default() })
+        self.stage
+            .apply(&what, ChangeRequest { join: vec![new], replace, ..ChangeRequest::default() })
             .await
     }
 
@@ -221,7 +218,7 @@ impl Episodes<'_> {
             1 if nodes > 3 => {
                 let request =
                     ChangeRequest { leave: [node_id(holder)].into(), ..ChangeRequest::default() };
-                self.apply(&format!("removes {}", node_id(holder)), request).await?;
+                self.stage.apply(&format!("removes {}", node_id(holder)), request).await?;
             }
             _ => {
                 let n = self.random.random_range(1..=5);
@@ -341,11 +338,14 @@ impl Episodes<'_> {
         if survivors.len() > lost.len() {
             let request =
                 ChangeRequest { dead: lost, accept_loss: true, ..ChangeRequest::default() };
-            return self.apply("declares two voters dead", request).await;
+            return self.stage.apply("declares two voters dead", request).await;
         }
         let request = RecoverRequest { survivors, lost };
         self.stage
             .operate("forces a recovery", async move |node, _| node.recover(request).await.is_ok())
-            .await
+            .await?;
+        // Until the lost nodes are replaced, the bucket may have too few copies to take writes.
+        let request = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
+        self.stage.apply("removes the lost nodes", request).await
     }
 }

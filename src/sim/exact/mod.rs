@@ -6,9 +6,11 @@
 //! | E2 failover | with one node down, hanging, cut off, or with a hanging disk, a write through another succeeds within a second |
 //! | E3 settling | after each episode the members are those of the ring, and the group was not founded again without need |
 //! | E4 equal members | in the end all members have the same rows, and no other node has any |
+//! | E5 plots | each plot aims faults at one moment, and checks the manual's promise for it (`plots/`) |
 
 mod clients;
 mod episodes;
+mod plots;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,13 +23,14 @@ use tokio::time::{Instant, sleep};
 
 use self::clients::ExactClients;
 use self::episodes::Episodes;
+pub use self::plots::PLOT_COUNT;
 use super::evidence::Violation;
 use super::run::{Options, RunOutcome, guarded, in_world};
-use super::scenario::{Following, Scenario, Weather};
+use super::scenario::{Following, PLOTS_FROM, Scenario, Weather};
 use super::world::{World, node_number};
 use starling_checkers::exact::{Contradiction, ExactCall, one_history};
 use starling_node::Node;
-use starling_node::operation::{BucketPatch, Service};
+use starling_node::operation::{BucketPatch, ChangeRequest, Service};
 use starling_protocol::cluster::groups::partition_of_exact;
 use starling_protocol::cluster::{ClusterState, Role};
 use starling_storage::schema::CopyKeys;
@@ -45,8 +48,11 @@ const EPISODES: usize = 4;
 /// How long a cluster has to settle after an episode.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Plays the run of a seed.
+/// Plays the run of a seed. The seeds from [`PLOTS_FROM`] on play one plot each.
 pub fn run(seed: u64, options: &Options) -> RunOutcome {
+    if seed >= PLOTS_FROM {
+        return plots::run(seed, options);
+    }
     let mut random = StdRng::seed_from_u64(seed);
     let scenario = scenario(seed, &mut random);
     guarded(|| {
@@ -103,14 +109,7 @@ async fn play(
     clients: &Arc<ExactClients>,
     mut random: StdRng,
 ) -> Result<(), Violation> {
-    (0..stage.world.scenario.nodes).for_each(|number| stage.power_on(number));
-    let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
-    stage
-        .operate("makes the bucket exact", async move |node, bucket| {
-            node.patch_bucket(bucket, patch).await.is_ok()
-        })
-        .await?;
-    stage.settle(0).await?;
+    stage.begin(None).await?;
     let running: Vec<_> =
         (0..3).map(|_| tokio::spawn(Arc::clone(clients).run(random.random()))).collect();
     let mut episodes =
@@ -152,6 +151,21 @@ impl Stage {
     fn power_on(&self, number: usize) {
         let world = Arc::clone(&self.world);
         tokio::spawn(async move { world.power_on(number).await });
+    }
+
+    /// Starts the nodes, and makes the bucket exact, with `n` replicas if that is given.
+    async fn begin(&self, n: Option<u8>) -> Result<(), Violation> {
+        (0..self.world.scenario.nodes).for_each(|number| self.power_on(number));
+        let patch =
+            BucketPatch { exact: Some(Some(true)), n: n.map(Some), ..BucketPatch::default() };
+        let make_exact =
+            async move |node: Arc<Node>, bucket| node.patch_bucket(bucket, patch).await.is_ok();
+        self.operate("makes the bucket exact", make_exact).await?;
+        self.settle(0).await
+    }
+
+    async fn apply(&self, what: &str, request: ChangeRequest) -> Result<(), Violation> {
+        self.operate(what, async move |node, _| node.apply(request).await.is_ok()).await
     }
 
     fn state(&self) -> ClusterState {

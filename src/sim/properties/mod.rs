@@ -17,6 +17,7 @@ mod p12_one_dot_one_value;
 mod p13_done_once;
 mod p14_whole_lists;
 pub(super) mod p15_latest_states;
+mod p16_truthful_failures;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;
@@ -32,6 +33,7 @@ pub fn check(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
         p06_no_false_sibling::check,
         linearizable_registers::check,
         p13_done_once::check,
+        p16_truthful_failures::check,
     ];
     let mut violations = Vec::new();
     for key in &evidence.keys {

@@ -1,8 +1,8 @@
-//! P4: once all replicas have acknowledged a write, what it covers never reappears in a strict
-//! read, at any level. What was purged never reaches a disk again. No read shows a value that has expired
+//! P4: once a write is acknowledged, what it covers never reappears in a read with R+W > n. What was purged never reaches a disk again. No read shows a value that has expired
 //! by the clock of the node that was asked.
 
 use crate::evidence::{Evidence, KeyEvidence, Promises, Violation};
+use crate::history::Reach;
 use crate::observer::Observer;
 
 const NAME: &str = "P4 no resurrection";
@@ -12,16 +12,18 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     if !promises.are_visible() {
         return;
     }
-    for write in key.acknowledged().filter(|write| write.reach.is_all()) {
+    for write in
+        key.acknowledged().filter(|write| write.reach.is_all() || promises.keep(write.reach))
+    {
         let Some(mint) = key.mints.iter().find(|mint| mint.dot == write.dot) else { continue };
         // Strict reads only: what a fallback keeps may be older than what the replica has by now.
-        let risen = key.answered().filter(|read| read.reach.is_strict).find(|read| {
+        let risen = key.answered().filter(|read| meets(write.reach, read.reach)).find(|read| {
             write.attempt.ended.is_some_and(|ended| ended < read.attempt.begun)
                 && read.shown.iter().any(|(dot, _)| mint.seen.contains(*dot))
         });
         if let Some(read) = risen {
             let text = format!(
-                "#{} was acknowledged by all, and the later read #{} shows what it covers\n{}",
+                "#{} was acknowledged, and the later read #{} shows what it covers\n{}",
                 write.number,
                 read.number,
                 key.story(|number, _| number == write.number || number == read.number)
@@ -29,6 +31,10 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
             return violations.push(Violation::new(NAME, text));
         }
     }
+}
+
+fn meets(write: Reach, read: Reach) -> bool {
+    write.meets(read) || (write.is_all() && read.is_strict)
 }
 
 /// What has expired stays hidden.

@@ -1,4 +1,4 @@
-//! P5: a version disappears only under a write that had seen it.
+//! P5: a version disappears only under a write that had seen it, or another attempt of the same write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,9 @@ fn claims(key: &KeyEvidence, violations: &mut Vec<Violation>) {
             if replaced.contains(&dot) {
                 continue;
             }
-            if key.may_replace(mint, dot) {
+            let is_done_with =
+                |other: Dot| replaced.contains(&other) || key.may_replace(mint, other);
+            if key.may_replace(mint, dot) || key.other_attempts(dot).any(is_done_with) {
                 replaced.insert(dot);
                 continue;
             }
@@ -91,7 +93,10 @@ fn reads(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) 
         };
         let hidden = |dot: &&Dot| read.context.contains(**dot) && !is_shown(**dot);
         let settled = key.settled(read.context);
-        let unexplained = |dot: &&Dot| !was_purged(key, **dot) && !over.explain(**dot, &settled);
+        let unexplained = |dot: &&Dot| {
+            let mut attempts = key.other_attempts(**dot).chain([**dot]);
+            !was_purged(key, **dot) && !attempts.any(|attempt| over.explain(attempt, &settled))
+        };
         if let Some(dot) = key.versions.keys().filter(hidden).find(unexplained) {
             let text = format!(
                 "the read #{} has seen {dot}, does not show it, and has seen no write over it\n{}",

@@ -1,14 +1,20 @@
 //! P13: a write with an `Idempotency-Key` that was acknowledged by a majority is not done again when it is sent again.
-//!
-//! An earlier try that was left in doubt may have been done besides, as another version. Later answers may name that one.
+//! Attempts that were left in doubt count as the same write: no read shows two of them, and once another write has
+//! replaced one, no quorum read shows any.
 
-use crate::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
-use crate::history::Request;
+use std::collections::BTreeSet;
+
+use crate::evidence::{Acknowledged, Answered, KeyEvidence, Promises, Violation};
+use crate::history::{Claim, Mint, Request};
+use starling_protocol::causality::Dot;
+
+const NAME: &str = "P13 done once";
 
 pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<Violation>) {
     if !promises.are_visible() {
         return;
     }
+    violations.extend(key.answered().find_map(|read| shown_again(key, &read)));
     let is_sure = |write: &Acknowledged<'_>| {
         write.is_named && write.reach.is_quorum() && promises.keep(write.reach)
     };
@@ -29,9 +35,52 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
                 again.dot,
                 key.story(|number, _| number == first.number || number == again.number)
             );
-            return violations.push(Violation::new("P13 done once", text));
+            return violations.push(Violation::new(NAME, text));
         }
     }
+}
+
+/// Checks that a read shows no attempt of a write beside another attempt, or beside what has replaced another attempt.
+fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
+    let is_named = |dot: &Dot| key.versions.get(dot).is_some_and(|version| version.is_done_once);
+    let is_shown = |dot: Dot| read.shown.iter().any(|(shown, _)| *shown == dot);
+    let is_seen = |dot: &Dot| read.context.contains(*dot);
+    // Where two writes were repeated, the last attempt of one may be what has replaced the other.
+    let repeated = key
+        .versions
+        .keys()
+        .filter(|dot| is_seen(dot) && key.other_attempts(**dot).any(|it| is_seen(&it)));
+    let writes: BTreeSet<_> = repeated.map(|dot| key.versions[dot].value).collect();
+    let (shown, other) =
+        read.shown.iter().filter(|(dot, _)| is_named(dot)).find_map(|(dot, _)| {
+            let has_replaced = |mint: &Mint, other: Dot| {
+                mint.seen.contains(other)
+                    && !key.are_twins(mint.dot, *dot)
+                    && is_shown(mint.dot)
+                    && (key.claim(mint) == Some(&Claim::OwnRead)
+                        || was_on_a_quorum(key, other, read))
+            };
+            let is_replaced = |other: Dot| {
+                writes.len() == 1 && key.mints.iter().any(|it| has_replaced(it, other))
+            };
+            let mut others = key.other_attempts(*dot).filter(is_named);
+            Some((*dot, others.find(|other| is_shown(*other) || is_replaced(*other))?))
+        })?;
+    let text = format!(
+        "the read #{} shows {shown}, although the same write was done as {other}\n{}",
+        read.number,
+        key.story(|_, _| true)
+    );
+    Some(Violation::new(NAME, text))
+}
+
+/// Whether a majority had acknowledged a version before a quorum read began.
+fn was_on_a_quorum(key: &KeyEvidence, dot: Dot, read: &Answered<'_>) -> bool {
+    key.acknowledged().any(|write| {
+        write.dot == dot
+            && write.reach.meets(read.reach)
+            && write.attempt.ended.is_some_and(|ended| ended < read.attempt.begun)
+    })
 }
 
 /// Whether a version was made for a try that began once the write had been acknowledged as another one.

@@ -23,6 +23,7 @@ const PREFIX_BYTES: usize = 12;
 /// | `Exact` | `c`, revision (8) | the key that it changed |
 /// | `Exact` | `d`, kind (1), date (8), name | something to remove later |
 /// | `Exact` | `s`, session (8); `r`, session, number (8); `n`, hash (16) | a session; its receipts; the receipt of an `Idempotency-Key` |
+/// | `Exact` | `b`, hash (16) | the length of the values in that receipt |
 /// | `Log` | `h` | term, vote, and where the log begins |
 /// | `Log` | `l`, index (8) | an entry |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +82,7 @@ impl CopyKeys {
                 self.key(&[b"r", &session.to_be_bytes(), &number.to_be_bytes()])
             }
             RowName::Named(hash) => self.key(&[b"n", &hash.to_be_bytes()]),
+            RowName::NamedBytes(hash) => self.key(&[b"b", &hash.to_be_bytes()]),
             RowName::Dated(Dated { row, ms }) => {
                 let key =
                     |kind: u8, name: &[u8]| self.key(&[b"d", &[kind], &ms.to_be_bytes(), name]);

@@ -20,6 +20,9 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
     let (shell, backups) = (Shell::new(cluster.folder()), cluster.folder().join("b"));
     let target = backups.to_str().expect("UTF-8");
     make_exact(&cluster, "stock").await;
+    // As if this cluster's clocks were far ahead of the new one's.
+    let ahead: u64 = 1 << 52;
+    shell.at(&cluster, 0).ends(0, &format!("bucket set stock --min-revision {ahead}")).await;
     fill(&cluster, "stock", 120, "quorum").await;
     // The last node misses these writes. It is in the backup, and the second node is not.
     cluster.kill9(2);
@@ -48,6 +51,9 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
     assert_eq!(shell.json(&format!("backup restore {target}")).await["keys"], 119);
     assert_eq!(contents(&shell, "stock").await, expected);
     assert_eq!(new.ask(0, Request::get("/v1/buckets")).await.json(), properties);
+    let wrote = new.ask(0, Request::put("/v1/kv/stock/lock", "me")).await.expect(204);
+    let revision = wrote.header("starling-revision").and_then(|it| it.parse::<u64>().ok());
+    assert!(revision > Some(ahead + 122), "{revision:?}");
     let restore = format!("backup restore {target} --bucket stock --as copy --without node-3");
     assert!(shell.ends(0, &restore).await.1.contains("stock has no majority"));
     assert_eq!(contents(&shell, "copy").await, expected);

@@ -147,8 +147,12 @@ impl Coordinator {
         let mut at = Some(Position { partition: partitions.start, bound: None });
         if let Some(cursor) = &list.cursor {
             let (key, now_ms) = (self.layout.token_key_of(&layout), self.runtime.clock.wall_ms());
-            let Cursor { partition, bound, .. } =
-                Cursor::open(cursor, (selection, separator.as_ref()), key, now_ms)?;
+            let Cursor { partition, bound, .. } = Cursor::open(
+                cursor,
+                (selection, separator.as_ref()),
+                (key, state.cluster),
+                now_ms,
+            )?;
             let partition = partition.get();
             if !partitions.contains(&partition) {
                 return Err(CursorError::Foreign.into());
@@ -178,12 +182,17 @@ impl Coordinator {
     }
 
     fn end_page(&self, paging: Paging<'_>) -> Result<ListAnswer, OperationError> {
-        let key = self.layout.token_key()?;
+        let layout = self.layout.serving()?;
+        let (key, state) = (self.layout.token_key_of(&layout), &layout.state);
         let made_ms = self.runtime.clock.wall_ms();
         let seal = |Position { partition, bound }| {
             let partition = PartitionId::new(partition);
             let of = (&paging.list.selection, paging.separator.as_ref());
-            Cursor { made_ms, partition, bound }.seal(of, key)
+            Cursor { made_ms, partition, bound }.seal(
+                of,
+                key,
+                (state.cluster, state.features.level()),
+            )
         };
         let next = paging.at.clone().map(seal);
         let Paging { keys, is_sorted, shares, .. } = paging;

@@ -20,7 +20,7 @@ use starling_protocol::causality::{
     token_cover_for_get,
 };
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
-use starling_types::{Lifespan, NodeId, VnodeId};
+use starling_types::{ATTEMPTS_SINCE, Lifespan, NodeId, VnodeId};
 
 /// How many times a write holds the record's bytes until replicas have taken them: as read, as stored, in the store's
 /// log, and in messages.
@@ -223,12 +223,15 @@ impl Edit for WriteEdit<'_> {
             let checked = self.check_siblings(&now.record, &seen, bytes);
             checked.map_err(|error| MintError::Setback(error.into()))?;
         }
+        let replaced_receipts = self.writing.read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
             content: write.mutation.content.clone(),
             origin: self.origin(),
             expires_ms: self.expires_ms(&now.record, &seen),
             intent: write.intent,
             after_s: self.modified_s(&now.record),
+            knew_replaced: self.knew_replaced(&now.record, &seen),
+            replaced_receipts: replaced_receipts.unwrap_or_default(),
         };
         Ok(Next::Write { new, seen })
     }
@@ -265,6 +268,14 @@ impl WriteEdit<'_> {
             (true, true) => Origin::Context,
             (true, false) => Origin::Plain,
         }
+    }
+
+    /// Whether a repeated write is sure not to replace an attempt of its own: that would have had a receipt here.
+    fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
+        self.writing.write.intent.is_some()
+            && self.origin() != Origin::Plain
+            && self.group.layout.state.features.level() >= ATTEMPTS_SINCE
+            && self.known(here).context().covers(seen)
     }
 
     /// The date of the last change that this replica or the read before the write knows of.

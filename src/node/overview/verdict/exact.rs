@@ -1,11 +1,58 @@
 //! Situations of exact buckets.
 
-use super::{Facts, Finding, UNREACHED};
+use super::losses::{AT_RISK, NEWEST};
+use super::troubles::{REFILLED, SEND_LOST_AWAY};
+use super::words::{count, list};
+use super::{Facts, Finding, GroupFacts, OfferedCopy, UNREACHED};
 use crate::view::Severity;
 use starling_peer::messages::ExactTrouble;
+use starling_types::Bucket;
+
+impl GroupFacts {
+    fn is_disputed(&self) -> bool {
+        !self.differing.is_empty() || !self.offers.is_empty()
+    }
+}
+
+/// Each copy may lack writes that another one has.
+pub fn disputed(facts: &Facts) -> Option<Finding> {
+    let GroupFacts { bucket, differing, offers, .. } =
+        facts.groups.iter().find(|it| it.is_disputed())?;
+    let act = format!("The copies of exact bucket {bucket} differ: choose one.");
+    let why = match &differing[..] {
+        [] => "It has lost its majority, and its latest copy is damaged.".into(),
+        nodes => format!(
+            "{} has acknowledged other writes than the leader, probably because a disk was restored from a snapshot.",
+            list(nodes, "and")
+        ),
+    };
+    let why = format!(
+        "{why} All copies are kept until you choose. Writes that only the other copies have are lost then."
+    );
+    let save = "To keep a copy, stop its node, copy the data directory, and start the node again. \
+                `starling server --new-cluster` opens the copied directory.";
+    let mut finding = Finding::new(Severity::Bad, "exact-copies-differ", AT_RISK, act)
+        .because(why)
+        .advise("First", save, None);
+    for OfferedCopy { node, revision, keys, is_damaged } in offers {
+        let state =
+            if *is_damaged { "is damaged, and may lack any key. It" } else { "is whole, and" };
+        let text = format!("This copy {state} has {} at revision {revision}.", count(*keys, "key"));
+        let command = format!("starling cluster repair --accept-loss --from {bucket}={node}");
+        finding = finding.advise(&format!("Go on from {node}"), text, Some(command));
+    }
+    if offers.is_empty() {
+        let text = "The copies are shown here once all nodes that hold the bucket respond.";
+        finding = finding.advise("Then", text, None);
+    }
+    Some(finding)
+}
 
 pub fn lost(facts: &Facts) -> Option<Finding> {
-    let (bucket, trouble) = facts.exact.iter().find(|(_, it)| *it == ExactTrouble::Lost)?;
+    let is_disputed =
+        |bucket: &Bucket| facts.groups.iter().any(|it| it.bucket == *bucket && it.is_disputed());
+    let mut lost = facts.exact.iter().filter(|(_, it)| *it == ExactTrouble::Lost);
+    let (bucket, trouble) = lost.find(|(bucket, _)| !is_disputed(bucket))?;
     let act = format!("Exact bucket {bucket} has lost its majority.");
     let finding = Finding::new(Severity::Bad, "exact-bucket-lost", UNREACHED, act);
     let text =
@@ -18,14 +65,79 @@ pub fn lost(facts: &Facts) -> Option<Finding> {
     )
 }
 
-/// A group without a majority is told by the nodes that are down.
+/// The groups that would serve again if their nodes were started.
+fn waiting_for_nodes(facts: &Facts) -> impl Iterator<Item = &GroupFacts> {
+    facts.groups.iter().filter(|group| !group.has_majority && !group.down.is_empty())
+}
+
+fn do_not_serve(facts: &Facts) -> Option<String> {
+    let buckets: Vec<&Bucket> = waiting_for_nodes(facts).map(|group| &group.bucket).collect();
+    match &buckets[..] {
+        [] => None,
+        [one] => Some(format!("Exact bucket {one} does not serve")),
+        several => Some(format!("Exact buckets {} don't serve", list(several, "and"))),
+    }
+}
+
+/// Adds the buckets that don't serve to a finding about partitions without a quorum.
+pub fn name_unreached(finding: &mut Finding, facts: &Facts) {
+    if let Some(named) = do_not_serve(facts).filter(|_| facts.copies.without_quorum > 0) {
+        finding.why = format!("{} {named}.", finding.why);
+    }
+}
+
+/// Most voters of a group are down, although every partition has a quorum: the group has not followed the ring yet.
+pub fn without_majority(facts: &Facts) -> Option<Finding> {
+    let group = waiting_for_nodes(facts).next().filter(|_| facts.copies.without_quorum == 0)?;
+    let names = list(&group.down, "and");
+    let act = format!("{}: start {names}.", do_not_serve(facts)?);
+    let why = format!(
+        "Most voters of {} are down. Its last acknowledged writes may be only there.",
+        group.bucket
+    );
+    let start = format!("Start the process of {names}. If it runs, repair the network.");
+    let dead: String = group.down.iter().map(|node| format!("--dead {node} ")).collect();
+    let gone = "Stop the machines first. The bucket goes on from its latest other copy, and those writes are lost.";
+    let finding = Finding::new(Severity::Bad, "exact-bucket-down", AT_RISK, act).because(why);
+    Some(finding.advise("Now", start, None).advise("Don't", NEWEST, None).advise(
+        "They are gone for good",
+        gone,
+        Some(format!("starling cluster apply {dead}--accept-loss --yes")),
+    ))
+}
+
+pub fn too_few_copies(facts: &Facts) -> Option<Finding> {
+    let group = facts.groups.iter().find(|group| group.lacks_copies)?;
+    let act = format!("Exact bucket {} is on too few nodes.", group.bucket);
+    let why = "It has lost most of its copies. It serves reads, and takes writes again once other nodes have copied it.";
+    let finding = Finding::new(Severity::Bad, "exact-bucket-copying", "Writes are refused.", act)
+        .because(why);
+    Some(match facts.given_up.is_empty() {
+        true => finding.advise("Wait", "Start the nodes that are down, and stop none.", None),
+        false => finding.advise("Do", REFILLED, Some(SEND_LOST_AWAY.into())),
+    })
+}
+
 pub fn unsettled(facts: &Facts) -> Option<Finding> {
-    let is_open = |trouble: ExactTrouble| match trouble {
-        ExactTrouble::Lost => false,
-        ExactTrouble::NoLeader => facts.copies.without_quorum == 0,
-        ExactTrouble::Joining | ExactTrouble::Changing | ExactTrouble::Leaving => true,
+    let is_told = |bucket: &Bucket| {
+        let has_worse = |it: &GroupFacts| it.is_disputed() || it.lacks_copies || !it.has_majority;
+        facts.groups.iter().any(|it| it.bucket == *bucket && has_worse(it))
     };
-    let (bucket, trouble) = facts.exact.iter().find(|(_, it)| is_open(*it))?;
+    let is_open = |(bucket, trouble): &&(Bucket, ExactTrouble)| match trouble {
+        ExactTrouble::Lost => false,
+        ExactTrouble::NoLeader => {
+            facts.copies.without_quorum == 0
+                && waiting_for_nodes(facts).all(|it| it.bucket != *bucket)
+        }
+        ExactTrouble::Joining | ExactTrouble::Changing | ExactTrouble::Leaving => !is_told(bucket),
+    };
+    let (bucket, trouble) = match facts.exact.iter().find(is_open) {
+        Some((bucket, trouble)) => (bucket, trouble.to_string()),
+        None => {
+            let group = facts.groups.iter().find(|it| it.is_catching_up && !is_told(&it.bucket))?;
+            (&group.bucket, "a member is catching up".into())
+        }
+    };
     let act = format!("Exact bucket {bucket} is not settled yet: stop no node.");
     let why = format!("At the moment {trouble}. This ends by itself.");
     Some(Finding::new(Severity::Info, "exact-bucket-unsettled", facts.data(), act).because(why))

@@ -70,8 +70,39 @@ pub struct Facts {
     pub slow_disks: Vec<(NodeId, u64)>,
     /// What the nodes say is unfinished in exact buckets.
     pub exact: Vec<(Bucket, ExactTrouble)>,
+    /// All exact buckets.
+    pub groups: Vec<GroupFacts>,
+    /// Pairs of nodes that are up, and of which one does not reach the other.
+    pub dead_links: Vec<(NodeId, NodeId)>,
     /// Tokens that expire soon.
     pub expiring_tokens: Vec<ExpiringToken>,
+}
+
+/// The group of an exact bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupFacts {
+    pub bucket: Bucket,
+    /// Most of its voters run.
+    pub has_majority: bool,
+    /// Its voters that are down.
+    pub down: Vec<NodeId>,
+    /// The nodes that have committed other writes than the leader.
+    pub differing: Vec<NodeId>,
+    /// The copies between which an operator has to choose.
+    pub offers: Vec<OfferedCopy>,
+    /// It refuses writes, because too few nodes have it.
+    pub lacks_copies: bool,
+    /// A member that runs lacks writes.
+    pub is_catching_up: bool,
+}
+
+/// A copy of an exact bucket that an operator can choose.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OfferedCopy {
+    pub node: NodeId,
+    pub revision: u64,
+    pub keys: u64,
+    pub is_damaged: bool,
 }
 
 /// A token that expires soon.

@@ -7,9 +7,9 @@ use crate::view::Severity;
 use starling_types::NodeId;
 
 /// The data is there, but too few copies of it are.
-const AT_RISK: &str = "Data is at risk.";
+pub(super) const AT_RISK: &str = "Data is at risk.";
 
-const NEWEST: &str =
+pub(super) const NEWEST: &str =
     "Empty, rebuild or replace none of them before that: the newest writes may be only there.";
 
 pub fn not_ready(facts: &Facts) -> Option<Finding> {

@@ -1,4 +1,4 @@
-//! Situations of one machine: a node that starts, a slow disk, a wrong clock.
+//! Situations of one machine: a node that starts, a slow disk, a wrong clock, a dead link.
 
 use super::words::{are, list, milliseconds};
 use super::{Facts, Finding, UNREACHED};
@@ -54,6 +54,25 @@ pub fn slow_disk(facts: &Facts) -> Option<Finding> {
         .because("Writes that need this disk wait for it, and so do reads of the same keys.");
     let check = "On that machine, see whether another program uses the disk, or whether it is throttled or failing.";
     Some(finding.advise("The disk", check, None))
+}
+
+pub fn dead_link(facts: &Facts) -> Option<Finding> {
+    let (one, other) = facts.dead_links.first()?;
+    let act = format!("The link between {one} and {other} is dead: check the network.");
+    let rest = facts
+        .dead_links
+        .iter()
+        .skip(1)
+        .map(|(one, other)| format!(" So is the link between {one} and {other}."));
+    let why = format!(
+        "Both nodes run, and requests go through the other nodes.{}",
+        rest.take(4).collect::<String>()
+    );
+    let look = format!(
+        "The routes and firewalls between the peer ports of {one} and {other}, in both directions."
+    );
+    let finding = Finding::new(Severity::Warn, "dead-link", facts.data(), act);
+    Some(finding.because(why).advise("Look at", look, None))
 }
 
 pub fn wrong_clock(facts: &Facts) -> Option<Finding> {

@@ -15,7 +15,7 @@ mod tokens;
 mod troubles;
 mod words;
 
-pub use facts::{Away, Change, CopiesLeft, ExpiringToken, Facts};
+pub use facts::{Away, Change, CopiesLeft, ExpiringToken, Facts, GroupFacts, OfferedCopy};
 
 use crate::view::{AdviceView, Severity, VerdictView};
 use starling_types::NodeId;
@@ -50,7 +50,10 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     losses::no_quorum,
     losses::writes_blocked,
     losses::disks_full,
+    exact::disputed,
     exact::lost,
+    exact::without_majority,
+    exact::too_few_copies,
     losses::damaged_keys,
     losses::alarm,
     troubles::writes_refused,
@@ -62,6 +65,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     machines::node_starting,
     changes::stuck,
     changes::node_filling,
+    machines::dead_link,
     machines::wrong_clock,
     machines::slow_disk,
     changes::running,
@@ -81,6 +85,7 @@ pub fn verdict(facts: &Facts) -> VerdictView {
     let mut findings = SITUATIONS.iter().filter_map(|situation| situation(facts));
     let mut first = findings.next().unwrap_or_else(|| healthy(facts));
     changes::put_abort_first(&mut first.advice, facts);
+    exact::name_unreached(&mut first, facts);
     // Nothing else is known then.
     let others: Vec<Finding> =
         findings.take_while(|_| first.severity != Severity::Unknown).collect();

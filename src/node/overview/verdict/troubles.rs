@@ -45,7 +45,8 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     let finding = Finding::new(Severity::Warn, "node-down", facts.data(), act).because(why);
     let finding = finding.advise(
         "It has stopped",
-        "Start its process, as it was started before. What it missed comes to it by itself.",
+        "Start its process, as it was started before. It receives the missed writes by itself. If the process runs, \
+         the node is cut off: repair the network.",
         None,
     );
     let finding = finding.advise(
@@ -54,7 +55,7 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
          a new invitation instead of --rebuild.",
         Some("starling server --rebuild".into()),
     );
-    let new = "Start a new node with `--join`, and give it the place.";
+    let new = "Stop its machine. Then start a new node with `--join`, and give it the place.";
     Some(finding.advise("It is gone for good", new, Some(replace)))
 }
 

@@ -1,12 +1,12 @@
 //! Lists, times and sizes as people say them.
 
-use starling_types::NodeId;
+use std::fmt::Display;
 
 /// So many names are said; of longer lists, the first of them and the number of the others.
 const MOST_NAMES: usize = 4;
 
 /// `a`, `a and b`, `a, b and c`, `a, b, c and 9 others`.
-pub fn list(nodes: &[NodeId], last: &str) -> String {
+pub fn list(nodes: &[impl Display], last: &str) -> String {
     let mut names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     if names.len() > MOST_NAMES {
         let others = names.len() - (MOST_NAMES - 1);
@@ -58,6 +58,7 @@ pub fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use starling_types::NodeId;
 
     #[test]
     fn lists_are_read_aloud_and_long_ones_are_cut() {

@@ -138,14 +138,18 @@ fn newer_damaged_and_malformed_are_told_apart() {
 }
 
 #[test]
-fn what_release_0_1_0_knows_stays_in_its_format() {
+fn a_record_is_stored_in_the_oldest_format_that_can_hold_it() {
     let mut record = Record::absent();
     put(&mut record, &Context::new(), 1, "value", 0);
     assert_eq!(record.to_stored_bytes()[0], FORMAT);
     let (content, expires_ms) = (value("soon gone"), 1);
     let new = New { expires_ms, ..New::from(content) };
     record.update(&Context::new(), new, HlcStamp::default(), actor(2), 0);
+    assert_eq!(record.to_stored_bytes()[0], 2, "release 0.2.0 reads it");
+    let new = New { knew_replaced: true, ..New::from(value("repeatable")) };
+    record.update(&Context::new(), new, HlcStamp::default(), actor(3), 0);
     assert_eq!(record.to_stored_bytes()[0], NEWEST_FORMAT);
+    assert_eq!(Record::from_stored_bytes(record.to_stored_bytes()).as_ref(), Ok(&record));
     let seen = record.context().clone();
     put(&mut record, &seen, 1, "plain again", 0);
     assert_eq!(record.to_stored_bytes()[0], FORMAT);

@@ -2,13 +2,13 @@ use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert_eq, proptest};
 
 use super::*;
-use crate::causality::Intent;
-use crate::operation::Condition;
+use crate::exact::{MOST_FIRST_REVISION, NewEra};
+use crate::operation::{Condition, Seen};
 
 const GROUP: GroupId = GroupId::new(7);
 
 /// A bucket whose rows are stored after each command.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct TestBucket {
     head: StateHead,
     rows: BTreeMap<RowName, StateRow>,
@@ -67,6 +67,17 @@ impl TestBucket {
     fn run(&mut self, operations: Vec<KeyOperation>) -> TransactionEnd {
         let transaction = self.request(operations);
         self.send(&transaction).expect("it is not late")
+    }
+
+    fn begin_era(&mut self, salt: u64) {
+        self.apply(Work::BeginEra(NewEra { salt, least_revision: 0, most_receipt_bytes: 10 }));
+    }
+
+    fn write(&mut self, name: &str) -> KeyHead {
+        let TransactionEnd::Done(states) = self.run(vec![put(name, "none")]) else {
+            panic!("refused")
+        };
+        states[0].head
     }
 
     fn dated(&self) -> Vec<Dated> {
@@ -150,6 +161,60 @@ fn a_late_removal_spares_a_value_that_was_written_since() {
     bucket.run(vec![put("a", "2s")]);
     bucket.apply(Work::Tidy(due));
     assert_eq!(bucket.head.keys, 1);
+}
+
+#[test]
+fn a_restored_bucket_repeats_no_etag_even_if_its_clock_stands_still() {
+    let mut bucket = TestBucket::default();
+    bucket.begin_era(1);
+    let old = bucket.write("old");
+    let mut restored = bucket.clone();
+    bucket.begin_era(2);
+    restored.begin_era(3);
+    let (lost, new) = (bucket.write("a"), restored.write("a"));
+    assert_eq!(lost.revision, new.revision);
+    assert!(bucket.head.trail().contradicts(&restored.head.trail()));
+    for (name, head, holds) in [("a", lost, false), ("a", new, true), ("old", old, true)] {
+        let by_context = Seen::Token(head.context(GROUP)).as_condition().expect("a token is one");
+        assert_eq!(by_context, Condition::SetIsOneOf(vec![head.etag(GROUP)]));
+        let check =
+            KeyOperation { conditions: vec![by_context], ..operation(name, KeyAction::Get) };
+        assert_eq!(matches!(restored.run(vec![check]), TransactionEnd::Done(_)), holds, "{head:?}");
+    }
+}
+
+#[test]
+fn a_clock_raises_revisions_within_a_limit_and_leaves_the_generation_alone() {
+    let mut bucket = TestBucket::default();
+    bucket.head.revision = 2 << 40;
+    for (now_ms, revision) in
+        [(1 << 41, 1_000 << 41), (5, 1_000 << 41), (u64::MAX, MOST_FIRST_REVISION)]
+    {
+        bucket.now_ms = now_ms;
+        bucket.begin_era(now_ms);
+        assert_eq!((bucket.head.revision, bucket.head.generation()), (revision, 2));
+    }
+}
+
+#[test]
+fn full_receipts_take_no_more_values_and_lose_none() {
+    let mut bucket = TestBucket::default();
+    bucket.begin_era(1);
+    let send = |bucket: &mut TestBucket, key, reads: bool| {
+        let mut operations = vec![put("a", "none")];
+        operations.extend(reads.then(|| operation("a", KeyAction::Get)));
+        let intent = Some(Intent { key, request: 0 });
+        let transaction = Transaction { intent, ..bucket.request(operations) };
+        bucket.send(&transaction).expect("it is not late")
+    };
+    let first = send(&mut bucket, 1, true);
+    send(&mut bucket, 2, true);
+    assert_eq!(send(&mut bucket, 3, true), TransactionEnd::ReceiptsFull);
+    assert_eq!(bucket.head.revision, 2, "nothing was written");
+    assert_eq!(send(&mut bucket, 1, true), first);
+    assert!(matches!(send(&mut bucket, 4, false), TransactionEnd::Done(_)));
+    bucket.apply(Work::Tidy(bucket.dated()));
+    assert!(matches!(send(&mut bucket, 3, true), TransactionEnd::Done(_)));
 }
 
 proptest! {

@@ -1,0 +1,104 @@
+//! Notices a position that comes from a lost future: all disks were put back to before it (correctness, section 13, rule
+//! 21).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::Changes;
+use super::lists::Asking;
+use crate::exact::holders;
+use crate::layout::Peer;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, Mark, Request};
+use starling_protocol::changes::{Witness, Witnesses};
+use starling_protocol::exact::DiskTag;
+use starling_types::WITNESSES_SINCE;
+
+/// How long a node has to confirm a witness. If it is silent, it is asked again before the next page.
+const ASK_TIMEOUT: Duration = Duration::from_millis(250);
+
+impl Changes {
+    /// This node's present witness; `None` if its disk lacks what an earlier witness has seen.
+    pub fn answer_witness(&self, seen: Witness) -> Option<Witness> {
+        let (opened, own) = (&self.runtime.opened, self.peers.starts.own_mark().to_witness());
+        let mut ends = opened.lineage.ends.iter().map(|end| end.to_witness());
+        let is_whole = match ends.find(|end| end.is_of_same_start(&seen)) {
+            Some(end) => end.sequence >= seen.sequence,
+            // A directory remembers only its last starts.
+            None => {
+                let oldest = opened.lineage.ends.last().map_or(own, |end| end.to_witness());
+                own.is_of_same_start(&seen) || seen.start < oldest.start
+            }
+        };
+        // A directory that was found to be behind has received the present data since.
+        (is_whole || opened.lineage.restored.get() > seen.start).then_some(own)
+    }
+}
+
+impl Asking<'_> {
+    /// The latest witness that this node has from a peer, or from itself.
+    fn witness_of(&self, peer: &Arc<Peer>) -> Option<Witness> {
+        let starts = &self.changes.peers.starts;
+        let mark = match Arc::ptr_eq(peer, self.layout.this()) {
+            true => Some(starts.own_mark()),
+            false => starts.note_of(peer).map(|note| note.mark),
+        };
+        mark.map(Mark::to_witness)
+    }
+
+    /// Has each node that has started since confirm its witness, and takes its new one. False if a disk has gone back.
+    pub async fn confirm(&self, witnesses: &mut Witnesses) -> bool {
+        let has_started = |peer: &&Arc<Peer>| {
+            let seen = witnesses.get(&peer.incarnation.into());
+            seen.is_some_and(|seen| {
+                self.witness_of(peer).is_none_or(|now| !now.is_of_same_start(seen))
+            })
+        };
+        let deadline = self.terms.deadline.min(Instant::now() + ASK_TIMEOUT);
+        let ask = |peer: &Arc<Peer>| {
+            let (peer, disk) = (Arc::clone(peer), DiskTag::from(peer.incarnation));
+            let request = Request::Witness(witnesses[&disk]);
+            async move {
+                (
+                    disk,
+                    self.changes
+                        .peers
+                        .call(&self.layout.stamp, &peer, request, deadline, None)
+                        .await,
+                )
+            }
+        };
+        let asked: Vec<_> =
+            self.nodes().map(|(_, peer)| peer).filter(has_started).map(ask).collect();
+        for (disk, answer) in join_all(asked).await {
+            match answer {
+                Ok(Answer::Witness(Some(now))) => drop(witnesses.insert(disk, now)),
+                Ok(Answer::Witness(None)) if !self.has(PlantedBug::WitnessesIgnored) => {
+                    return false;
+                }
+                _ => {}
+            }
+        }
+        true
+    }
+
+    /// Moves the witnesses past all that was read until now. One that its node has not confirmed yet stays.
+    pub fn renew(&self, witnesses: &mut Witnesses) {
+        if self.layout.state.features.level() < WITNESSES_SINCE {
+            return;
+        }
+        let listed = || self.layout.peers.iter().map(|peer| DiskTag::from(peer.incarnation));
+        witnesses.retain(|disk, _| listed().any(|it| it == *disk));
+        let set = self.is_exact().then(|| holders(self.layout, self.bucket));
+        for peer in set.as_ref().map_or(&self.layout.peers[..], |set| &set.peers) {
+            let Some(now) = self.witness_of(peer) else { continue };
+            let seen = witnesses.entry(peer.incarnation.into()).or_insert(now);
+            if seen.is_of_same_start(&now) {
+                seen.sequence = seen.sequence.max(now.sequence);
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! A member's work on the disk, and when that counts as hanging (correctness, section 12, rule 9).
+
+use std::future::pending;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Exact, lock};
+use starling_storage::{Batch, BoxFuture, Syncing};
+
+/// A disk hangs if one small read or write takes this long.
+const STUCK_AFTER: Duration = Duration::from_millis(200);
+
+/// Even a slow disk, or a slow link, takes this many bytes a millisecond.
+const LEAST_BYTES_PER_MS: usize = 10_000;
+
+/// How long to wait before a failed read or write is tried again.
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// The time that so many bytes may take on top of a small request.
+pub(super) const fn time_for(bytes: usize) -> Duration {
+    Duration::from_millis((bytes / LEAST_BYTES_PER_MS) as u64)
+}
+
+/// When a piece of work last got further.
+#[derive(Clone)]
+pub(super) struct DiskProgress(Arc<Mutex<Instant>>);
+
+impl DiskProgress {
+    pub fn note(&self) {
+        *lock(&self.0) = Instant::now();
+    }
+}
+
+/// Work on the disk that is under way.
+pub(super) struct DiskWork<T> {
+    progress: DiskProgress,
+    /// The most bytes that were being written meanwhile. A small write waits behind them.
+    queued_bytes: usize,
+    work: BoxFuture<'static, T>,
+}
+
+impl<T> DiskWork<T> {
+    pub fn begin<F: Future<Output = T> + Send + 'static>(
+        work: impl FnOnce(DiskProgress) -> F,
+    ) -> Option<Self> {
+        let progress = DiskProgress(Arc::new(Mutex::new(Instant::now())));
+        Some(Self { work: Box::pin(work(progress.clone())), progress, queued_bytes: 0 })
+    }
+
+    /// Whether it has made no progress for too long.
+    pub fn is_stuck(&mut self, exact: &Exact) -> bool {
+        self.queued_bytes = self.queued_bytes.max(exact.writing_bytes.load(Ordering::Relaxed));
+        lock(&self.progress.0).elapsed() >= STUCK_AFTER + time_for(self.queued_bytes)
+    }
+
+    /// Resolves when the work is done; never if there is none.
+    pub async fn finish(slot: &mut Option<Self>) -> T {
+        let Some(under_way) = slot else { return pending().await };
+        let done = under_way.work.as_mut().await;
+        *slot = None;
+        done
+    }
+}
+
+/// Counts the bytes of a batch until it is dropped.
+struct WritingBytes<'a>(&'a AtomicUsize, usize);
+
+impl Drop for WritingBytes<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// Commits a batch, again and again until that succeeds. Doing it twice changes nothing.
+pub(super) async fn commit(exact: Arc<Exact>, batch: Batch, syncing: Syncing) {
+    exact.writing_bytes.fetch_add(batch.bytes(), Ordering::Relaxed);
+    let _counted = WritingBytes(&exact.writing_bytes, batch.bytes());
+    while exact.disk.commit(batch.clone(), syncing).await.is_err() {
+        sleep(RETRY_AFTER).await;
+    }
+}

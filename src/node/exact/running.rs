@@ -1,0 +1,185 @@
+//! A running member from outside: what its task is told, and what others see of it.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::copying::CopySources;
+use super::driver::MemberDriver;
+use super::seats::Seat;
+use super::{Exact, lock};
+use crate::runtime::watched::Watched;
+use starling_peer::messages::ExactAnswer;
+use starling_protocol::exact::{
+    HeldState, Holding, LogPosition, MemberId, MemberLog, Packet, SeatReport, StateHead,
+    Transaction, Work,
+};
+use starling_types::{Bucket, GroupId};
+
+/// Gets the response to a command.
+pub(super) type Proposer = oneshot::Sender<ExactAnswer>;
+
+/// Gets the index that a read has to wait for, or whom to ask instead.
+pub(super) type Reader = oneshot::Sender<Result<u64, Option<MemberId>>>;
+
+/// An input of a member's task.
+pub(super) enum MemberEvent {
+    Packet(Packet),
+    Propose(Work, Proposer),
+    Confirm(Reader),
+    /// A node has named its id.
+    Applicant(MemberId),
+    /// Compare the members with the ring.
+    Look,
+    Wake,
+    End(MemberEnd),
+}
+
+/// Why a member no longer runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MemberEnd {
+    /// It may be started again with its id.
+    Stopped,
+    /// Its disk lacks entries that it had confirmed.
+    Forgotten,
+    Damaged,
+}
+
+/// A member's state as other tasks see it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct MemberView {
+    /// The copy that holds its state; `None` while it has none to read.
+    pub copy: Option<u32>,
+    /// The store has at least this state.
+    pub head: StateHead,
+    /// Since when this member has seen the present reading of the receipts' clock.
+    pub clock_seen: Option<Instant>,
+    pub last: LogPosition,
+    pub leader: Option<MemberId>,
+    /// Of a leader, once a second: the members that have not caught up.
+    pub lagging: BTreeSet<MemberId>,
+    /// Of a leader, once a second: too few members have the bucket to keep a write.
+    pub lacks_copies: bool,
+    /// It receives a newer state, and takes no entries meanwhile.
+    pub is_copying: bool,
+    /// It has committed other writes than the leader.
+    pub differs: bool,
+    pub end: Option<MemberEnd>,
+}
+
+/// The outside of a member's task.
+pub(super) struct RunningMember {
+    pub bucket: Bucket,
+    pub group: GroupId,
+    pub generation: u32,
+    pub id: MemberId,
+    pub view: Watched<MemberView>,
+    /// Nothing is to be removed before this time, in ms since 1970.
+    pub tidy_at_ms: AtomicU64,
+    /// The state may have receipts, so their clock has to run.
+    pub has_receipts: AtomicBool,
+    pub sources: Mutex<CopySources>,
+    /// The transactions under way by session and number, each with the copies of it that have come since.
+    under_way: Mutex<BTreeMap<(u64, u64), Vec<Proposer>>>,
+    inbox: mpsc::UnboundedSender<MemberEvent>,
+}
+
+/// Responds to the copies of a transaction when the first one ends, however it ends.
+struct FirstCopy<'a> {
+    member: &'a RunningMember,
+    name: (u64, u64),
+    answer: ExactAnswer,
+}
+
+impl Drop for FirstCopy<'_> {
+    fn drop(&mut self) {
+        let copies = lock(&self.member.under_way).remove(&self.name);
+        copies.into_iter().flatten().for_each(|copy| drop(copy.send(self.answer.clone())));
+    }
+}
+
+impl RunningMember {
+    /// Starts the task. It ends with the node at the latest.
+    pub fn start(
+        exact: &Arc<Exact>,
+        bucket: &Bucket,
+        group: GroupId,
+        seat: Seat,
+        log: MemberLog,
+    ) -> Arc<Self> {
+        let (inbox, events) = mpsc::unbounded_channel();
+        let running = Arc::new(Self {
+            bucket: bucket.clone(),
+            group,
+            generation: seat.generation,
+            id: seat.id,
+            view: Watched::new(MemberView::default()),
+            tidy_at_ms: AtomicU64::new(0),
+            has_receipts: AtomicBool::new(false),
+            sources: Mutex::default(),
+            under_way: Mutex::default(),
+            inbox,
+        });
+        let driver = MemberDriver::new(exact, &running, seat, log);
+        let tracked = exact.runtime.tasks.token();
+        exact.runtime.tasks.spawn_untracked(async move {
+            driver.run(events).await;
+            drop(tracked);
+        });
+        running
+    }
+
+    /// Tells the task something. A task that has ended drops the event, with its channel for the response.
+    pub fn tell(&self, event: MemberEvent) {
+        drop(self.inbox.send(event));
+    }
+
+    /// Ends the task, and tells why it has ended.
+    pub async fn stop(&self) -> MemberEnd {
+        self.tell(MemberEvent::End(MemberEnd::Stopped));
+        self.view.wait_for(|view| view.end.is_some()).await;
+        self.view.borrow().end.unwrap_or(MemberEnd::Stopped)
+    }
+
+    /// Appends a command to the log, and waits until it is applied.
+    pub async fn propose(&self, work: Work) -> ExactAnswer {
+        let (proposer, response) = oneshot::channel();
+        self.tell(MemberEvent::Propose(work, proposer));
+        response.await.unwrap_or(ExactAnswer::Undecided)
+    }
+
+    /// Proposes a transaction, unless a copy of it is under way: a slow leader must not append each copy again.
+    pub async fn transact(&self, transaction: Transaction) -> ExactAnswer {
+        let name = (transaction.request.session, transaction.request.number);
+        let joined = match lock(&self.under_way).entry(name) {
+            Entry::Occupied(mut copies) => {
+                let (copy, response) = oneshot::channel();
+                copies.get_mut().push(copy);
+                Some(response)
+            }
+            Entry::Vacant(place) => {
+                place.insert(Vec::new());
+                None
+            }
+        };
+        if let Some(response) = joined {
+            drop(transaction);
+            return response.await.unwrap_or(ExactAnswer::Undecided);
+        }
+        let mut first = FirstCopy { member: self, name, answer: ExactAnswer::Undecided };
+        first.answer = self.propose(Work::Transaction(transaction)).await;
+        first.answer.clone()
+    }
+
+    /// The response to a survey, without a remnant.
+    pub fn report(&self) -> SeatReport {
+        let MemberView { copy, head, last, leader, differs, .. } = self.view.borrow().clone();
+        let holding = if differs { Holding::Differing } else { Holding::Member };
+        let held = copy.map(|_| HeldState { generation: self.generation, holding, last, head });
+        SeatReport { id: self.id, leader, held }
+    }
+}

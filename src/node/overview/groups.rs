@@ -1,0 +1,118 @@
+//! Counts the voters of exact buckets. They are the replicas that the ring names only once a change has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Said;
+use super::verdict::{GroupFacts, OfferedCopy};
+use crate::exact::{holders, peer_with};
+use crate::layout::Layout;
+use starling_peer::messages::{ExactTrouble, MemberReport};
+use starling_protocol::exact::{CopyOffer, ExactGroup, GroupMembers, MemberId};
+use starling_types::{Bucket, NodeId};
+
+/// One exact bucket, as its members have reported it.
+pub(super) struct ReportedGroup<'a> {
+    layout: &'a Layout,
+    pub bucket: &'a Bucket,
+    members: GroupMembers,
+    /// From the nodes that are up.
+    reports: BTreeMap<&'a NodeId, &'a MemberReport>,
+    troubles: BTreeMap<&'a NodeId, ExactTrouble>,
+}
+
+/// All exact buckets.
+pub(super) fn reported<'a>(
+    layout: &'a Layout,
+    said: &'a BTreeMap<NodeId, Said>,
+) -> Vec<ReportedGroup<'a>> {
+    let group = |(bucket, group)| ReportedGroup::new(layout, said, bucket, group);
+    layout.state.features.exact_buckets().map(group).collect()
+}
+
+impl<'a> ReportedGroup<'a> {
+    fn new(
+        layout: &'a Layout,
+        said: &'a BTreeMap<NodeId, Said>,
+        bucket: &'a Bucket,
+        group: &ExactGroup,
+    ) -> Self {
+        let is_up = |id: &NodeId| layout.peer(id).is_some_and(|peer| layout.is_up(peer));
+        let report_of = |said: &'a Said| {
+            let mut all = said.status.members.iter();
+            all.find(|it| it.bucket == *bucket && it.generation == group.generation)
+        };
+        let mut reports: BTreeMap<_, _> =
+            said.iter().filter_map(|(id, said)| Some((id, report_of(said)?))).collect();
+        let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
+        // Without a report, the ring's replicas stand in for the voters.
+        let members = latest.map(|it| it.members.clone()).unwrap_or_else(|| {
+            let set = holders(layout, bucket);
+            let present = set.peers.iter().take(set.n().into());
+            let voters = present.map(|peer| MemberId::new(peer.incarnation.into(), 0)).collect();
+            GroupMembers { voters, ..GroupMembers::default() }
+        });
+        let has_members = latest.is_some();
+        reports.retain(|id, _| is_up(id) && has_members);
+        let trouble_of =
+            |said: &Said| said.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1);
+        let up = said.iter().filter(|(id, _)| is_up(id));
+        let troubles = up.filter_map(|(id, said)| Some((id, trouble_of(said)?))).collect();
+        Self { layout, bucket, members, reports, troubles }
+    }
+
+    /// The node of a member, if the member runs.
+    fn node_of(&self, id: MemberId) -> Option<&'a NodeId> {
+        let peer = peer_with(self.layout, id.disk()).filter(|peer| self.layout.is_up(peer))?;
+        let is_it = |report: &&MemberReport| report.id == id && !report.differs;
+        self.reports.get(&peer.id).is_none_or(is_it).then_some(&peer.id)
+    }
+
+    /// Whether a node should hold the bucket, and lacks some of its writes or can't tell yet.
+    pub fn is_behind(&self, node: &NodeId) -> bool {
+        let lags =
+            |own: &&MemberReport| self.reports.values().any(|it| it.lagging.contains(&own.id));
+        let is_out = |it: &ExactTrouble| {
+            matches!(it, ExactTrouble::Lost | ExactTrouble::NoLeader | ExactTrouble::Joining)
+        };
+        let has_no_vote = |own: &&MemberReport| {
+            self.troubles.get(node) == Some(&ExactTrouble::Changing) && !self.members.votes(own.id)
+        };
+        self.troubles.get(node).is_some_and(is_out)
+            || self.reports.get(node).is_some_and(|own| lags(&own) || has_no_vote(&own))
+    }
+
+    /// Whether the bucket would take no writes without this node.
+    pub fn needs(&self, node: &NodeId) -> bool {
+        let is_other = |id| self.node_of(id).is_some_and(|it| it != node && !self.is_behind(it));
+        let is_member = self.members.all().into_iter().any(|id| self.node_of(id) == Some(node));
+        is_member && !self.members.has_majority(is_other)
+    }
+
+    /// The facts for the verdict.
+    pub fn facts(&self) -> GroupFacts {
+        let voters = self.members.voter_sets().flatten();
+        let peers = voters.filter_map(|id| peer_with(self.layout, id.disk()));
+        let down: BTreeSet<NodeId> =
+            peers.filter(|peer| !self.layout.is_up(peer)).map(|peer| peer.id.clone()).collect();
+        let copy = |CopyOffer { disk, revision, keys, is_damaged }: CopyOffer| {
+            let node = peer_with(self.layout, disk)?.id.clone();
+            Some(OfferedCopy { node, revision, keys, is_damaged })
+        };
+        let offers = self.reports.values().map(|it| &it.offers).max_by_key(|it| it.len());
+        let lagging = self.reports.values().flat_map(|it| &it.lagging);
+        GroupFacts {
+            bucket: self.bucket.clone(),
+            has_majority: self.members.has_majority(|id| self.node_of(id).is_some()),
+            down: down.into_iter().collect(),
+            differing: self
+                .reports
+                .iter()
+                .filter(|(_, it)| it.differs)
+                .map(|(id, _)| (*id).clone())
+                .collect(),
+            offers: offers.into_iter().flatten().copied().filter_map(copy).collect(),
+            lacks_copies: self.reports.values().any(|it| it.lacks_copies),
+            is_catching_up: lagging.copied().any(|id| self.node_of(id).is_some()),
+        }
+    }
+}

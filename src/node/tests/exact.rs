@@ -1,0 +1,180 @@
+//! Exact buckets: what they keep, and what the status says of them. The simulator's plots have their faults.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{advance, sleep};
+
+use super::lists::all_of;
+use super::world::{World, address, id, path};
+use crate::operation::{
+    BucketPatch, Follow, FollowError, List, ListError, Patience, Service, Since,
+};
+use crate::view::ClusterView;
+use starling_protocol::causality::Intent;
+use starling_protocol::exact::{CLOCK_STEP_MS, MOST_FIRST_REVISION};
+use starling_protocol::operation::OperationError;
+use starling_storage::Space;
+use starling_types::{Bucket, Level, Release, RequestId};
+
+fn bucket() -> Bucket {
+    Bucket::new("b").expect("valid")
+}
+
+async fn with_exact_bucket(world: World) -> World {
+    let world = world.started().await;
+    let patch =
+        BucketPatch { exact: Some(Some(true)), changes: Some(Some(true)), ..<_>::default() };
+    world.member(1).node.patch_bucket(bucket(), patch).await.expect("it is empty");
+    world.settle().await;
+    world
+}
+
+async fn leader(world: &World, through: usize) -> Option<usize> {
+    let leader = world.member(through).node.exact_group(&bucket()).await?.leader?;
+    (1..=3).find(|node| id(*node) == leader)
+}
+
+async fn status(world: &World, through: usize) -> ClusterView {
+    world.member(through).node.overview().await.expect("it serves")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receipt_lasts_for_a_day_and_then_goes() {
+    let world = with_exact_bucket(World::new(1)).await;
+    let is_replay = async || {
+        let mut put = world.put(1, &path("b", "k"), "v");
+        put.write.intent = Some(Intent { key: 1, request: 1 });
+        put.ok().await.is_replay
+    };
+    let pass_steps = async |steps: u64| {
+        for _ in 0..steps {
+            advance(Duration::from_millis(CLOCK_STEP_MS)).await;
+            sleep(Duration::from_secs(3)).await;
+        }
+    };
+    assert!(!is_replay().await);
+    pass_steps(24 * 6).await;
+    assert!(is_replay().await);
+    pass_steps(3).await;
+    assert!(!is_replay().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_group_drops_the_entries_that_all_members_have() {
+    let mut world = with_exact_bucket(World::new(3)).await;
+    world.stop(3).await;
+    for _ in 0..1_100 {
+        world.put(1, &path("b", "k"), "v").ok().await;
+    }
+    world.settle().await;
+    assert!(world.count(1, Space::Log) > 1_100, "node-3 lacks them");
+    world.start(&[3]).await;
+    let are_dropped = |world: &World| (1..=3).all(|node| world.count(node, Space::Log) < 10);
+    world.within(10, "the logs are empty", are_dropped).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_way_to_read_waits_for_memory_and_is_then_refused() {
+    const LARGE: usize = 200 << 10;
+    let world =
+        with_exact_bucket(World::new(3).configure(|it| it.max_in_flight_bytes = 4 * LARGE)).await;
+    let (key, node) = (path("b", "k"), &world.member(1).node);
+    let follow = Follow {
+        bucket: bucket(),
+        prefix: Bytes::new(),
+        since: Since::Now,
+        limit: 10,
+        with_values: true,
+        timeout: Duration::from_secs(5),
+        request_id: RequestId::from_random(1),
+    };
+    let (mut follower, until) =
+        (node.follow(follow).expect("changes are on"), tokio::time::Instant::now());
+    let patience = Patience { until, stop: <_>::default() };
+    follower.next(&patience).await.expect("it begins");
+    world.put(1, &key, &"x".repeat(LARGE)).ok().await;
+    world.settle().await;
+    let held = [world.get(1, &key).await, world.get(1, &key).await];
+    for level in [Level::Quorum, Level::One] {
+        assert!(matches!(world.get_at(1, &key, level).await, Err(OperationError::Overloaded)));
+    }
+    let listed = node.list(List { with_values: true, ..all_of("b", 10) }).await;
+    assert!(matches!(listed, Err(ListError::Operation(OperationError::Overloaded))), "{listed:?}");
+    let page = follower.next(&patience).await;
+    assert!(matches!(page, Err(FollowError::Operation(OperationError::Overloaded))), "{page:?}");
+    drop(held);
+    assert_eq!(follower.next(&patience).await.expect("there is memory").changes.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_other_node_may_stop_while_a_member_catches_up() {
+    let world = with_exact_bucket(World::new(3)).await;
+    let leader = leader(&world, 1).await.expect("it has one");
+    let lagging = leader % 3 + 1;
+    world.network.refuse(&address(leader), &address(lagging));
+    for _ in 0..50 {
+        world.put(leader, &path("b", "k"), "v").ok().await;
+        sleep(Duration::from_millis(200)).await;
+    }
+    let view = status(&world, 6 - leader - lagging).await;
+    for node in &view.nodes {
+        let is_lagging = node.id == id(lagging);
+        assert_eq!(node.may_stop, is_lagging, "{}", node.id);
+        assert_eq!(
+            node.status.as_ref().expect("it is up").behind_in.len(),
+            usize::from(is_lagging)
+        );
+    }
+    assert_eq!(view.verdict.expect("it has one").code, "dead-link");
+    world.network.heal_all();
+    world.settle().await;
+    assert!(status(&world, leader).await.nodes.iter().all(|node| node.may_stop));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_without_a_majority_has_no_leader_and_is_named() {
+    let mut world = with_exact_bucket(World::new(3)).await;
+    let last = leader(&world, 1).await.expect("it has one");
+    (1..=3).filter(|node| *node != last).for_each(|node| world.crash(node));
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(leader(&world, last).await, None);
+    let why = status(&world, last).await.verdict.expect("it has one").why;
+    assert!(why.contains("Exact bucket b does not serve"), "{why}");
+    let metrics = world.member(last).metrics.encode();
+    assert!(metrics.contains(r#"starling_exact_groups{state="no-leader"} 1"#), "{metrics}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn min_revision_raises_the_revisions_of_an_exact_bucket_only() {
+    let world = with_exact_bucket(World::new(3)).await;
+    let raise = async |name: &str, revision| {
+        let patch = BucketPatch { min_revision: Some(revision), ..BucketPatch::default() };
+        world.member(2).node.patch_bucket(Bucket::new(name).expect("valid"), patch).await.is_ok()
+    };
+    let revision =
+        async || world.put(1, &path("b", "k"), "v").ok().await.revision.expect("it is exact");
+    let ahead = 2 * revision().await;
+    assert!(raise("b", ahead).await && raise("b", 1).await);
+    assert_eq!(revision().await, ahead + 1);
+    assert!(!raise("b", MOST_FIRST_REVISION + 1).await && !raise("ordinary", 1).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn etags_of_feature_level_2_stay_valid_after_the_upgrade() {
+    let mut world = with_exact_bucket(World::new(3).running(Release::THIRD)).await;
+    let key = path("b", "k");
+    let old = world.put(1, &key, "old").ok().await;
+    assert_eq!(old.revision, Some(1));
+    world = world.running(Release::THIS);
+    for node in 1..=3 {
+        world.stop(node).await;
+        world.start(&[node]).await;
+        world.settle().await;
+    }
+    assert_eq!(world.put(1, &path("b", "held"), "v").ok().await.revision, Some(2));
+    world.member(1).node.finish_upgrade().await.expect("all run this release");
+    world.settle().await;
+    let new = world.put(1, &key, "new").context(&old.context).ok().await;
+    assert!(new.revision > Some(1 << 50));
+}

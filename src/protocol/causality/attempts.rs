@@ -1,0 +1,69 @@
+//! Hides a late attempt of a write that was replaced already (correctness, section 2, "Writes that are sent again").
+//!
+//! Two attempts of one write get two dots if the second one reads no replica that has the first. A later write replaces
+//! only the attempt that it has seen. The other one survives every merge, and is left out when the record is shown.
+
+use super::dot::Dot;
+use super::receipts::{REMEMBERED_MS, Receipt};
+use super::survivors::{Entry, Survivors};
+use super::version::{Origin, VersionHead};
+
+#[cfg(test)]
+mod tests;
+
+/// A surviving version of a write of which another attempt was replaced.
+struct LateAttempt {
+    head: VersionHead,
+    receipt: Receipt,
+    /// The places among the receipts: its own, and those of the first and the last attempt that were replaced.
+    place: usize,
+    first_replaced: usize,
+    last_replaced: usize,
+}
+
+impl LateAttempt {
+    /// Whether it may be the very version that has replaced an attempt. Hiding it would then lose a write.
+    fn may_have_replaced_one_of(&self, all: &[Self]) -> bool {
+        // A client may repeat a write with the context of its own failed attempt.
+        if self.head.origin != Origin::Plain && !self.head.knew_replaced {
+            return true;
+        }
+        // X and Y were repeated as Y and X. The last attempt of the last write stands for both.
+        let is_replaced_earlier = |other: &Self| {
+            other.receipt.intent != self.receipt.intent && other.first_replaced < self.place
+        };
+        self.last_replaced < self.place && all.iter().any(is_replaced_earlier)
+    }
+}
+
+impl<E: Entry> Survivors<E> {
+    /// The surviving versions that no reader is shown. They are never all versions.
+    pub(super) fn hidden_attempts(&self) -> Vec<Dot> {
+        if self.versions.len() < 2 || self.receipts.all().len() < 2 {
+            return Vec::new();
+        }
+        let late: Vec<LateAttempt> = self.heads().filter_map(|it| self.late_attempt(it)).collect();
+        let mut hidden: Vec<&LateAttempt> =
+            late.iter().filter(|attempt| !attempt.may_have_replaced_one_of(&late)).collect();
+        if hidden.len() == self.versions.len() {
+            hidden.sort_by_key(|attempt| attempt.place);
+            hidden.pop();
+        }
+        hidden.iter().map(|attempt| attempt.head.dot).collect()
+    }
+
+    fn late_attempt(&self, head: VersionHead) -> Option<LateAttempt> {
+        let receipts = self.receipts.all();
+        let place = receipts.iter().position(|receipt| receipt.dot == head.dot)?;
+        let receipt = receipts[place];
+        // After a day, the same `Idempotency-Key` names another write.
+        let is_replaced_attempt = |other: &Receipt| {
+            other.intent == receipt.intent
+                && other.stamp.wall_ms().abs_diff(receipt.stamp.wall_ms()) < REMEMBERED_MS
+                && self.version(other.dot).is_none()
+        };
+        let first_replaced = receipts.iter().position(is_replaced_attempt)?;
+        let last_replaced = receipts.iter().rposition(is_replaced_attempt)?;
+        Some(LateAttempt { head, receipt, place, first_replaced, last_replaced })
+    }
+}

@@ -1,0 +1,121 @@
+//! Eras keep a restored bucket from giving out a revision or an ETag twice (correctness, section 12, rule 13).
+//!
+//! Nobody can tell that all disks were put back. So every leader acts as if they had been: before its first command it
+//! begins an *era*, with a random salt for ETags, and with revisions that follow from its clock.
+
+use serde::{Deserialize, Serialize};
+
+/// No era begins above this revision, so revisions stay below 2^53 whatever a clock says.
+pub const MOST_FIRST_REVISION: u64 = (1 << 53) - (1 << 50);
+
+/// The time by which a [`ReceiptClock`] advances, in ms.
+pub const CLOCK_STEP_MS: u64 = 10 * 60 * 1_000;
+
+/// How many ended eras a state remembers.
+const REMEMBERED_ERAS: usize = 8;
+
+/// The command that begins an era.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct NewEra {
+    /// Drawn by the leader. Never 0, which stands for the time before the first era.
+    pub salt: u64,
+    /// Later writes get greater revisions than this, and than the leader's time in µs.
+    pub least_revision: u64,
+    /// The leader's setting `max_receipt_bytes`.
+    pub most_receipt_bytes: u64,
+}
+
+/// The part of a state's head that exists from its first era on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EraHead {
+    /// The generation of the group that the state belongs to.
+    pub generation: u32,
+    /// The salt of the present era.
+    pub salt: u64,
+    /// The last eras before it, the oldest first: each salt, with the revision at which it ended.
+    pub ended: Vec<(u64, u64)>,
+    /// Dates the receipts.
+    pub clock: ReceiptClock,
+    /// The length of the values in the receipts of `Idempotency-Key`s.
+    pub receipt_bytes: u64,
+    /// From this length on, receipts take no more values.
+    pub most_receipt_bytes: u64,
+}
+
+impl EraHead {
+    /// Ends the present era at a revision, and begins the next one.
+    pub(super) fn begin(&mut self, era: NewEra, revision: u64) {
+        self.ended.push((self.salt, revision));
+        self.ended.drain(..self.ended.len().saturating_sub(REMEMBERED_ERAS));
+        (self.salt, self.most_receipt_bytes) = (era.salt, era.most_receipt_bytes);
+    }
+}
+
+/// A clock that nobody can set. A leader advances it by one step after it has itself seen that much time pass, so it is
+/// never faster than real time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiptClock {
+    /// Its reading. It began with the wall time of the first era.
+    pub ms: u64,
+    /// The leader's wall time at the last step.
+    pub wall_ms: u64,
+}
+
+impl ReceiptClock {
+    /// The date of a receipt. Wall time only orders the receipts of one step.
+    pub(super) fn date_ms(self, wall_ms: u64) -> u64 {
+        self.ms + wall_ms.saturating_sub(self.wall_ms).min(CLOCK_STEP_MS)
+    }
+
+    /// The least age of a receipt with this date, in ms.
+    pub const fn least_age_ms(self, date_ms: u64) -> u64 {
+        self.ms.saturating_sub(date_ms).saturating_sub(CLOCK_STEP_MS)
+    }
+}
+
+/// The last eras of a state, the oldest first: each salt, with the last revision that the state has of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EraTrail(pub(super) Vec<(u64, u64)>);
+
+impl EraTrail {
+    /// Whether two states have committed different writes: neither can have followed from the other. False if they
+    /// remember no common era.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        (0..self.0.len()).any(|place| {
+            let mine = &self.0[place..];
+            let Some(theirs) = other.0.iter().position(|era| era.0 == mine[0].0) else {
+                return false;
+            };
+            match (mine, &other.0[theirs..]) {
+                ([ended, next, ..], [other, other_next, ..]) => {
+                    ended != other || next.0 != other_next.0
+                }
+                ([ended, _, ..], [running]) | ([running], [ended, _, ..]) => running.1 > ended.1,
+                _ => false,
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trails_contradict_only_if_neither_follows_from_the_other() {
+        let trail = EraTrail(vec![(1, 10), (2, 20), (3, 30)]);
+        for (other, contradicts) in [
+            (vec![(1, 7)], false),
+            (vec![(1, 10), (2, 20)], false),
+            (vec![(2, 20), (3, 35), (4, 40)], false),
+            (vec![(8, 80), (9, 90)], false),
+            (vec![(1, 11)], true),
+            (vec![(1, 10), (7, 20)], true),
+            (vec![(2, 21), (3, 30)], true),
+        ] {
+            let other = EraTrail(other);
+            assert_eq!(trail.contradicts(&other), contradicts, "{other:?}");
+            assert_eq!(other.contradicts(&trail), contradicts, "{other:?}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Plots aim faults at moments that chance does not reach. Each checks the manual's promise for its moment.
+
+mod losses;
+mod requests;
+mod restores;
+mod stage;
+
+use std::sync::Arc;
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::{Stage, scenario};
+use crate::evidence::Violation;
+use crate::run::{Options, RunOutcome, guarded, in_world};
+use crate::scenario::{PLOTS_FROM, Scenario};
+use starling_storage::{BoxFuture, Durability};
+use starling_types::Bucket;
+
+/// The end of a plot.
+type Played = Result<(), Violation>;
+
+/// Plays a plot. The flag chooses one of its two variants.
+type Plot = for<'a> fn(&'a Stage, bool) -> BoxFuture<'a, Played>;
+
+/// Each plot with the size of its cluster.
+const PLOTS: [(usize, Plot); 12] = [
+    (5, |stage, _| Box::pin(losses::leavers_are_cut_off(stage))),
+    (3, |stage, is_damaged| Box::pin(losses::the_latest_copies_are_hurt(stage, is_damaged))),
+    (5, |stage, _| Box::pin(losses::a_founder_is_alone(stage))),
+    (5, |stage, _| Box::pin(losses::the_only_voter_dies_as_it_leaves(stage))),
+    (3, |stage, is_restarted| Box::pin(restores::members_differ(stage, is_restarted))),
+    (3, |stage, is_clock_back| Box::pin(restores::all_disks_go_back(stage, is_clock_back))),
+    (3, |stage, is_first| Box::pin(requests::an_attempt_comes_late(stage, is_first))),
+    (5, |stage, _| Box::pin(requests::a_split_as_the_bucket_becomes_exact(stage))),
+    (3, |stage, _| Box::pin(requests::the_leaders_clock_jumps(stage))),
+    (3, |stage, _| Box::pin(requests::a_batch_only_reads(stage))),
+    (4, |stage, is_member| Box::pin(requests::one_link_is_dead(stage, is_member))),
+    (3, |stage, _| Box::pin(requests::all_disks_are_slow(stage))),
+];
+
+/// So many seeds in a row play each plot in both variants.
+pub const PLOT_COUNT: u64 = 2 * PLOTS.len() as u64;
+
+pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
+    let number = (seed - PLOTS_FROM) % PLOT_COUNT;
+    let (nodes, plot) = PLOTS[number as usize / 2];
+    let scenario = Scenario {
+        nodes,
+        spares: 0,
+        clocks: vec![(0, 0); nodes],
+        upgraded_at_ms: vec![0; nodes],
+        durability: Durability::Sync,
+        has_short_lists: false,
+        ..scenario(seed, &mut StdRng::seed_from_u64(seed))
+    };
+    guarded(|| {
+        in_world(scenario, options, async |world| {
+            let stage =
+                Stage { world: Arc::clone(world), bucket: Bucket::new("exact").expect("valid") };
+            let violations = Vec::from_iter(plot(&stage, number % 2 == 1).await.err());
+            RunOutcome { violations, ..RunOutcome::default() }
+        })
+    })
+}
+
+/// Fails with the promise unless it holds.
+fn ensure(holds: bool, promise: impl Into<String>) -> Played {
+    holds.then_some(()).ok_or_else(|| broken(promise))
+}
+
+fn broken(promise: impl Into<String>) -> Violation {
+    Violation::new("E5 plots", promise)
+}

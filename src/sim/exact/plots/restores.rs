@@ -1,0 +1,147 @@
+//! Plots in which disks are put back from snapshots.
+
+use bytes::Bytes;
+
+use super::stage::wait_s;
+use super::{Played, broken, ensure};
+use crate::evidence::Violation;
+use crate::exact::Stage;
+use crate::followers::reader::{patience, quorum_terms};
+use crate::world::node_id;
+use starling_node::operation::{
+    BucketPatch, Condition, Follow, OperationError, Service, Since, WriteAnswer,
+};
+use starling_storage::MemoryStore;
+
+impl Stage {
+    fn restart(&self, node: usize, disk: Option<MemoryStore>) {
+        self.kill(node);
+        disk.into_iter()
+            .for_each(|disk| self.world.machines[node].with_disk_at_rest(|it| *it = disk));
+        self.power_on(node);
+    }
+
+    /// Reads changes until it has caught up. Returns whether there was a reset, and the position.
+    async fn follow(&self, since: Since) -> Result<(bool, Since), Violation> {
+        let following = self.through(0, async |node, bucket| {
+            let (terms, prefix, timeout) =
+                (quorum_terms(), Bytes::new(), std::time::Duration::from_secs(5));
+            let request_id = terms.request_id;
+            let follow = Follow {
+                bucket,
+                prefix,
+                since,
+                limit: 100,
+                with_values: false,
+                timeout,
+                request_id,
+            };
+            let (mut follower, mut has_reset) = (node.follow(follow).ok()?, false);
+            loop {
+                let page = follower.next(&patience(std::time::Duration::ZERO)).await.ok()?;
+                has_reset |= page.reset;
+                if page.caught_up {
+                    return Some((has_reset, Since::Position(page.next)));
+                }
+            }
+        });
+        following
+            .await
+            .flatten()
+            .ok_or_else(|| broken(format!("{} can't be followed", self.bucket)))
+    }
+
+    /// Whether a key still has the ETag of a write.
+    async fn matches(&self, key: &str, wrote: &WriteAnswer) -> Result<bool, Violation> {
+        let mut write = self.write_of(key, "replaced");
+        write.mutation.conditions = vec![Condition::SetIsOneOf(wrote.set.into_iter().collect())];
+        match self.send(0, write).await {
+            Ok(_) => Ok(true),
+            Err(OperationError::PreconditionFailed { .. }) => Ok(false),
+            Err(error) => Err(broken(format!("{key} can't be written: {error}"))),
+        }
+    }
+}
+
+/// A member is restored while the only one that knows better is away, and takes a write with the third. If the original
+/// was restarted after the snapshot, both sides may even have the same term.
+pub async fn members_differ(stage: &Stage, is_restarted: bool) -> Played {
+    stage.begin(None).await?;
+    let [restored, knowing, lagging] = stage.voters().await?[..] else { unreachable!("n is 3") };
+    stage.put(restored, "k", "old").await?;
+    wait_s(2).await;
+    stage.split(&[lagging], &[restored, knowing]);
+    let snapshot = stage.world.machines[restored].snapshot();
+    if is_restarted {
+        stage.restart(restored, None);
+    }
+    stage.put(restored, "k", "first").await?;
+    wait_s(2).await;
+    stage.heal();
+    stage.split(&[knowing], &[restored, lagging]);
+    stage.restart(restored, Some(snapshot));
+    stage.put(restored, "k", "second").await?;
+    stage.heal();
+    wait_s(5).await;
+    // A node that hears that it is behind starts again.
+    stage.restart(restored, None);
+    stage.verdict(lagging, "exact-copies-differ").await?;
+    let alarms = |node: &usize| {
+        stage.world.machines[*node].running().map_or(0, |it| it.metrics.alarms("members-differ"))
+    };
+    ensure([knowing, lagging].iter().map(alarms).sum::<u64>() > 0, "no alarm was raised")?;
+    let (chosen, value) = if is_restarted { (lagging, "second") } else { (knowing, "first") };
+    let choose = async move |node: std::sync::Arc<starling_node::Node>, bucket| {
+        node.choose_copy(bucket, node_id(chosen)).await.is_ok()
+    };
+    stage.operate("chooses a copy", choose).await?;
+    stage.settle(1).await?;
+    stage.expect(restored, "k", Some(value)).await
+}
+
+/// All disks are put back to one moment, and perhaps the clocks too. Nothing from after that moment counts any longer.
+pub async fn all_disks_go_back(stage: &Stage, is_clock_back: bool) -> Played {
+    stage.begin(None).await?;
+    let stages = [stage.clone(), stage.ordinary()];
+    let mut positions = Vec::new();
+    for stage in &stages {
+        let patch = BucketPatch { changes: Some(Some(true)), ..BucketPatch::default() };
+        stage
+            .operate("lists changes", async |node, bucket| {
+                node.patch_bucket(bucket, patch).await.is_ok()
+            })
+            .await?;
+        positions.push(stage.follow(Since::Beginning).await?.1);
+    }
+    let kept = stage.put(0, "kept", "old").await?;
+    wait_s(1).await;
+    let snapshots: Vec<_> = stage.world.machines.iter().map(|machine| machine.snapshot()).collect();
+    (0..3).for_each(|node| stage.restart(node, None));
+    stage.settle(0).await?;
+    let lost = stage.put(0, "k", "lost").await?;
+    for (stage, position) in stages.iter().zip(&mut positions) {
+        stage.put(0, "other", "lost").await?;
+        let (has_reset, next) = stage.follow(position.clone()).await?;
+        ensure(
+            !has_reset,
+            format!("an ordinary restart has reset a follower of {}", stage.bucket),
+        )?;
+        *position = next;
+    }
+    (0..3).for_each(|node| stage.kill(node));
+    for (machine, snapshot) in stage.world.machines.iter().zip(snapshots) {
+        machine.clock.jump(if is_clock_back { -3_600_000 } else { 0 });
+        stage.restart(machine.number, Some(snapshot));
+    }
+    stage.settle(0).await?;
+    let new = stage.put(0, "k", "new").await?;
+    let least = if is_clock_back { kept.revision } else { lost.revision };
+    ensure(new.revision > least, format!("revision {:?} is not above {least:?}", new.revision))?;
+    ensure(!stage.matches("k", &lost).await?, "an ETag from after the snapshots has matched")?;
+    ensure(stage.matches("kept", &kept).await?, "an ETag from before the snapshots is void")?;
+    for (stage, position) in stages.iter().zip(positions) {
+        let (has_reset, _) = stage.follow(position).await?;
+        ensure(has_reset, format!("a follower of {} keeps writes that are lost", stage.bucket))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,12 @@
+//! E5: the manual's promises hold when faults meet the short moments of an exact bucket.
+
+use starling_sim::scenario::PLOTS_FROM;
+use starling_sim::{Options, exact};
+
+#[test]
+fn every_plot_keeps_its_promise() {
+    for seed in PLOTS_FROM..PLOTS_FROM + 4 * exact::PLOT_COUNT {
+        let outcome = exact::run(seed, &Options::default());
+        assert!(outcome.is_good(), "--exact --seed {seed}: {:?}", outcome.violations);
+    }
+}
