@@ -631,3 +631,47 @@ tests:
               description: Check the disk of `audit.file`. Writes go on, and are not recorded.
               runbook_url: docs/alerts.md#starlingauditlineslost
       - {eval_time: 20m, alertname: StarlingAuditLinesLost, exp_alerts: []}
+
+  - name: An exact bucket elects a leader, and later loses its majority
+    interval: 1m
+    input_series:
+      - {series: 'starling_exact_groups{job="starling",instance="node-1:7070",state="no-leader"}', values: 0x2 1 0x6 1x10}
+      - {series: 'starling_exact_groups{job="starling",instance="node-1:7070",state="settled"}', values: 1x2 0 1x6 0x10}
+      - {series: 'starling_exact_elections_total{job="starling",instance="node-1:7070"}', values: 1x3 2x17}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: StarlingExactBucketDown, exp_alerts: []}
+      - {eval_time: 20m, alertname: StarlingLeadersChanging, exp_alerts: []}
+      - eval_time: 14m
+        alertname: StarlingExactBucketDown
+        exp_alerts:
+          - exp_labels: {severity: page, job: starling}
+            exp_annotations:
+              summary: An exact bucket has no leader, so its requests fail
+              description: >-
+                `starling cluster status` names the bucket, and the nodes to start. Accept no loss before you know
+                that their disks are gone.
+              runbook_url: docs/alerts.md#starlingexactbucketdown
+
+  - name: A member of an exact bucket never finishes its copy, and leaders keep changing
+    interval: 1m
+    input_series:
+      - {series: 'starling_exact_groups{job="starling",instance="node-1:7070",state="joining"}', values: 1x40}
+      - {series: 'starling_exact_elections_total{job="starling",instance="node-1:7070"}', values: 0+2x40}
+    alert_rule_test:
+      - {eval_time: 25m, alertname: StarlingExactBucketUnsettled, exp_alerts: []}
+      - eval_time: 35m
+        alertname: StarlingExactBucketUnsettled
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, instance: "node-1:7070"}
+            exp_annotations:
+              summary: "Exact buckets whose members have been changing on node-1:7070 for half an hour: 1"
+              description: Run `starling cluster status`, and start the nodes that are down. Stop no other node.
+              runbook_url: docs/alerts.md#starlingexactbucketunsettled
+      - eval_time: 35m
+        alertname: StarlingLeadersChanging
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling}
+            exp_annotations:
+              summary: Exact buckets keep electing new leaders
+              description: Look for a slow disk or a dead link in `starling cluster status`.
+              runbook_url: docs/alerts.md#starlingleaderschanging

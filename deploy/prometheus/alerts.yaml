@@ -71,6 +71,43 @@ groups:
             Check the targets of Prometheus: the job of the nodes has to be called `starling`.
           runbook_url: docs/alerts.md#starlingnotmonitored
 
+  - name: starling-exact-buckets
+    rules:
+      - alert: StarlingExactBucketDown
+        expr: sum by (cluster, job) (starling_exact_groups{state=~"lost|no-leader"}) > 0
+        for: 2m
+        labels:
+          severity: page
+        annotations:
+          summary: An exact bucket has no leader, so its requests fail
+          description: >-
+            `starling cluster status` names the bucket, and the nodes to start. Accept no loss before
+            you know that their disks are gone.
+          runbook_url: docs/alerts.md#starlingexactbucketdown
+
+      - alert: StarlingExactBucketUnsettled
+        expr: sum by (cluster, job, instance) (starling_exact_groups{state=~"joining|changing|leaving"}) > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Exact buckets whose members have been changing on {{ $labels.instance }} for half an hour: {{ $value }}"
+          description: Run `starling cluster status`, and start the nodes that are down. Stop no other node.
+          runbook_url: docs/alerts.md#starlingexactbucketunsettled
+
+      # A restart of a node costs at most one election for each of its groups.
+      - alert: StarlingLeadersChanging
+        expr: >-
+          sum by (cluster, job) (increase(starling_exact_elections_total[10m]))
+          > 5 * max by (cluster, job) (sum by (cluster, job, instance) (starling_exact_groups))
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: Exact buckets keep electing new leaders
+          description: Look for a slow disk or a dead link in `starling cluster status`.
+          runbook_url: docs/alerts.md#starlingleaderschanging
+
   - name: starling-data
     rules:
       # Other replicas replace damaged records within a minute.
@@ -181,7 +218,7 @@ groups:
             or starling_alarms_total > 0
             and on (cluster, job, instance) starling_process_start_time_seconds > time() - 3600
           )
-          and starling_alarms_total{kind=~"forked-state|lost-history|one-dot-two-values|rolled-back-peer"}
+          and starling_alarms_total{kind=~"forked-state|lost-history|members-differ|one-dot-two-values|rolled-back-peer"}
         labels:
           severity: page
         annotations:
@@ -198,7 +235,7 @@ groups:
             or starling_alarms_total > 0
             and on (cluster, job, instance) starling_process_start_time_seconds > time() - 3600
           )
-          unless starling_alarms_total{kind=~"forked-state|lost-history|one-dot-two-values|rolled-back-peer"}
+          unless starling_alarms_total{kind=~"forked-state|lost-history|members-differ|one-dot-two-values|rolled-back-peer"}
         labels:
           severity: ticket
         annotations:
