@@ -160,7 +160,7 @@ def leavers_die(operator: Operator) -> None:
     lab.say(f"node-{leavers[0]} has acknowledged a write. Now both are lost with their disks")
     lab.remove(leavers)
     operator.may_lose = True
-    operator.labels.add("It never will")
+    operator.labels |= {"It never will", "They are gone for good"}
 
 
 def two_disks(operator: Operator) -> None:

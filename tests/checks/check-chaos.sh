@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks that scripts/chaos.sh and `starling verify` find what they should, and that the script cleans up.
+# Plays the scenarios of scripts/chaos.sh and two minutes of random faults. Also checks that the script and `starling verify` find
+# what they should, and that the script cleans up.
 # CLUSTER_BINARY names the binary.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -36,6 +37,10 @@ is_clean() {
 }
 
 expect 0 'the operator runs: starling cluster apply --replace node-1=node-1' --scenario two-disks "${GENTLE[@]}"
+for scenario in repeated-write becoming-exact dead-link leavers-die split-in-{prepare,switch,finish}; do
+    expect 0 Sound --scenario "$scenario" "${GENTLE[@]}"
+done
+expect 0 Sound --duration 2m "${GENTLE[@]}"
 expect_within_three_runs 1 'a read misses a write that was acknowledged' \
     --seed 8 --duration 10s --faults split "${GENTLE[@]}" --consistency one --expect-fresh
 STARLING_DURABILITY=os expect_within_three_runs 1 'an acknowledged write is lost' \

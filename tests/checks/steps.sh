@@ -23,7 +23,7 @@ determinism        slow           the simulator's determinism, with more seeds
 openapi            slow           openapi.json, and a client that is generated from it
 monitoring         slow           the metrics, the alerts and the dashboard
 upgrade            slow           an upgrade under load
-chaos              slow           that scripts/chaos.sh and starling verify find stale reads and lost writes
+chaos              slow           the scenarios of scripts/chaos.sh, random faults, and that stale reads and lost writes are found
 python-oldest      slow           the Python client with the oldest packages that it allows
 typescript         slow           the TypeScript client
 python-cluster     slow           the Python client against real nodes
