@@ -245,7 +245,7 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub exact: Option<Option<bool>>,
-    /// In an exact bucket: later writes get greater revisions than this. It can't be lowered again.
+    /// In an exact bucket: later writes get greater revisions than this, which is at most 2^53 - 2^50.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_revision: Option<u64>,
 }

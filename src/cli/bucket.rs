@@ -93,7 +93,7 @@ struct ChangeArgs {
     /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: no expiry
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<Lifetime>,
-    /// In an exact bucket: give later writes greater revisions than this. It can't be lowered again
+    /// In an exact bucket: give later writes greater revisions than this
     #[arg(long, value_name = "REVISION")]
     min_revision: Option<u64>,
 }

@@ -75,7 +75,8 @@ pub(super) fn render<'a>(
 
 fn member(GroupMemberView { node, role, up }: &GroupMemberView) -> String {
     match (up, role) {
-        (false, _) => format!("{node} (down)"),
+        // Its node is down, is not reached from here, or has lost its copy.
+        (false, _) => format!("{node} (absent)"),
         (true, MemberRole::Learner) => format!("{node} (receiving)"),
         (true, MemberRole::Voter) => node.to_string(),
     }

@@ -134,13 +134,15 @@ impl Node {
         let mut released = self.accept_loss().await.map_err(|error| failed(error.to_string()))?;
         let deadline = Instant::now() + ACCEPT_TIMEOUT;
         let asked = layout.others().filter(|peer| peer.is_up());
-        let asked = asked
-            .map(|peer| self.peers.call(&layout.stamp, peer, Request::AcceptLoss, deadline, None));
-        for answer in join_all(asked).await {
-            match answer {
-                Ok(Answer::Released(more)) => released += more,
-                Ok(_) => {}
-                Err(failure) => return Err(failed(failure.to_string())),
+        let ask = async |peer: &Arc<Peer>| {
+            let called = self.peers.call(&layout.stamp, peer, Request::AcceptLoss, deadline, None);
+            called.await.map_err(|failure| {
+                failed(format!("{} did not respond ({failure}); try again when it does", peer.id))
+            })
+        };
+        for answer in join_all(asked.map(ask)).await {
+            if let Answer::Released(more) = answer? {
+                released += more;
             }
         }
         // This comes last, because it changes the cluster state.

@@ -239,7 +239,7 @@ impl Node {
         catch_up(&self.cluster.epochs, &greeted).await;
         self.cluster.restoration.prepare().await?;
         if self.runtime.phase.borrow().is_over() {
-            return self.cluster.greetings.past.check();
+            return self.cluster.greetings.past.check_when_stored().await;
         }
         if !is_clean || self.runtime.opened.lineage.is_uncompared {
             self.distrust_until_compared();

@@ -32,7 +32,7 @@ async fn commands_make_a_bucket_exact_and_show_its_leader_and_members() {
             let cells: Vec<&str> = row.expect("a table of groups").split_whitespace().collect();
             matches!(
                 cells[..],
-                ["stock", "node-1" | "node-2", "1", _, "node-1,", "node-2,", "node-3", "(down)"]
+                ["stock", "node-1" | "node-2", "1", _, "node-1,", "node-2,", "node-3", "(absent)"]
             )
         })
         .await;

@@ -169,10 +169,16 @@ fn awaited<'a>(
     );
     // In a cluster of one or two, no node can ever stop without costing a quorum.
     let needed = nodes.iter().find(|node| !node.may_stop);
-    if let Some((needed, missing)) = needed.zip(members(cluster).find_map(missing_of)) {
+    let missing =
+        members(cluster).find_map(missing_of).or_else(|| members(cluster).find_map(dead_link_of));
+    if let Some((needed, missing)) = needed.zip(missing) {
         bail!(NotYet(format!("{} can't stop while {missing}", needed.id)));
     }
     Ok(nodes)
+}
+
+fn dead_link_of(node: &NodeView) -> Option<String> {
+    Some(format!("{} does not reach {}", node.id, node.status.as_ref()?.unreached.first()?))
 }
 
 /// Why a node is no full replica.

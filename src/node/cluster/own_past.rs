@@ -125,6 +125,12 @@ impl OwnPast {
         }
     }
 
+    /// Like [`Self::check`], after a peer's opinion that is being stored has taken effect.
+    pub async fn check_when_stored(&self) -> Result<(), StartError> {
+        drop(self.storing.lock().await);
+        self.check()
+    }
+
     /// Resolves when this start has to end.
     pub async fn must_end(&self) -> StartError {
         self.end.wait_for(|end| end.as_ref().is_some_and(|end| *end != StartEnd::Replaced)).await;

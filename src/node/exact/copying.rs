@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::running::RunningMember;
+use super::seats::Seat;
 use super::{Exact, lock, peer_with};
 use starling_peer::messages::{CopyCursor, ExactAnswer, ExactAsk};
 use starling_protocol::exact::{MemberId, StateHead};
@@ -56,6 +57,13 @@ impl CopySources {
     }
 }
 
+/// A complete copy of another member's state.
+pub(super) struct CopiedState {
+    pub head: StateHead,
+    /// This node's remnant has committed writes that the copy lacks, so the copy must not replace it.
+    pub contradicts_remnant: bool,
+}
+
 impl Exact {
     /// A page of this member's state for another member; `None` if the copy has to start again.
     pub(super) async fn copy_page(
@@ -93,14 +101,15 @@ impl Exact {
         Some(ExactAnswer::Rows(rows.collect(), next))
     }
 
-    /// Copies another member's state into a spare copy, and returns its head. The next fsync makes it durable.
+    /// Copies another member's state into the spare copy of a seat. The next fsync makes it durable.
     pub(super) async fn copy_state(
         &self,
         member: &RunningMember,
         from: MemberId,
-        into: u32,
-    ) -> Option<StateHead> {
-        let (copy, begun) = (self.state_copy(member.group, into), Instant::now());
+        seat: Seat,
+    ) -> Option<CopiedState> {
+        let remnant = self.trail_of_remnant(member.group, seat).await.ok()?;
+        let (copy, begun) = (self.state_copy(member.group, seat.copy + 1), Instant::now());
         let copied = match self.copy_rows(member, from, copy.keys).await {
             Some(()) => copy.head().await.ok().flatten(),
             None => None,
@@ -115,7 +124,10 @@ impl Exact {
                 sleep(RETRY_AFTER).await;
             }
         }
-        copied
+        copied.map(|head| CopiedState {
+            contradicts_remnant: remnant.is_some_and(|it| it.contradicts(&head.trail())),
+            head,
+        })
     }
 
     /// Deletes a spare copy. If that fails, the next start of the member does it.

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::applying::{AppliedRound, ApplyRound, Proposers, ROUND_BYTES, Unacknowledged};
-use super::copying::CopySources;
+use super::copying::{CopiedState, CopySources};
 use super::disk_work::{DiskWork, commit};
 use super::running::{MemberEnd, MemberEvent, Proposer, Reader, RunningMember};
 use super::seats::Seat;
@@ -68,9 +68,9 @@ pub(super) struct MemberDriver {
     seat: Seat,
     writing: Option<DiskWork<()>>,
     applying: Option<DiskWork<Option<AppliedRound>>>,
-    copying: Option<DiskWork<Option<StateHead>>>,
-    /// The head of a complete copy that waits for the end of a round of applying.
-    copied: Option<StateHead>,
+    copying: Option<DiskWork<Option<CopiedState>>>,
+    /// A complete copy that waits for the end of a round of applying.
+    copied: Option<CopiedState>,
     sending: FuturesUnordered<BoxFuture<'static, ()>>,
     proposers: Proposers,
     unacknowledged: Vec<Unacknowledged>,
@@ -168,6 +168,7 @@ impl MemberDriver {
                 }
                 MemberEvent::Look => self.look(),
                 MemberEvent::Wake => self.member.wake(),
+                MemberEvent::Differs => self.member.stand_apart(),
                 MemberEvent::End(end) => drop(self.end.get_or_insert(end)),
             }
         }
@@ -230,10 +231,12 @@ impl MemberDriver {
         let is_begun = self.era == Some((self.member.leads()?, least_revision))
             || (runtime.instruments.has(PlantedBug::EraContinued)
                 && self.member.log().state().era.is_some());
+        let members = &self.member.log().state().members;
         (!is_begun).then(|| NewEra {
             salt: runtime.random.u64().max(1),
             least_revision,
             most_receipt_bytes: runtime.settings.max_receipt_bytes as u64,
+            has_all_members: members.all().into_iter().all(|id| self.member.matched(id) > 0),
         })
     }
 
@@ -432,13 +435,16 @@ impl MemberDriver {
             return;
         }
         let (exact, running) = (Arc::clone(&self.exact), Arc::clone(&self.running));
-        let into = self.seat.copy + 1;
+        let seat = self.seat;
         self.copying =
-            DiskWork::begin(|_| async move { exact.copy_state(&running, from, into).await });
+            DiskWork::begin(|_| async move { exact.copy_state(&running, from, seat).await });
     }
 
-    fn install(&mut self, copied: StateHead) {
-        if self.member.install(copied) {
+    fn install(&mut self, CopiedState { head, contradicts_remnant }: CopiedState) {
+        if contradicts_remnant {
+            self.member.stand_apart();
+        }
+        if self.member.install(head) {
             self.running.tidy_at_ms.store(0, Ordering::Relaxed);
         } else {
             self.exact.discard(CopyKeys { copy: self.seat.copy + 1, ..self.keys() });

@@ -36,6 +36,8 @@ pub(super) enum MemberEvent {
     /// Compare the members with the ring.
     Look,
     Wake,
+    /// A survey has found that this node's copy has other writes than the latest one.
+    Differs,
     End(MemberEnd),
 }
 

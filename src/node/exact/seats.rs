@@ -15,8 +15,8 @@ use super::{Exact, lock, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::exact::{
-    ExactGroup, GroupFounding, HeldState, Holding, LogHead, MemberId, MemberLog, SeatReport,
-    StateHead, StateMachine,
+    EraTrail, ExactGroup, GroupFounding, HeldState, Holding, LogHead, MemberId, MemberLog,
+    SeatReport, StateHead, StateMachine,
 };
 use starling_storage::schema::{CopyKeys, MetaKey};
 use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
@@ -152,6 +152,20 @@ impl Exact {
 
     pub(super) fn state_copy(&self, group: GroupId, copy: u32) -> StateCopy<'_> {
         StateCopy { store: &*self.disk.store, keys: CopyKeys { group, copy } }
+    }
+
+    /// The eras of a seat's remnant, unless a later generation has overruled it.
+    pub(super) async fn trail_of_remnant(
+        &self,
+        group: GroupId,
+        seat: Seat,
+    ) -> Result<Option<EraTrail>, ExactStoreError> {
+        match seat.remnant.filter(|remnant| remnant.generation == seat.generation) {
+            Some(Remnant { copy, .. }) => {
+                Ok(Some(self.state_copy(group, copy).outline().await?.0.trail()))
+            }
+            None => Ok(None),
+        }
     }
 
     /// Takes a seat with a new id and no state.

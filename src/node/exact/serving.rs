@@ -38,7 +38,7 @@ impl Exact {
                 member.tell(MemberEvent::Applicant(id));
             }
             let report = timeout_at(terms.deadline, self.seat_report(&layout, &bucket)).await;
-            return Ok(ExactAnswer::Seat(
+            return Ok(ExactAnswer::of_seat(
                 report.ok().and_then(Result::ok).ok_or(Refusal::NotServing)?,
             ));
         }

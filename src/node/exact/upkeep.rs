@@ -13,7 +13,7 @@ use super::{Exact, disk_of, lock, peer_with, wanted_members};
 use crate::layout::{Layout, Peer};
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, Stand};
-use starling_peer::messages::{ExactAnswer, ExactAsk, ExactTrouble, MemberReport, Progress};
+use starling_peer::messages::{ExactAsk, ExactTrouble, MemberReport, Progress};
 use starling_protocol::cluster::{StateStamp, TransitionId};
 use starling_protocol::exact::{GroupHealth, GroupSurvey, MemberId};
 use starling_types::{Bucket, GroupId, LayoutVersion, RecoveryNumber};
@@ -114,12 +114,10 @@ impl Exact {
         let applicant: Option<MemberId> =
             member.filter(|_| self.trouble(layout, bucket).is_some()).map(|member| member.id);
         let deadline = Instant::now() + SURVEY_TIMEOUT;
-        let ask = async |peer: &Arc<Peer>| match self
-            .call(layout, peer, bucket, ExactAsk::Survey(applicant), deadline)
-            .await
-        {
-            Ok(ExactAnswer::Seat(report)) => Some((disk_of(peer), report)),
-            _ => None,
+        let ask = async |peer: &Arc<Peer>| {
+            let answer =
+                self.call(layout, peer, bucket, ExactAsk::Survey(applicant), deadline).await;
+            Some((disk_of(peer), answer.ok()?.into_seat()?))
         };
         let asked = layout.peers.iter().filter(|peer| layout.is_up(peer)).map(ask);
         let reports = join_all(asked).await.into_iter().flatten().collect();
@@ -133,6 +131,11 @@ impl Exact {
             is_loss_accepted: features.is_loss_accepted() || is_planted,
             orders: features.orders(bucket),
         };
+        if let Some(member) =
+            self.member(layout, bucket).filter(|_| survey.differs(self.own_disk()))
+        {
+            member.tell(MemberEvent::Differs);
+        }
         let mut lost = lock(&self.lost);
         match survey.health() {
             GroupHealth::LostWithWrites | GroupHealth::Disputed => {

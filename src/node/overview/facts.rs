@@ -245,6 +245,7 @@ impl Overview {
         let mut copies = look.copies.left.clone();
         // One that has lost its disk brings nothing back.
         copies.rescuers.retain(|id| down.iter().any(|away| away.node == *id));
+        let dead_links = look.dead_links();
         Facts {
             nodes: look.nodes().into_iter().map(|node| node.id.clone()).collect(),
             unready: look.unready.clone(),
@@ -277,8 +278,8 @@ impl Overview {
             starting,
             wrong_clocks: look.wrong_clocks(),
             exact: look.statuses().flat_map(|(_, status)| status.exact.clone()).collect(),
-            groups: look.groups.iter().map(ReportedGroup::facts).collect(),
-            dead_links: look.dead_links(),
+            groups: look.groups.iter().map(|group| group.facts(&dead_links)).collect(),
+            dead_links,
             slow_disks: look.slow_disks(),
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
         }

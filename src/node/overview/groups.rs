@@ -7,7 +7,7 @@ use super::verdict::{GroupFacts, OfferedCopy};
 use crate::exact::{holders, peer_with};
 use crate::layout::Layout;
 use starling_peer::messages::{ExactTrouble, MemberReport};
-use starling_protocol::exact::{CopyOffer, ExactGroup, GroupMembers, MemberId};
+use starling_protocol::exact::{CopyOffer, ExactGroup, GroupFounding, GroupMembers, MemberId};
 use starling_types::{Bucket, NodeId};
 
 /// One exact bucket, as its members have reported it.
@@ -44,15 +44,21 @@ impl<'a> ReportedGroup<'a> {
         let mut reports: BTreeMap<_, _> =
             said.iter().filter_map(|(id, said)| Some((id, report_of(said)?))).collect();
         let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
-        // Without a report, the ring's replicas stand in for the voters.
+        // If no member with data has reported, the ring's replicas stand in for the voters. So does a sole founder: it
+        // may have failed before anybody heard of its data.
         let members = latest.map(|it| it.members.clone()).unwrap_or_else(|| {
             let set = holders(layout, bucket);
             let present = set.peers.iter().take(set.n().into());
-            let voters = present.map(|peer| MemberId::new(peer.incarnation.into(), 0)).collect();
+            let mut voters: BTreeSet<MemberId> =
+                present.map(|peer| MemberId::new(peer.incarnation.into(), 0)).collect();
+            if let Some(GroupFounding::FromRemnant(founder)) = group.founding
+                && peer_with(layout, founder.disk()).is_some_and(|peer| !layout.is_up(peer))
+            {
+                voters.insert(MemberId::new(founder.disk(), 0));
+            }
             GroupMembers { voters, ..GroupMembers::default() }
         });
-        let has_members = latest.is_some();
-        reports.retain(|id, _| is_up(id) && has_members);
+        reports.retain(|id, _| is_up(id));
         let trouble_of =
             |said: &Said| said.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1);
         let up = said.iter().filter(|(id, _)| is_up(id));
@@ -78,7 +84,7 @@ impl<'a> ReportedGroup<'a> {
             self.troubles.get(node) == Some(&ExactTrouble::Changing) && !self.members.votes(own.id)
         };
         self.troubles.get(node).is_some_and(is_out)
-            || self.reports.get(node).is_some_and(|own| lags(&own) || has_no_vote(&own))
+            || self.reports.get(node).is_some_and(|own| lags(own) || has_no_vote(own))
     }
 
     /// Whether the bucket would take no writes without this node.
@@ -88,8 +94,20 @@ impl<'a> ReportedGroup<'a> {
         is_member && !self.members.has_majority(is_other)
     }
 
+    /// Whether some voter reaches a majority, although these links are dead.
+    fn can_elect(&self, dead_links: &[(NodeId, NodeId)]) -> bool {
+        let are_linked = |one: &NodeId, other: &NodeId| {
+            !dead_links.iter().any(|(low, high)| (low, high) == (one.min(other), one.max(other)))
+        };
+        self.members.voter_sets().flatten().filter_map(|id| self.node_of(*id)).any(|leader| {
+            self.members
+                .has_majority(|id| self.node_of(id).is_some_and(|it| are_linked(leader, it)))
+        })
+    }
+
     /// The facts for the verdict.
-    pub fn facts(&self) -> GroupFacts {
+    pub fn facts(&self, dead_links: &[(NodeId, NodeId)]) -> GroupFacts {
+        let has_majority = self.members.has_majority(|id| self.node_of(id).is_some());
         let voters = self.members.voter_sets().flatten();
         let peers = voters.filter_map(|id| peer_with(self.layout, id.disk()));
         let down: BTreeSet<NodeId> =
@@ -102,7 +120,8 @@ impl<'a> ReportedGroup<'a> {
         let lagging = self.reports.values().flat_map(|it| &it.lagging);
         GroupFacts {
             bucket: self.bucket.clone(),
-            has_majority: self.members.has_majority(|id| self.node_of(id).is_some()),
+            has_majority,
+            is_cut_apart: has_majority && !self.can_elect(dead_links),
             down: down.into_iter().collect(),
             differing: self
                 .reports

@@ -41,7 +41,9 @@ impl Overview {
         for node in &mut view.nodes {
             let is_needed = copies.left.without_quorum > 0
                 || copies.needed.contains(&node.id)
-                || groups.iter().any(|group| group.needs(&node.id));
+                || groups.iter().any(|group| group.needs(&node.id))
+                // The two ends of a dead link may each have their quorum only with this node.
+                || facts.dead_links.iter().any(|(one, other)| ![one, other].contains(&&node.id));
             let is_listed = is_live(&layout, node);
             node.may_stop = !is_listed || !is_needed;
             let said = said.get(&node.id).filter(|_| is_listed);

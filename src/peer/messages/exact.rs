@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Lane;
 use starling_protocol::exact::{
-    CopyOffer, GroupMembers, KeyAction, KeyState, LogPosition, MemberId, Packet, PacketBody,
-    SeatReport, Transaction, TransactionOutcome,
+    CopyOffer, EraHead, GroupMembers, KeyAction, KeyState, LogPosition, MemberId, Packet,
+    PacketBody, SeatReport, Transaction, TransactionOutcome,
 };
 use starling_protocol::operation::Acks;
 use starling_types::{Bucket, Key, KeyRange, Order};
@@ -136,14 +136,40 @@ pub enum ExactAnswer {
     Confirmed(ExactPage, Acks),
     /// Nothing was done: too few members have the bucket to keep a write. Since version 14.
     TooFewCopies(Acks),
+    /// Takes the place of [`Self::Seat`] if the node's data has eras. Since version 14.
+    SeatWithEras(SeatReport, EraHead),
 }
 
 impl ExactAnswer {
     /// The first version of the peer protocol that can say this.
     pub(super) const fn since(&self) -> u8 {
         match self {
-            Self::Stored(..) | Self::Confirmed(..) | Self::TooFewCopies(_) => 14,
+            Self::Stored(..)
+            | Self::Confirmed(..)
+            | Self::TooFewCopies(_)
+            | Self::SeatWithEras(..) => 14,
             _ => 13,
+        }
+    }
+
+    /// The response to a survey. A state has eras only from feature level 3 on.
+    pub fn of_seat(report: Option<SeatReport>) -> Self {
+        let era = report.as_ref().and_then(|it| it.held.as_ref()?.head.era.clone());
+        match (report, era) {
+            (Some(report), Some(era)) => Self::SeatWithEras(report, era),
+            (report, _) => Self::Seat(report),
+        }
+    }
+
+    /// The report in a response to a survey; `None` for any other response.
+    pub fn into_seat(self) -> Option<Option<SeatReport>> {
+        match self {
+            Self::Seat(report) => Some(report),
+            Self::SeatWithEras(mut report, era) => {
+                report.held.as_mut()?.head.era = Some(era);
+                Some(Some(report))
+            }
+            _ => None,
         }
     }
 

@@ -11,8 +11,11 @@ pub const MOST_FIRST_REVISION: u64 = (1 << 53) - (1 << 50);
 /// The time by which a [`ReceiptClock`] advances, in ms.
 pub const CLOCK_STEP_MS: u64 = 10 * 60 * 1_000;
 
-/// How many ended eras a state remembers.
+/// How many ended eras a state remembers while all members take part.
 const REMEMBERED_ERAS: usize = 8;
+
+/// How many it remembers while a member is away. That member can only be compared if it has one of them.
+const MOST_ERAS: usize = 1_000;
 
 /// The command that begins an era.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -23,6 +26,8 @@ pub struct NewEra {
     pub least_revision: u64,
     /// The leader's setting `max_receipt_bytes`.
     pub most_receipt_bytes: u64,
+    /// Every member has accepted entries from this leader.
+    pub has_all_members: bool,
 }
 
 /// The part of a state's head that exists from its first era on.
@@ -46,7 +51,8 @@ impl EraHead {
     /// Ends the present era at a revision, and begins the next one.
     pub(super) fn begin(&mut self, era: NewEra, revision: u64) {
         self.ended.push((self.salt, revision));
-        self.ended.drain(..self.ended.len().saturating_sub(REMEMBERED_ERAS));
+        let kept = if era.has_all_members { REMEMBERED_ERAS } else { MOST_ERAS };
+        self.ended.drain(..self.ended.len().saturating_sub(kept));
         (self.salt, self.most_receipt_bytes) = (era.salt, era.most_receipt_bytes);
     }
 }
@@ -100,6 +106,21 @@ impl EraTrail {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn eras_are_remembered_until_all_members_are_back() {
+        let mut head = EraHead::default();
+        let era = |salt, has_all_members| NewEra {
+            salt,
+            least_revision: 0,
+            most_receipt_bytes: 0,
+            has_all_members,
+        };
+        (1..=50).for_each(|salt| head.begin(era(salt, false), salt));
+        assert!(EraTrail(head.ended.clone()).contradicts(&EraTrail(vec![(1, 99)])));
+        head.begin(era(51, true), 51);
+        assert_eq!(head.ended.len(), REMEMBERED_ERAS);
+    }
 
     #[test]
     fn trails_contradict_only_if_neither_follows_from_the_other() {

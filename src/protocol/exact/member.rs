@@ -242,8 +242,11 @@ impl GroupMember {
         self.raw.mut_store().shrink();
     }
 
-    fn stand_apart(&mut self) {
-        self.differs = true;
+    /// This node holds other committed entries than the leader. It keeps them, and takes no part from now on.
+    pub fn stand_apart(&mut self) {
+        if std::mem::replace(&mut self.differs, true) {
+            return;
+        }
         let term = self.raw.raft.term;
         self.raw.raft.become_follower(term, 0);
         self.effects.push(MemberEffect::Differs);

@@ -180,12 +180,33 @@ impl GroupSurvey {
         self.held().filter(|(_, held)| is(held.holding)).max_by_key(|(_, held)| held.rank())
     }
 
+    /// The latest copy that is not damaged, and does not differ from the leader's.
+    fn latest_whole(&self) -> Option<(MemberId, &HeldState)> {
+        self.latest(|it| matches!(it, Holding::Member | Holding::Remnant))
+    }
+
+    /// The copies that have committed other writes than the latest whole one.
+    fn differing(&self) -> impl Iterator<Item = (MemberId, &HeldState)> {
+        let whole = self.latest_whole().map(|(_, held)| (held.generation, held.head.trail()));
+        self.held().filter(move |(_, held)| {
+            held.holding == Holding::Differing
+                || whole.as_ref().is_some_and(|(generation, trail)| {
+                    held.generation == *generation && held.head.trail().contradicts(trail)
+                })
+        })
+    }
+
+    /// Whether a node has such a copy of the present generation. Between older ones, a choice was made already.
+    pub fn differs(&self, disk: DiskTag) -> bool {
+        self.differing()
+            .any(|(id, held)| id.disk() == disk && held.generation == self.group.generation)
+    }
+
     /// The copies between which only an operator can choose: the latest whole one, and each that differs from it, or
     /// a later one that is damaged. Empty if one copy is the best.
     pub fn offers(&self) -> Vec<CopyOffer> {
-        let whole = self.latest(|it| matches!(it, Holding::Member | Holding::Remnant));
-        let mut rivals: Vec<_> =
-            self.held().filter(|(_, held)| held.holding == Holding::Differing).collect();
+        let whole = self.latest_whole();
+        let mut rivals: BTreeMap<_, _> = self.differing().collect();
         let is_later = |damaged: &HeldState| whole.is_some_and(|it| damaged.rank() > it.1.rank());
         rivals.extend(self.latest(|it| it == Holding::Damaged).filter(|it| is_later(it.1)));
         if rivals.is_empty() || self.orders.is_none() {
@@ -205,7 +226,7 @@ impl GroupSurvey {
         if self.group.founding.is_none() || !self.silent().is_empty() {
             return GroupHealth::MayLive;
         }
-        if self.latest(|it| it == Holding::Differing).is_some() {
+        if self.reports.keys().any(|disk| self.differs(*disk)) {
             return GroupHealth::Disputed;
         }
         let mut health = GroupHealth::MayLive;
@@ -327,6 +348,23 @@ mod tests {
         survey.group = survey.group.ended();
         survey.orders = Some(GroupOrders { chosen: Some((1, disk(3))), least_revision: 0 });
         assert_eq!(survey.founding(), Some(GroupFounding::FromRemnant(MemberId::new(disk(3), 2))));
+    }
+
+    #[test]
+    fn remnants_with_different_writes_wait_for_a_choice_even_if_a_loss_is_accepted() {
+        let mut survey = survey(&[1, 2, 3]);
+        for (node, salt) in [(1, 7), (2, 7), (3, 8)] {
+            retire(&mut survey, node, Holding::Remnant);
+            let report = survey.reports.get_mut(&disk(node)).and_then(Option::as_mut);
+            let held = report.and_then(|it| it.held.as_mut()).expect("a remnant");
+            held.head.era =
+                Some(crate::exact::EraHead { salt, ended: vec![(0, 0)], ..<_>::default() });
+        }
+        survey.is_loss_accepted = true;
+        assert_eq!(survey.health(), GroupHealth::Disputed);
+        assert_eq!(survey.offers().len(), 3);
+        survey.group = survey.group.ended();
+        assert!((1..=3).all(|node| !survey.differs(disk(node))), "a choice ends the dispute");
     }
 
     #[test]

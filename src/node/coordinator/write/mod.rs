@@ -219,7 +219,8 @@ impl WriteGroup {
         let error = layout.ok().and_then(Result::err);
         for writing in &mut self.writes {
             let bucket = &writing.write.mutation.path.bucket;
-            let why = format!("the group_by of bucket {bucket} is being changed");
+            let why =
+                format!("the properties of bucket {bucket} are being changed; retry in a moment");
             let error = error.clone().unwrap_or(OperationError::NotReady(why));
             writing.answer(Err(unbegun(error)));
         }

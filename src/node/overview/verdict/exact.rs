@@ -20,7 +20,8 @@ pub fn disputed(facts: &Facts) -> Option<Finding> {
         facts.groups.iter().find(|it| it.is_disputed())?;
     let act = format!("The copies of exact bucket {bucket} differ: choose one.");
     let why = match &differing[..] {
-        [] => "It has lost its majority, and its latest copy is damaged.".into(),
+        [] if offers.iter().any(|copy| copy.is_damaged) => "It has lost its majority, and its latest copy is damaged.".into(),
+        [] => "Its nodes have acknowledged different writes, probably because disks were restored from snapshots.".into(),
         nodes => format!(
             "{} has acknowledged other writes than the leader, probably because a disk was restored from a snapshot.",
             list(nodes, "and")
@@ -106,6 +107,18 @@ pub fn without_majority(facts: &Facts) -> Option<Finding> {
     ))
 }
 
+pub fn cut_apart(facts: &Facts) -> Option<Finding> {
+    let group = facts.groups.iter().find(|group| group.is_cut_apart)?;
+    let act = format!("Exact bucket {} does not serve: check the network.", group.bucket);
+    let links: Vec<String> =
+        facts.dead_links.iter().map(|(one, other)| format!("{one} and {other}")).collect();
+    let why = format!(
+        "None of its voters reaches a majority. These links are dead: {}.",
+        links.join("; ")
+    );
+    Some(Finding::new(Severity::Bad, "exact-bucket-cut-apart", UNREACHED, act).because(why))
+}
+
 pub fn too_few_copies(facts: &Facts) -> Option<Finding> {
     let group = facts.groups.iter().find(|group| group.lacks_copies)?;
     let act = format!("Exact bucket {} is on too few nodes.", group.bucket);
@@ -127,6 +140,7 @@ pub fn unsettled(facts: &Facts) -> Option<Finding> {
         ExactTrouble::Lost => false,
         ExactTrouble::NoLeader => {
             facts.copies.without_quorum == 0
+                && !facts.groups.iter().any(|it| it.bucket == *bucket && it.is_cut_apart)
                 && waiting_for_nodes(facts).all(|it| it.bucket != *bucket)
         }
         ExactTrouble::Joining | ExactTrouble::Changing | ExactTrouble::Leaving => !is_told(bucket),

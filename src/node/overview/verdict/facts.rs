@@ -84,6 +84,8 @@ pub struct GroupFacts {
     pub bucket: Bucket,
     /// Most of its voters run.
     pub has_majority: bool,
+    /// They run, but dead links keep them from electing a leader.
+    pub is_cut_apart: bool,
     /// Its voters that are down.
     pub down: Vec<NodeId>,
     /// The nodes that have committed other writes than the leader.

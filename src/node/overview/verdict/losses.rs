@@ -10,7 +10,7 @@ use starling_types::NodeId;
 pub(super) const AT_RISK: &str = "Data is at risk.";
 
 pub(super) const NEWEST: &str =
-    "Empty, rebuild or replace none of them before that: the newest writes may be only there.";
+    "Empty, rebuild or replace any of them before that: the newest writes may be only there.";
 
 pub fn not_ready(facts: &Facts) -> Option<Finding> {
     let why = facts.unready.clone()?;
@@ -60,11 +60,22 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     if down.is_empty() && !facts.given_up.is_empty() {
         finding = finding.advise("Do", REFILLED, Some(SEND_LOST_AWAY.into()));
     }
-    if are_emptied_to_blame(facts) {
+    if are_emptied_to_blame(facts) && 2 * facts.emptied.len() >= facts.nodes.len() {
+        let text = "The other nodes are no majority. Run this through one of them, and then follow the status.";
+        finding = finding.advise("First", text, Some(recover_without_emptied(facts)));
+    } else if are_emptied_to_blame(facts) {
         let text = "The others fill them again. What only the lost disks had is lost.";
         finding = finding.advise("Do", text, Some(take_back(&facts.emptied, " --accept-loss")));
     }
     Some(start(finding, "Now", facts))
+}
+
+fn recover_without_emptied(facts: &Facts) -> String {
+    let names = |is_emptied: bool| {
+        let nodes = facts.nodes.iter().filter(|node| facts.emptied.contains(node) == is_emptied);
+        nodes.map(NodeId::as_str).collect::<Vec<_>>().join(",")
+    };
+    format!("starling cluster recover --survivors {} --lost {} --yes", names(false), names(true))
 }
 
 /// Whether data can't be reached for no other reason than that nodes run with empty disks.

@@ -53,6 +53,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     exact::disputed,
     exact::lost,
     exact::without_majority,
+    exact::cut_apart,
     exact::too_few_copies,
     losses::damaged_keys,
     losses::alarm,

@@ -423,3 +423,13 @@ fn a_token_that_expires_is_renewed_and_then_revoked() {
     let said = verdict(&Facts { change: Some(change([4])), ..facts });
     assert_eq!((said.severity, said.worst), (Severity::Info, Some(Severity::Warn)));
 }
+
+#[test]
+fn a_majority_with_empty_disks_needs_a_forced_recovery() {
+    let facts = Facts { emptied: ids(2..=3), ..without_quorum(3, [], &[]) };
+    let command = verdict(&facts).advice.remove(0).command;
+    assert_eq!(
+        command.as_deref(),
+        Some("starling cluster recover --survivors node-1 --lost node-2,node-3 --yes")
+    );
+}

@@ -70,7 +70,12 @@ impl TestBucket {
     }
 
     fn begin_era(&mut self, salt: u64) {
-        self.apply(Work::BeginEra(NewEra { salt, least_revision: 0, most_receipt_bytes: 10 }));
+        self.apply(Work::BeginEra(NewEra {
+            salt,
+            has_all_members: true,
+            least_revision: 0,
+            most_receipt_bytes: 10,
+        }));
     }
 
     fn write(&mut self, name: &str) -> KeyHead {

@@ -7,6 +7,7 @@ use super::{Played, ensure};
 use crate::exact::Stage;
 use crate::world::node_id;
 use starling_node::operation::{ChangeRequest, Service};
+use starling_protocol::exact::{DiskTag, GroupFounding};
 use starling_storage::Space;
 use starling_types::NodeId;
 
@@ -125,4 +126,36 @@ pub async fn the_only_voter_dies_as_it_leaves(stage: &Stage) -> Played {
     stage.give_up(&[voter]).await?;
     stage.settle(1).await?;
     stage.expect(stage.others(&[voter])[0], "k", Some("old")).await
+}
+
+/// The node from whose copy the group goes on dies before another one has copied it. The status has to ask for that node.
+pub async fn the_founder_dies(stage: &Stage) -> Played {
+    stage.begin(None).await?;
+    let voters = stage.voters().await?;
+    let other = stage.others(&voters)[0];
+    stage.put(other, "k", "kept").await?;
+    for node in voters.iter().skip(1) {
+        stage.kill(*node);
+        stage.world.machines[*node].cut_log_at_next_start();
+        stage.power_on(*node);
+    }
+    stage.verdict(other, "exact-bucket-lost").await?;
+    let accepting = stage.through(other, async |node, _| node.begin_repair(true).await);
+    let founder = || match stage.state().features.exact(&stage.bucket)?.founding {
+        Some(GroupFounding::FromRemnant(id)) => {
+            let state = stage.state();
+            let node = state.nodes.iter().find(|it| DiskTag::from(it.incarnation) == id.disk())?;
+            voters.iter().copied().find(|number| node_id(*number) == node.id)
+        }
+        _ => None,
+    };
+    let killing = async {
+        until("a founder is named", || founder().is_some()).await?;
+        Ok(founder().inspect(|node| stage.kill(*node)))
+    };
+    let founder = tokio::join!(biased; accepting, killing).1?;
+    stage.verdict(other, "exact-bucket-down").await?;
+    founder.into_iter().for_each(|node| stage.power_on(node));
+    stage.settle(1).await?;
+    stage.expect(other, "k", Some("kept")).await
 }

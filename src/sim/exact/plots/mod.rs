@@ -24,12 +24,12 @@ type Played = Result<(), Violation>;
 type Plot = for<'a> fn(&'a Stage, bool) -> BoxFuture<'a, Played>;
 
 /// Each plot with the size of its cluster.
-const PLOTS: [(usize, Plot); 12] = [
+const PLOTS: [(usize, Plot); 15] = [
     (5, |stage, _| Box::pin(losses::leavers_are_cut_off(stage))),
     (3, |stage, is_damaged| Box::pin(losses::the_latest_copies_are_hurt(stage, is_damaged))),
     (5, |stage, _| Box::pin(losses::a_founder_is_alone(stage))),
     (5, |stage, _| Box::pin(losses::the_only_voter_dies_as_it_leaves(stage))),
-    (3, |stage, is_restarted| Box::pin(restores::members_differ(stage, is_restarted))),
+    (3, |stage, is_restarted| Box::pin(restores::members_differ(stage, is_restarted, false))),
     (3, |stage, is_clock_back| Box::pin(restores::all_disks_go_back(stage, is_clock_back))),
     (3, |stage, is_first| Box::pin(requests::an_attempt_comes_late(stage, is_first))),
     (5, |stage, _| Box::pin(requests::a_split_as_the_bucket_becomes_exact(stage))),
@@ -37,6 +37,9 @@ const PLOTS: [(usize, Plot); 12] = [
     (3, |stage, _| Box::pin(requests::a_batch_only_reads(stage))),
     (4, |stage, is_member| Box::pin(requests::one_link_is_dead(stage, is_member))),
     (3, |stage, _| Box::pin(requests::all_disks_are_slow(stage))),
+    (3, |stage, is_restarted| Box::pin(restores::members_differ(stage, is_restarted, true))),
+    (5, |stage, _| Box::pin(losses::the_founder_dies(stage))),
+    (5, |stage, _| Box::pin(requests::the_voters_lose_their_links(stage))),
 ];
 
 /// So many seeds in a row play each plot in both variants.

@@ -157,3 +157,18 @@ pub async fn all_disks_are_slow(stage: &Stage) -> Played {
     let appended = stage.last_index(leader) - index;
     ensure(appended == 1, format!("one batch was appended {appended} times"))
 }
+
+/// All nodes are up, and no voter reaches another one. The status has to say that, and to let no other node stop.
+pub async fn the_voters_lose_their_links(stage: &Stage) -> Played {
+    stage.begin(None).await?;
+    let voters = stage.voters().await?;
+    stage.split(&voters[..1], &voters[1..]);
+    stage.split(&voters[1..2], &voters[2..]);
+    let other = stage.others(&voters)[0];
+    stage.verdict(other, "exact-bucket-cut-apart").await?;
+    let view = stage.through(other, async |node, _| node.overview().await.ok()).await.flatten();
+    let may_stop = view.map(|view| view.nodes.iter().any(|node| node.may_stop));
+    ensure(may_stop == Some(false), "a node may stop although links are dead")?;
+    stage.heal();
+    stage.put(other, "k", "x").await.map(drop)
+}

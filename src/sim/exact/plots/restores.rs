@@ -64,8 +64,9 @@ impl Stage {
 }
 
 /// A member is restored while the only one that knows better is away, and takes a write with the third. If the original
-/// was restarted after the snapshot, both sides may even have the same term.
-pub async fn members_differ(stage: &Stage, is_restarted: bool) -> Played {
+/// was restarted after the snapshot, both sides may even have the same term. If the one that knows better retires, its
+/// writes are only in a remnant.
+pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) -> Played {
     stage.begin(None).await?;
     let [restored, knowing, lagging] = stage.voters().await?[..] else { unreachable!("n is 3") };
     stage.put(restored, "k", "old").await?;
@@ -81,15 +82,24 @@ pub async fn members_differ(stage: &Stage, is_restarted: bool) -> Played {
     stage.split(&[knowing], &[restored, lagging]);
     stage.restart(restored, Some(snapshot));
     stage.put(restored, "k", "second").await?;
+    if retires {
+        stage.kill(knowing);
+        stage.world.machines[knowing].cut_log_at_next_start();
+        stage.power_on(knowing);
+    }
     stage.heal();
     wait_s(5).await;
     // A node that hears that it is behind starts again.
     stage.restart(restored, None);
     stage.verdict(lagging, "exact-copies-differ").await?;
+    wait_s(2).await;
     let alarms = |node: &usize| {
         stage.world.machines[*node].running().map_or(0, |it| it.metrics.alarms("members-differ"))
     };
-    ensure([knowing, lagging].iter().map(alarms).sum::<u64>() > 0, "no alarm was raised")?;
+    ensure(
+        [restored, knowing, lagging].iter().map(alarms).sum::<u64>() > 0,
+        "no alarm was raised",
+    )?;
     let (chosen, value) = if is_restarted { (lagging, "second") } else { (knowing, "first") };
     let choose = async move |node: std::sync::Arc<starling_node::Node>, bucket| {
         node.choose_copy(bucket, node_id(chosen)).await.is_ok()
