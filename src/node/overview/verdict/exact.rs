@@ -23,7 +23,7 @@ pub fn disputed(facts: &Facts) -> Option<Finding> {
         [] if offers.iter().any(|copy| copy.is_damaged) => "It has lost its majority, and its latest copy is damaged.".into(),
         [] => "Its nodes have acknowledged different writes, probably because disks were restored from snapshots.".into(),
         nodes => format!(
-            "{} has acknowledged other writes than the leader, probably because a disk was restored from a snapshot.",
+            "The writes on {} differ from those on the other nodes, probably because a disk was restored from a snapshot.",
             list(nodes, "and")
         ),
     };
