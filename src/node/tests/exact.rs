@@ -178,3 +178,18 @@ async fn etags_of_feature_level_2_stay_valid_after_the_upgrade() {
     let new = world.put(1, &key, "new").context(&old.context).ok().await;
     assert!(new.revision > Some(1 << 50));
 }
+
+#[tokio::test(start_paused = true)]
+async fn late_heartbeats_after_a_large_write_cause_no_election() {
+    let world = with_exact_bucket(World::new(3)).await;
+    let first = leader(&world, 1).await.expect("it has one");
+    world.put(first, &path("b", "k"), &"v".repeat(5 << 20)).ok().await;
+    sleep(Duration::from_millis(50)).await;
+    for other in (1..=3).filter(|node| *node != first) {
+        world.network.cut(&address(first), &address(other));
+    }
+    sleep(Duration::from_millis(400)).await;
+    world.network.heal_all();
+    world.settle().await;
+    assert_eq!(leader(&world, 1).await, Some(first));
+}

@@ -30,6 +30,12 @@ const ELECTION_TICKS: usize = 10;
 /// Each election in vain makes the next wait longer, up to this many ticks. Slow networks and disks need that.
 const LONGEST_ELECTION_TICKS: usize = 100;
 
+/// Entries of this size keep a node's processors busy for so long that heartbeats are late.
+const LARGE_BYTES: u64 = 4 << 20;
+
+/// For so many ticks after large entries, a member waits three times as long for the others.
+const PATIENT_TICKS: usize = 250;
+
 /// A group sleeps after this many ticks without work.
 const SLEEP_TICKS: usize = 15;
 
@@ -94,6 +100,8 @@ pub struct GroupMember {
     is_asleep: bool,
     differs: bool,
     quiet_ticks: usize,
+    /// How many of the [`PATIENT_TICKS`] are left.
+    patient_ticks: usize,
     /// How many ticks ago a leader was known.
     leaderless_ticks: usize,
     /// What was committed at the last two marks, the earlier one first. A member that has that much has caught up.
@@ -134,6 +142,7 @@ impl GroupMember {
             is_asleep: false,
             differs: false,
             quiet_ticks: 0,
+            patient_ticks: 0,
             leaderless_ticks: 0,
             marks: [applied; 2],
             ticks: 0,
@@ -200,6 +209,10 @@ impl GroupMember {
     pub fn tick(&mut self) {
         if self.is_asleep() || self.must_not_stand() {
             return;
+        }
+        self.patient_ticks = self.patient_ticks.saturating_sub(1);
+        if !self.patient_ticks.is_multiple_of(3) {
+            self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_sub(1);
         }
         self.raw.tick();
         // Raft keeps the name of a silent leader until the member stands for election, which a learner never does.
@@ -466,6 +479,9 @@ impl GroupMember {
     pub fn take_write(&mut self) -> Option<LogWrite> {
         if self.writing.is_some() || !self.unwritten.needs_sync {
             return None;
+        }
+        if self.log().unapplied_bytes() >= LARGE_BYTES {
+            self.patient_ticks = PATIENT_TICKS;
         }
         self.writing = Some(std::mem::take(&mut self.unwritten));
         Some(self.raw.mut_store().take_write())
