@@ -188,8 +188,13 @@ async fn late_heartbeats_after_a_large_write_cause_no_election() {
     for other in (1..=3).filter(|node| *node != first) {
         world.network.cut(&address(first), &address(other));
     }
-    sleep(Duration::from_millis(400)).await;
-    world.network.heal_all();
+    let healing = async {
+        sleep(Duration::from_millis(350)).await;
+        world.network.heal_all();
+    };
+    // The write keeps the leader awake. One that has gone to sleep unheard is replaced anyway.
+    let key = path("b", "small");
+    tokio::join!(biased; world.put(first, &key, "v").ok(), healing);
     world.settle().await;
     assert_eq!(leader(&world, 1).await, Some(first));
 }
