@@ -1,5 +1,5 @@
-//! What a node does for its groups once a second: it starts members, applies to groups that the ring gives it, and
-//! leaves those that have gone on without it.
+//! Looks after a node's groups once a second: starts members, applies to groups that the ring gives the node, and
+//! leaves groups that have gone on without it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
