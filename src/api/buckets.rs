@@ -72,10 +72,25 @@ pub struct BucketView<Policy = Resolve> {
     /// Whether all of its keys share one history. Absent: they don't.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exact: bool,
+    /// Whether it was declared. Absent: it was not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub declared: bool,
+    /// Present while the bucket is being dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "DroppingView")]
+    pub dropping: Option<DroppingView>,
     /// The members of an exact bucket. Only in the response to a GET of one bucket, and only if a member responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "GroupView")]
     pub group: Option<GroupView>,
+}
+
+/// A running drop.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct DroppingView {
+    /// The nodes that have not removed the bucket yet. Empty while the drop waits for a transition.
+    pub waiting_for: Vec<NodeId>,
 }
 
 /// The nodes that hold an exact bucket.
@@ -200,6 +215,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub exact: Option<bool>,
+    /// Whether it is declared. Left out: as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub declared: Option<bool>,
 }
 
 /// A change of some of a bucket's properties (RFC 7396): what is absent stays as it is, and `null` returns a property to
@@ -245,6 +264,10 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub exact: Option<Option<bool>>,
+    /// Whether it is declared.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<bool>")]
+    pub declared: Option<Option<bool>>,
     /// In an exact bucket: later writes get greater revisions than this, which is at most 2^53 - 2^50.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_revision: Option<u64>,
@@ -257,10 +280,11 @@ impl BucketPatch {
     }
 }
 
-/// A [`BucketChange`] sets every property except `group_by`, `changes` and `exact`.
+/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact` and `declared`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
-        let BucketChange { n, r, w, resolve, sloppy, changes, ttl, group_by, exact } = change;
+        let BucketChange { n, r, w, resolve, sloppy, changes, ttl, group_by, exact, declared } =
+            change;
         Self {
             n: Some(n),
             r: Some(r),
@@ -271,6 +295,7 @@ impl From<BucketChange> for BucketPatch {
             ttl: Some(ttl),
             group_by,
             exact: exact.map(Some),
+            declared: declared.map(Some),
             min_revision: None,
         }
     }

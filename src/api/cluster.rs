@@ -51,6 +51,33 @@ pub struct ClusterView {
     /// What a write may store, as the answering node is set; null if it did not say.
     #[serde(default)]
     pub limits: Option<LimitsView>,
+    /// Whether only buckets with properties of their own take writes.
+    #[serde(default)]
+    pub declared_only: bool,
+    /// The last complete backup; null if the cluster knows of none.
+    #[serde(default)]
+    pub last_backup: Option<LastBackupView>,
+}
+
+/// A change of the cluster's properties. Absent ones stay as they are.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ClusterPatch {
+    /// Whether only buckets with properties of their own take writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub declared_only: Option<bool>,
+}
+
+/// The last complete backup of a cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct LastBackupView {
+    /// When it ended, by a node's clock.
+    #[schemars(extend("format" = "date-time"))]
+    pub finished: String,
+    /// How long ago that was.
+    pub age_seconds: u64,
 }
 
 /// The largest that a key may hold.

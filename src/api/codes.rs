@@ -61,6 +61,8 @@ pub enum Code {
     TransitionRunning,
     /// The bucket holds something.
     BucketNotEmpty,
+    /// The cluster takes writes only in declared buckets.
+    BucketUndeclared,
     /// A token can't be made or revoked beside those there are.
     TokenConflict,
     /// The cluster's feature level is too low, or can't rise yet.

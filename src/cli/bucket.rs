@@ -9,7 +9,7 @@ use starling_client::Request;
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::table::{Align, Table};
-use super::{bucket_contents, exact_groups, level, output};
+use super::{bucket_contents, bucket_drop, exact_groups, level, output};
 use crate::output::tell;
 use starling_api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
@@ -21,12 +21,19 @@ pub(super) enum BucketCommand {
     List(ListArgs),
     /// Show a bucket's properties
     Get(BucketArgs),
+    /// Declare a bucket, and set its properties
+    Create(CreateArgs),
     /// Change some of a bucket's properties, and keep the others
     Set(SetArgs),
     /// Return a bucket to the defaults
     Reset(BucketArgs),
     /// Delete all keys of a bucket
     Clear(bucket_contents::ClearArgs),
+    /// Remove a bucket for good: its keys, its deletions and its properties
+    ///
+    /// Every node has to be up. The bucket refuses requests until the drop has ended. Then its name takes any properties.
+    /// The drop goes on if this command is interrupted.
+    Drop(bucket_drop::DropArgs),
 }
 
 #[derive(Args, Debug)]
@@ -60,6 +67,13 @@ pub(super) struct SetArgs {
     change: ChangeArgs,
     #[command(flatten)]
     of: BucketArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(mut_group("ChangeArgs", |group| group.required(false)))]
+pub(super) struct CreateArgs {
+    #[command(flatten)]
+    properties: SetArgs,
 }
 
 #[derive(Args, Debug)]
@@ -128,7 +142,9 @@ pub(super) async fn run(command: BucketCommand) -> anyhow::Result<Outcome> {
             let answer = args.node.client()?.get_json(&args.path()).await?;
             args.show(&answer)?;
         }
-        BucketCommand::Set(args) => set(args).await?,
+        BucketCommand::Drop(args) => bucket_drop::run(&args).await?,
+        BucketCommand::Create(args) => set(args.properties, Some(true)).await?,
+        BucketCommand::Set(args) => set(args, None).await?,
         BucketCommand::Reset(args) => {
             args.change(args.node.client()?.request("DELETE", &args.path())).await?;
         }
@@ -144,7 +160,7 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
     })
 }
 
-async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
+async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow::Result<()> {
     let ChangeArgs { n, r, w, resolve, sloppy, changes, exact, ttl, group_by, min_revision } =
         change;
     let patch = BucketPatch {
@@ -157,6 +173,7 @@ async fn set(SetArgs { change, of }: SetArgs) -> anyhow::Result<()> {
         ttl,
         group_by,
         exact: exact.map(Some),
+        declared: declared.map(Some),
         min_revision,
     };
     of.change(of.node.client()?.request("PATCH", &of.path()).json(&patch)).await
@@ -188,42 +205,30 @@ impl BucketArgs {
     }
 }
 
-/// A line for each bucket. `exact`, `changes` and `ttl` have a column only if some bucket uses them.
+/// A line for each bucket. `exact`, `changes`, `declared` and `ttl` have a column only if some bucket uses them.
 fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<String>)>) -> String {
+    type Column = (&'static str, fn(&BucketView<String>) -> Option<String>, &'static str);
     let buckets: Vec<_> = buckets.into_iter().collect();
-    let has_ttls = buckets.iter().any(|(_, view)| view.ttl.is_some());
-    let mut columns = vec![
-        ("BUCKET", Align::Left),
-        ("N", Align::Right),
-        ("R", Align::Left),
-        ("W", Align::Left),
-        ("RESOLVE", Align::Left),
-        ("SLOPPY", Align::Left),
+    let mut optional: Vec<Column> = vec![
+        ("EXACT", |view| view.exact.then(|| "true".into()), "false"),
+        ("CHANGES", |view| view.changes.then(|| "true".into()), "false"),
+        ("DECLARED", |view| view.declared.then(|| "true".into()), "false"),
+        ("TTL", |view| view.ttl.map(|ttl| ttl.to_string()), "none"),
     ];
-    let has_exact = buckets.iter().any(|(_, view)| view.exact);
-    columns.extend(has_exact.then_some(("EXACT", Align::Left)));
-    let has_changes = buckets.iter().any(|(_, view)| view.changes);
-    columns.extend(has_changes.then_some(("CHANGES", Align::Left)));
-    columns.extend(has_ttls.then_some(("TTL", Align::Left)));
-    columns.push(("GROUP BY", Align::Left));
-    let mut table = Table::new(columns);
-    for (bucket, BucketView { n, r, w, resolve, sloppy, exact, changes, ttl, group_by, .. }) in
-        buckets
-    {
-        let mut row = vec![
-            bucket.as_str().into(),
-            n.to_string().into(),
-            r.to_string().into(),
-            w.to_string().into(),
-            resolve.as_str().into(),
-            sloppy.to_string().into(),
-        ];
-        row.extend(has_exact.then(|| exact.to_string().into()));
-        row.extend(has_changes.then(|| changes.to_string().into()));
-        let ttl = ttl.map_or_else(|| "none".to_owned(), |ttl| ttl.to_string());
-        row.extend(has_ttls.then(|| ttl.into()));
-        row.push(group_by.clone().unwrap_or_default().into());
-        table.push(row);
+    optional.retain(|(_, value, _)| buckets.iter().any(|(_, view)| value(view).is_some()));
+    let mut columns = vec![("BUCKET", Align::Left), ("N", Align::Right)];
+    let names = ["R", "W", "RESOLVE", "SLOPPY"].into_iter();
+    let names = names.chain(optional.iter().map(|(name, ..)| *name)).chain(["GROUP BY"]);
+    columns.extend(names.map(|name| (name, Align::Left)));
+    let (mut table, mut notes) = (Table::new(columns), String::new());
+    for (bucket, view) in buckets {
+        let BucketView { n, r, w, resolve, sloppy, group_by, dropping, .. } = view;
+        let mut row = vec![bucket.to_string(), n.to_string(), r.to_string(), w.to_string()];
+        row.extend([resolve.clone(), sloppy.to_string()]);
+        row.extend(optional.iter().map(|(_, value, unset)| value(view).unwrap_or((*unset).into())));
+        row.push(group_by.clone().unwrap_or_default());
+        table.push(row.into_iter().map(Into::into).collect::<Vec<_>>());
+        notes.extend(dropping.iter().map(|it| bucket_drop::describe(bucket, it) + "\n"));
     }
-    table.render()
+    table.render() + &notes
 }

@@ -1,12 +1,15 @@
 //! `starling bucket list --all` and `starling bucket clear`.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail};
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::client::{Client, LONGEST, NodeArgs, json as json_of};
-use super::exit::WrongUsage;
+use super::exit::{Unanswered, WrongUsage, in_one_line};
 use super::import::counted;
 use super::pages::{MOST_KEYS, Pages, run_batch, send_again};
 use super::table::{Align, Table};
@@ -16,12 +19,18 @@ use starling_api::buckets::{BucketContents, BucketsView};
 use starling_api::keys::KeyView;
 use starling_types::{Bucket, Level};
 
+/// Keys are counted one by one up to this number. Beyond it, the nodes estimate them.
+const MOST_LISTED: u64 = 20_000;
+
+/// How long keys are counted.
+const COUNTING: Duration = Duration::from_secs(30);
+
 /// Deletes all keys of a bucket, and keeps its properties. Keys that clients write meanwhile may stay.
 #[derive(Args, Debug)]
 pub(super) struct ClearArgs {
     /// The bucket
     bucket: Bucket,
-    /// Really delete them
+    /// Really delete them. Without this, the command only counts them
     #[arg(long)]
     yes: bool,
     /// How many replicas must answer
@@ -36,8 +45,38 @@ pub(super) struct ClearArgs {
 
 /// Shows all buckets with their sizes.
 pub(super) async fn list_all(client: &Client, as_json: bool) -> anyhow::Result<()> {
-    let request = || Ok(client.request("GET", "/v1/buckets?all=true").timeout(LONGEST));
-    output::show(&json_of(&send_again(request).await?)?, as_json, render)
+    output::show(&census(client).await?, as_json, render)
+}
+
+/// The JSON of all buckets that hold keys or have properties.
+pub(super) async fn census(client: &Client) -> anyhow::Result<Value> {
+    json_of(
+        &send_again(|| Ok(client.request("GET", "/v1/buckets?all=true").timeout(LONGEST))).await?,
+    )
+}
+
+/// Says how many keys a bucket has, as in "its 3 keys". Fails only if no node responds.
+pub(super) async fn describe_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<String> {
+    let counting = async {
+        let (mut pages, mut count) = (Pages::new(client.clone(), bucket, None), 0);
+        while let Some(page) = pages.next(MOST_KEYS).await? {
+            count += page.keys.len() as u64;
+            if count > MOST_LISTED {
+                let estimate = census(client).await?["buckets"][bucket.as_str()]["keys"].as_u64();
+                return Ok(format!(
+                    "its about {} keys",
+                    HumanCount(estimate.unwrap_or(count).max(count))
+                ));
+            }
+        }
+        anyhow::Ok(format!("its {}", counted(count, "key", "keys")))
+    };
+    match timeout(COUNTING, counting).await {
+        Ok(Ok(keys)) => Ok(keys),
+        Ok(Err(error)) if error.is::<Unanswered>() => Err(error),
+        Ok(Err(error)) => Ok(format!("its keys (they can't be counted: {})", in_one_line(&error))),
+        Err(_) => Ok("its keys (they can't be counted now)".into()),
+    }
 }
 
 fn render(found: &BucketsView<String>) -> String {
@@ -62,7 +101,10 @@ fn render(found: &BucketsView<String>) -> String {
 pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
     let (client, bucket) = (args.node.client()?, &args.bucket);
     if !args.yes {
-        let why = format!("nothing was deleted: say --yes to delete all keys of {bucket}");
+        let keys = describe_keys(&client, bucket).await?;
+        let why = format!(
+            "nothing was deleted: say --yes to clear bucket {bucket}, which deletes {keys}"
+        );
         return Err(WrongUsage(why).into());
     }
     let style = ProgressStyle::with_template("{spinner} deleted {human_pos} keys");

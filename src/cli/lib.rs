@@ -12,6 +12,7 @@ mod backup;
 mod bench;
 mod bucket;
 mod bucket_contents;
+mod bucket_drop;
 mod cert;
 mod chart;
 mod check_config;

@@ -80,3 +80,13 @@ pub(super) fn redrawn(text: &str) -> String {
     let (to_top, clear_line, clear_below) = ("\x1b[H", "\x1b[K\n", "\x1b[J");
     format!("{to_top}{}{clear_below}", text.replace('\n', clear_line))
 }
+
+/// A length of time in its largest fitting unit, rounded down.
+pub(super) fn span(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}

@@ -101,6 +101,19 @@ pub async fn patch(
     Ok(changed(app.service.patch_bucket(bucket, patch).await?))
 }
 
+/// `POST /v1/buckets/{bucket}/drop`: responds with the bucket's properties; 202 while the drop goes on.
+///
+/// # Errors
+/// `invalid-bucket`, `invalid-parameter`, `transition-running`, `upgrade-unfinished`, `unavailable`, `not-ready`.
+pub async fn drop_bucket(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    let bucket = target::bucket(call.rest().strip_suffix("/drop").unwrap_or_default())?;
+    call.subject = Some(format!("bucket {bucket}"));
+    query::none(call.head.uri.query())?;
+    let view = app.service.drop_bucket(bucket).await?;
+    let goes_on = view.dropping.is_some();
+    Ok(changed((view, goes_on)))
+}
+
 fn changed((view, moves): (BucketView, bool)) -> Answer {
     let mut answer = answer::json(&view);
     if moves {

@@ -1,4 +1,4 @@
-//! `/v1/holds` and `/v1/checkpoints`.
+//! `/v1/holds`, `/v1/checkpoints` and `/v1/backups`.
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
@@ -86,7 +86,7 @@ pub async fn hold(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
         Method::PUT => checkpoints.begin_hold(id).await?,
         Method::DELETE => {
             checkpoints.end_hold(id);
-            return Ok(deleted());
+            return Ok(no_content());
         }
         _ => {}
     }
@@ -105,7 +105,7 @@ pub async fn checkpoint(app: &App, call: &mut Call<'_>) -> Result<Answer, Failur
         Method::PUT => checkpoints.make(id).await?,
         Method::DELETE => {
             checkpoints.delete(id).await;
-            return Ok(deleted());
+            return Ok(no_content());
         }
         _ => {}
     }
@@ -131,6 +131,16 @@ pub async fn file(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer)
 }
 
+/// `POST /v1/backups`.
+///
+/// # Errors
+/// `invalid-parameter`, `upgrade-unfinished`, `unavailable`, `not-ready`.
+pub async fn note_backup(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    app.service.note_backup().await?;
+    Ok(no_content())
+}
+
 fn checkpoints_of(app: &App) -> Result<&dyn Checkpoints, Failure> {
     let none = || Failure::new(Code::NotImplemented, "this node has no files to back up");
     app.observer.checkpoints().ok_or_else(none)
@@ -141,7 +151,7 @@ fn id_of(text: &str) -> Result<BackupId, Failure> {
     BackupId::parse_hex(text).ok_or_else(wrong)
 }
 
-fn deleted() -> Answer {
+fn no_content() -> Answer {
     let mut answer = Answer::new(Payload::default());
     *answer.status_mut() = StatusCode::NO_CONTENT;
     answer

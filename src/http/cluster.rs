@@ -13,7 +13,7 @@ use super::parameters::{DEFAULT_TIMEOUT, parse_timeout};
 use super::query;
 use super::{audit, json};
 use starling_api::changes::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
-use starling_api::cluster::{PhaseView, TransitionView};
+use starling_api::cluster::{ClusterPatch, PhaseView, TransitionView};
 use starling_api::repair::{ChosenCopy, RepairBegun};
 use starling_types::NodeId;
 
@@ -24,6 +24,22 @@ use starling_types::NodeId;
 pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     Ok(answer::json(&app.service.overview().await?))
+}
+
+/// `PATCH /v1/cluster`: changes the properties that the body names, and responds as a GET does.
+///
+/// # Errors
+/// `unsupported-media-type`, `invalid-request`, `upgrade-unfinished`, `unavailable`, `not-ready`.
+pub async fn patch(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    let patch: ClusterPatch = json::parse_patch(call, body).await?;
+    call.subject = Some(audit::whole(&patch));
+    app.service.patch_cluster(patch).await?;
+    show(app, call).await
 }
 
 /// Memory for one partition of a table, with three replicas of short names. Its JSON takes no more.

@@ -112,6 +112,10 @@ const BUCKET: &[Operation] = &[
     (CHANGE, TO_RULE, |app, call, body| Box::pin(buckets::change(app, call, body))),
     (PATCH, TO_RULE, |app, call, body| Box::pin(buckets::patch(app, call, body))),
 ];
+const CLUSTER: &[Operation] = &[
+    (READ, Need::Known, |app, call, _| Box::pin(cluster::show(app, call))),
+    (PATCH, TO_RULE, |app, call, body| Box::pin(cluster::patch(app, call, body))),
+];
 const EXPLAIN: &[Operation] =
     &[(READ, TO_READ, |app, call, _| Box::pin(cluster::explain(app, call)))];
 const REPAIR: &[Operation] = &[
@@ -128,7 +132,7 @@ const TOKENS: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 39] = [
+pub static ROUTES: [Route; 41] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -155,10 +159,11 @@ pub static ROUTES: [Route; 39] = [
     ),
     route("/v1/buckets/{bucket}", Group::Buckets, BUCKET),
     route(
-        "/v1/cluster",
-        Group::Cluster,
-        &[(READ, Need::Known, |app, call, _| Box::pin(cluster::show(app, call)))],
+        "/v1/buckets/{bucket}/drop",
+        Group::Buckets,
+        &[(POST, TO_RULE, |app, call, _| Box::pin(buckets::drop_bucket(app, call)))],
     ),
+    route("/v1/cluster", Group::Cluster, CLUSTER),
     route(
         "/v1/cluster/ring",
         Group::Cluster,
@@ -220,6 +225,11 @@ pub static ROUTES: [Route; 39] = [
         "/v1/checkpoints/{id}/{file}",
         Group::Cluster,
         &[(READ, TO_RULE, |app, call, _| Box::pin(checkpoints::file(app, call)))],
+    ),
+    route(
+        "/v1/backups",
+        Group::Cluster,
+        &[(POST, TO_RULE, |app, call, _| Box::pin(checkpoints::note_backup(app, call)))],
     ),
     route("/v1/tokens", Group::Access, TOKENS),
     route(

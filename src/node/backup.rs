@@ -45,6 +45,11 @@ impl Node {
         })
     }
 
+    /// When the cluster's last complete backup ended, in ms since 1970.
+    pub fn last_backup_ms(&self) -> Option<u64> {
+        self.layout.get()?.state.features.last_backup_ms()
+    }
+
     /// Ends a hold, if it exists.
     pub fn end_hold(&self, id: BackupId) {
         self.replica.holds.end(id);
@@ -74,13 +79,15 @@ impl Node {
         Ok(tables.collect())
     }
 
-    /// All exact buckets, each with its group, and with this node's member if that has a complete copy.
+    /// All exact buckets that are not being dropped, each with its group, and with this node's member if that has a complete copy.
     ///
     /// # Errors
     /// The node does not serve.
     pub fn complete_members(&self) -> Result<Vec<ExactMembership>, OperationError> {
         let layout = self.layout.serving()?;
-        let all = layout.state.features.exact_buckets().map(|(bucket, group)| ExactMembership {
+        let features = &layout.state.features;
+        let kept = features.exact_buckets().filter(|(bucket, _)| !features.is_dropping(bucket));
+        let all = kept.map(|(bucket, group)| ExactMembership {
             bucket: bucket.clone(),
             group: group.id,
             member: self.exact.complete_member(&layout, bucket),

@@ -14,8 +14,8 @@ use crate::layout::Place;
 use crate::layout::{Layout, Peer};
 use crate::runtime::Phase;
 use crate::view::{
-    BucketView, ExplainReplica, ExplainVersion, ExplainView, PartitionView, Readiness, RepairView,
-    RingView,
+    BucketView, DroppingView, ExplainReplica, ExplainVersion, ExplainView, PartitionView,
+    Readiness, RepairView, RingView,
 };
 use crate::view::{rfc3339, view_of};
 use starling_peer::messages::Refusal;
@@ -196,15 +196,20 @@ impl Node {
     /// A bucket's properties in a layout.
     fn bucket_view_at(&self, layout: &Layout, bucket: &Bucket) -> BucketView {
         let n = layout.state.factor_of(bucket).get();
-        view_of(n, self.layout.bucket_settings(layout, bucket), &layout.state.features, bucket)
+        let features = &layout.state.features;
+        let waiting_for =
+            features.is_dropping(bucket).then(|| self.cluster.drops.waiting_for(layout));
+        BucketView {
+            dropping: waiting_for.map(|waiting_for| DroppingView { waiting_for }),
+            ..view_of(n, self.layout.bucket_settings(layout, bucket), features, bucket)
+        }
     }
 
     /// The buckets that the cluster state or the settings name.
     pub(super) fn named_buckets(&self) -> Result<Vec<(Bucket, BucketView)>, OperationError> {
         let layout = self.layout.serving()?;
-        let decided = layout.state.buckets.keys().chain(layout.state.features.grouped());
-        let decided =
-            decided.chain(layout.state.features.exact_buckets().map(|(bucket, _)| bucket));
+        let dropping = layout.state.features.drops().running();
+        let decided = layout.state.buckets_with_properties().chain(dropping);
         let named: BTreeSet<&Bucket> =
             self.runtime.settings.buckets.keys().chain(decided).collect();
         let view = |bucket: &Bucket| (bucket.clone(), self.bucket_view_at(&layout, bucket));

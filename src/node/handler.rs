@@ -301,7 +301,7 @@ impl Node {
         match request {
             Request::Read { path, part, hinted: true, .. } => self.answer_hinted(&path, part).await,
             Request::Hint { target, path, record } => {
-                self.hint_store.answer(target, path, record, deadline).await
+                self.hint_store.answer(&at, target, path, record, deadline).await
             }
             Request::Inspect { path } => Ok(Answer::Held(self.held(path).await?)),
             Request::Take { path, table } => self.transfer.source.answer_take(path, table).await,
@@ -317,6 +317,7 @@ impl Node {
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }
+            Request::Dropped => self.cluster.drops.answer(&at).await,
             Request::Progress => {
                 let mut progress = self.transfer.progress().await;
                 self.exact.add_progress(&mut progress);

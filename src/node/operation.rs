@@ -31,6 +31,7 @@ use crate::view::{
 use starling_api::buckets::BucketContents;
 pub use starling_api::buckets::{BucketChange, BucketPatch};
 pub use starling_api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
+pub use starling_api::cluster::ClusterPatch;
 use starling_protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
 use starling_protocol::cluster::StateStamp;
 pub use starling_protocol::cluster::{InvitationError, Invited};
@@ -405,6 +406,25 @@ pub trait Service: Send + Sync + 'static {
         bucket: Bucket,
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>>;
+
+    /// Drops a bucket. Returns its properties when that is done, or after a few seconds with `dropping`.
+    fn drop_bucket(&self, _: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
+        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
+            "a bucket can be dropped".into(),
+        ))))
+    }
+
+    /// Changes the properties of the cluster.
+    fn patch_cluster(&self, _: ClusterPatch) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
+            "a cluster has properties".into(),
+        ))))
+    }
+
+    /// Notes that a complete backup has just ended.
+    fn note_backup(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("backups are noted".into()))))
+    }
 
     /// Invites a node whose invitation has this public key. Returns until when it can be redeemed, in ms since 1970.
     fn invite(

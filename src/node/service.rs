@@ -10,7 +10,7 @@ use crate::Node;
 use crate::memory::Memory;
 use crate::operation::{
     Atomic, AtomicAnswer, BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest,
-    Get, GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof,
+    ClusterPatch, Get, GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof,
     RecoverRequest, Service, TokenEntry, TokenFailure, TopologyError, Tracer, Write,
 };
 use crate::operation::{Follow, FollowError, Follower, KeyWatch};
@@ -274,6 +274,21 @@ impl Service for Arc<Node> {
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
         Box::pin(self.cluster.topology.patch_bucket(bucket, patch))
+    }
+
+    fn drop_bucket(&self, bucket: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
+        Box::pin(async move {
+            self.cluster.drops.drop_bucket(&bucket).await?;
+            Ok(self.bucket_view(&bucket)?)
+        })
+    }
+
+    fn patch_cluster(&self, patch: ClusterPatch) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(self.cluster.topology.patch_cluster(patch))
+    }
+
+    fn note_backup(&self) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(self.cluster.topology.note_backup())
     }
 
     fn invite(

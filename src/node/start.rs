@@ -22,6 +22,8 @@
 //!   ▼
 //! sort      an older copy drops what was purged since, and marks its vnodes as incomplete
 //!   ▼
+//! empty     an older copy removes the buckets that were dropped since
+//!   ▼
 //! rise      a new cluster raises its feature level to what its nodes support
 //!   ▼
 //! serve ──▶ stop: refuse new work, wait for the old, fsync, leave the marker, close
@@ -138,7 +140,7 @@ impl Node {
     }
 
     /// Resolves when the node has to be stopped because of what a peer knows of its data directory. After
-    /// [`StartError::Behind`] it is to be opened and started again.
+    /// some errors it is to be opened and started again: see [`StartError::starts_again`].
     pub async fn must_end(&self) -> StartError {
         self.cluster.greetings.past.must_end().await
     }
@@ -244,15 +246,18 @@ impl Node {
         if !is_clean || self.runtime.opened.lineage.is_uncompared {
             self.distrust_until_compared();
         }
-        self.serve(is_new).await;
+        self.cluster.drops.catch_up(|| self.begin_serving(is_new)).await?;
+        if self.runtime.phase.borrow().is_over() {
+            return self.cluster.greetings.past.check_when_stored().await;
+        }
+        self.start_work(is_new).await;
         match self.runtime.opened.renewal.as_ref().filter(|renewal| renewal.folder.is_some()) {
             Some(renewal) => self.cluster.first_state.wait_until_merged(renewal).await,
             None => Ok(()),
         }
     }
 
-    /// Begins to serve, and starts all background work.
-    async fn serve(self: &Arc<Self>, is_new: bool) {
+    fn begin_serving(self: &Arc<Self>, is_new: bool) {
         self.disk.look();
         self.peers.begin_membership();
         self.disk.watch();
@@ -262,6 +267,10 @@ impl Node {
             self.cluster.upgrades.begin_set_up();
         }
         self.runtime.advance(Phase::Serving);
+    }
+
+    /// Starts all background work.
+    async fn start_work(self: &Arc<Self>, is_new: bool) {
         self.exact.start();
         self.handoff.start();
         self.repair.start();
@@ -274,6 +283,7 @@ impl Node {
         }
         self.cluster.upgrades.start();
         self.cluster.groups.start();
+        self.cluster.drops.start();
         self.cluster.founder.start();
         self.cluster.access.start();
         if *self.runtime.phase.borrow() == Phase::Serving {

@@ -3,11 +3,13 @@
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub use starling_api::buckets::{BucketView, GroupMemberView, GroupView, LevelView, MemberRole};
+pub use starling_api::buckets::{
+    BucketView, DroppingView, GroupMemberView, GroupView, LevelView, MemberRole,
+};
 pub use starling_api::changes::{BalanceView, MoveView, PlanView};
 pub use starling_api::cluster::{
-    ClusterView, LimitsView, NodeRole, NodeState, NodeView, PartitionView, PhaseView, RingView,
-    TransitionView, UpgradeView,
+    ClusterView, LastBackupView, LimitsView, NodeRole, NodeState, NodeView, PartitionView,
+    PhaseView, RingView, TransitionView, UpgradeView,
 };
 pub use starling_api::explain::{ExplainReplica, ExplainVersion, ExplainView};
 pub use starling_api::repair::{HintsView, NodeRepairView, PairView, RepairView};
@@ -56,6 +58,8 @@ pub(super) fn view_of(
         ttl,
         group_by,
         exact,
+        declared: features.is_declared(bucket),
+        dropping: None,
         group: None,
     }
 }

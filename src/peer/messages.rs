@@ -305,6 +305,8 @@ pub enum Request {
     Exact(Box<ExactRequest>),
     /// Does your disk still have what it had at this moment? Since version 14.
     Witness(Witness),
+    /// Have you removed the bucket that is being dropped? Since version 14.
+    Dropped,
 }
 
 impl Request {

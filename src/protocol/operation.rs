@@ -292,6 +292,13 @@ pub enum OperationError {
     #[error(transparent)]
     #[serde(skip)]
     Exact(#[from] ExactFailure),
+    /// The cluster takes writes only in declared buckets. Nothing was sent. Never sent to another node.
+    #[error(
+        "bucket {0} is not declared, and this cluster takes writes only in declared buckets; check the name, or declare \
+         it with `starling bucket create {0}`"
+    )]
+    #[serde(skip)]
+    Undeclared(Bucket),
 }
 
 /// Why a request failed that needs an exact bucket.

@@ -150,9 +150,7 @@ async fn run_listening(
             (Ok(NodeEnd::StoreBroken(broken)), _) => Some(broken),
             // A start reads all indexes, and RocksDB may meet a damaged file as soon as it is open.
             (Err(_), Some(broken)) => Some(broken),
-            (Err(error), None)
-                if matches!(error.downcast_ref(), Some(StartError::Behind { .. })) =>
-            {
+            (Err(error), None) if error.downcast_ref().is_some_and(StartError::starts_again) => {
                 None
             }
             (Err(error), None) => return Err(error),

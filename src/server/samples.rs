@@ -36,17 +36,20 @@ pub(super) fn register_certificate_samples(metrics: &Metrics, credentials: &Arc<
     });
 }
 
-/// The node's clock, and the tokens that expire.
+/// The node's clock, the last backup, and the tokens that expire.
 pub(super) fn register_time_samples(metrics: &Metrics, node: &Arc<Node>) {
     let node = Arc::downgrade(node);
     metrics.register_samples(move || {
         let Some(node) = node.upgrade() else { return Vec::new() };
         let (now_ms, seconds) = (node.wall_ms(), |ms: u64| ms as f64 / 1_000.0);
-        let mut samples = vec![Sample::gauge(
-            "clock_seconds",
-            "The node's clock, in seconds since 1970",
-            seconds(now_ms),
-        )];
+        let mut samples = vec![
+            Sample::gauge("clock_seconds", "The node's clock, in seconds since 1970", seconds(now_ms)),
+            Sample::gauge(
+                "last_backup_timestamp_seconds",
+                "When the cluster's last complete backup ended, in seconds since 1970; 0 if it knows of none",
+                seconds(node.last_backup_ms().unwrap_or_default()),
+            ),
+        ];
         for (id, token) in node.tokens() {
             let Some(expires_ms) = token.expires_ms.filter(|_| !token.is_expired(now_ms)) else {
                 continue;

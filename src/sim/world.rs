@@ -158,11 +158,12 @@ impl World {
                 StartError::Write(_)
                 | StartError::Directory(_)
                 | StartError::Roles(_)
+                | StartError::Drop(_)
                 | StartError::Exact(_) => {
                     sleep(Duration::from_secs(1)).await;
                 }
                 // As the server does, in its process.
-                StartError::Behind { .. } => {}
+                error if error.starts_again() => {}
                 // As operators do where a directory is lost or is not the one it was.
                 StartError::RolledBack { .. } => {
                     machine.rebuild_at_next_start();

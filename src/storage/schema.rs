@@ -97,6 +97,8 @@ pub enum MetaKey {
     Renewal,
     /// This node's member id in the group of an exact bucket, and which copy of the state belongs to it.
     Seat(GroupId),
+    /// The number of the last drop of a bucket that the directory has carried out.
+    Drop,
 }
 
 impl MetaKey {
@@ -124,6 +126,7 @@ impl MetaKey {
             Self::Lineage => Bytes::from_static(b"lineage"),
             Self::PeerNotes => Bytes::from_static(b"peer-notes"),
             Self::Renewal => Bytes::from_static(b"renewal"),
+            Self::Drop => Bytes::from_static(b"drop"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -147,6 +150,7 @@ impl MetaKey {
             b"lineage" => Some(Self::Lineage),
             b"peer-notes" => Some(Self::PeerNotes),
             b"renewal" => Some(Self::Renewal),
+            b"drop" => Some(Self::Drop),
             _ if bytes.starts_with(SEAT_PREFIX) => {
                 let group = bytes[SEAT_PREFIX.len()..].try_into().ok()?;
                 Some(Self::Seat(GroupId::new(u64::from_be_bytes(group))))
@@ -474,6 +478,7 @@ mod tests {
             MetaKey::Lineage,
             MetaKey::PeerNotes,
             MetaKey::Renewal,
+            MetaKey::Drop,
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 49] = [
+pub static ABOUT: [About; 50] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -294,7 +294,17 @@ pub static ABOUT: [About; 49] = [
         "The bucket is not empty",
         [
             "The properties exact and group_by can't change while any node holds something of the bucket, deleted keys included.",
-            "Use another bucket, or try again when the detail says.",
+            "Use another bucket, or remove this one and all its keys with `starling bucket drop`.",
+        ],
+    ),
+    about(
+        Code::BucketUndeclared,
+        "bucket-undeclared",
+        StatusCode::CONFLICT,
+        "The bucket is not declared",
+        [
+            "The cluster has declared_only, and this bucket has no properties of its own. Nothing was written.",
+            "Check the bucket's name, or declare it with `starling bucket create`.",
         ],
     ),
     about(

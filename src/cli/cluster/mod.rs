@@ -7,6 +7,7 @@ mod invite;
 mod recover;
 mod repair;
 mod ring;
+mod set;
 mod status;
 mod tasks;
 mod upgrade;
@@ -31,6 +32,8 @@ pub(super) enum ClusterCommand {
     Wait(wait::WaitArgs),
     /// Remove alarms whose cause is gone from the status
     Acknowledge(acknowledge::AcknowledgeArgs),
+    /// Change the properties of the cluster
+    Set(set::SetClusterArgs),
     /// Show which nodes hold which partition of the ring
     Ring(ring::RingArgs),
     /// Show what a change of the layout would move; changes nothing
@@ -56,6 +59,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<Outcome> {
         ClusterCommand::Status(args) => status::run(args).await,
         ClusterCommand::Wait(args) => wait::run(args).await,
         ClusterCommand::Acknowledge(args) => acknowledge::run(args).await,
+        ClusterCommand::Set(args) => set::run(args).await,
         ClusterCommand::Ring(args) => ring::run(args).await,
         ClusterCommand::Plan(args) => change::plan(args).await,
         ClusterCommand::Apply(args) => change::apply(args).await,

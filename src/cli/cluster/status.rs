@@ -6,12 +6,13 @@ use serde_json::{Value, json};
 use super::{tasks, upgrade, verdict, waiting, watch};
 use crate::client::{Client, NodeArgs, read};
 use crate::exit::Outcome;
+use crate::output::span;
 use crate::table::{Align, Cell, Table};
 use crate::{exact_groups, output};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView, RingView, TransitionView};
 use starling_api::status::CopiesView;
 use starling_api::verdict::Severity;
-use starling_types::NodeId;
+use starling_types::{DROPS_SINCE, NodeId};
 
 /// Shows the cluster as one of its nodes sees it.
 #[derive(Args, Debug)]
@@ -101,6 +102,7 @@ impl Page {
         text += &render(&cluster, ring.as_ref(), colours);
         text += &cluster.upgrade.as_ref().map_or_else(String::new, upgrade::describe);
         waiting::advice(&cluster).iter().for_each(|line| text += &format!("{line}\n"));
+        text += &properties(&cluster);
         text += &exact_groups::describe_all(client).await;
         let summed = || summary(&cluster, ring.as_ref()).trim_end().to_owned();
         let sentence = said.map_or_else(summed, |said| said.sentence.clone());
@@ -126,6 +128,18 @@ fn render(cluster: &ClusterView, ring: Option<&RingView>, colours: bool) -> Stri
          epoch {epoch}, layout {layout_version}, {n} replicas of {partitions} partitions\n\n"
     );
     head + &nodes(cluster, colours) + "\n" + &summary(cluster, ring) + &transition(cluster)
+}
+
+/// The last backup, and `declared_only`. A cluster below feature level 3 has neither.
+fn properties(cluster: &ClusterView) -> String {
+    let backup = match &cluster.last_backup {
+        Some(last) => {
+            format!("last complete backup: {} ago, at {}\n", span(last.age_seconds), last.finished)
+        }
+        None if cluster.feature_level >= DROPS_SINCE.get() => "last complete backup: none\n".into(),
+        None => String::new(),
+    };
+    backup + if cluster.declared_only { "only declared buckets take writes\n" } else { "" }
 }
 
 fn nodes(cluster: &ClusterView, colours: bool) -> String {

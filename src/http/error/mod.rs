@@ -304,6 +304,7 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Overloaded => Code::Overloaded,
         OperationError::KeyReused => Code::IdempotencyKeyReused,
         OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
+        OperationError::Undeclared(_) => Code::BucketUndeclared,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
         OperationError::Exact(ExactFailure::TooLarge) => Code::ValueTooLarge,
         OperationError::Exact(ExactFailure::NoMajority(_) | ExactFailure::TooFewCopies(_)) => {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::parts::{bytes, one_of, parameter, reply, with_errors};
 use super::{Paths, operation, reading};
 
-/// `/v1/holds` and `/v1/checkpoints`.
+/// `/v1/holds`, `/v1/checkpoints` and `/v1/backups`.
 pub fn checkpoints() -> Paths {
     let holds = [
         "Whether a hold has lasted since it began",
@@ -27,7 +27,13 @@ pub fn checkpoints() -> Paths {
         one_of(200, "Up to 4 MiB; empty behind the end", "application/octet-stream", bytes());
     let summary = "A piece of a file of a checkpoint";
     let file = operation("operations", "getCheckpointFile", summary, parameters, failing(piece));
+    let noted = json!({"204": {"description": "The cluster knows the time"}});
+    let noted = with_errors(noted, &[400, 405, 409, 429, 500, 503]);
+    let summary = "Note that a complete backup has just ended";
+    let note =
+        operation("operations", "noteBackup", summary, json!([parameter("RequestId")]), noted);
     vec![
+        ("/v1/backups".into(), json!({"post": note})),
         ("/v1/holds/{id}".into(), resource("Hold", holds)),
         ("/v1/checkpoints/{id}".into(), resource("Checkpoint", checkpoints)),
         ("/v1/checkpoints/{id}/{file}".into(), reading(file).into()),

@@ -45,6 +45,7 @@ pub fn describe() -> Value {
         changes::changes(),
         explain(),
         buckets(),
+        bucket_drop(),
         cluster(),
         upkeep(),
         certificates::certificates(),
@@ -162,7 +163,7 @@ fn buckets() -> Paths {
     );
     put["requestBody"] = json_body("BucketChange");
     put["description"] =
-        "A property that is left out returns to its default, except group_by and changes".into();
+        "A property that is left out returns to its default, except group_by, changes, exact and declared".into();
     let mut patch = operation(
         "buckets",
         "patchBucket",
@@ -170,9 +171,7 @@ fn buckets() -> Paths {
         parameters(&["Bucket", "RequestId"]),
         with_errors(changed(), &[400, 405, 408, 409, 413, 415, 429, 500, 503]),
     );
-    patch["requestBody"] = json_body("BucketPatch");
-    let content = patch["requestBody"]["content"].as_object_mut().expect("by media type");
-    content.insert("application/merge-patch+json".into(), content["application/json"].clone());
+    patch["requestBody"] = patch_body("BucketPatch");
     let delete = operation(
         "buckets",
         "deleteBucket",
@@ -186,14 +185,50 @@ fn buckets() -> Paths {
     vec![("/v1/buckets".into(), reading(list).into()), ("/v1/buckets/{bucket}".into(), one.into())]
 }
 
-fn cluster() -> Paths {
-    let show = operation(
+fn bucket_drop() -> Paths {
+    let mut responses = reply("The bucket is dropped, and has the defaults", "Bucket");
+    let goes_on = "The drop goes on. Poll the bucket with GET until it has no `dropping`";
+    let goes_on = one_of(202, goes_on, "application/json", parts::schema("Bucket"));
+    responses["202"] = goes_on["202"].clone();
+    let post = operation(
+        "buckets",
+        "dropBucket",
+        "Remove a bucket's keys and properties for good",
+        parameters(&["Bucket", "RequestId"]),
+        with_errors(responses, &[400, 405, 409, 429, 500, 503]),
+    );
+    vec![("/v1/buckets/{bucket}/drop".into(), json!({"post": post}))]
+}
+
+/// A body that is JSON, or a JSON merge patch.
+fn patch_body(schema: &str) -> Value {
+    let mut body = json_body(schema);
+    body["content"]["application/merge-patch+json"] = body["content"]["application/json"].clone();
+    body
+}
+
+fn cluster_itself() -> Value {
+    let cluster = || reply("The cluster", "Cluster");
+    let mut all = reading(operation(
         "cluster",
         "getCluster",
         "The cluster, as far as this node knows",
         parameters(&["RequestId"]),
-        with_errors(reply("The cluster", "Cluster"), &[400, 405, 429, 500, 503]),
+        with_errors(cluster(), &[400, 405, 429, 500, 503]),
+    ));
+    let mut patch = operation(
+        "cluster",
+        "patchCluster",
+        "Change some of the cluster's properties",
+        parameters(&["RequestId"]),
+        with_errors(cluster(), &[400, 405, 408, 409, 413, 415, 429, 500, 503]),
     );
+    patch["requestBody"] = patch_body("ClusterPatch");
+    all.insert("patch".into(), patch);
+    all.into()
+}
+
+fn cluster() -> Paths {
     let ring = operation(
         "cluster",
         "getRing",
@@ -225,7 +260,7 @@ fn cluster() -> Paths {
     );
     let abort = json!({"post": bare("abortLayout", "Return to the old layout")});
     vec![
-        ("/v1/cluster".into(), reading(show).into()),
+        ("/v1/cluster".into(), cluster_itself()),
         ("/v1/cluster/ring".into(), reading(ring).into()),
         (
             "/v1/cluster/plan".into(),

@@ -9,7 +9,7 @@ use starling_api::batch::{Batch, BatchOperation, BatchResults};
 use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
 use starling_api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
 use starling_api::checkpoints::{CheckpointView, HoldView};
-use starling_api::cluster::{ClusterView, RingView};
+use starling_api::cluster::{ClusterPatch, ClusterView, RingView};
 use starling_api::explain::ExplainView;
 use starling_api::feed::ChangesView;
 use starling_api::health::Status;
@@ -39,7 +39,7 @@ pub fn schemas() -> Value {
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();
     define!(requests:
         Batch<'_>, BatchOperation<'_>, BucketChange, BucketPatch, ChangeRequest, NewInvitation, RecoverRequest, Redemption,
-        LogChange, TokenRequest,
+        ClusterPatch, LogChange, TokenRequest,
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::cluster::Topology;
 use crate::layout::{Layout, Peer};
 use crate::view::{
-    BalanceView, ClusterView, LimitsView, MoveView, NodeRole, NodeState, NodeView, PhaseView,
-    PlanView, TransitionView, rfc3339,
+    BalanceView, ClusterView, LastBackupView, LimitsView, MoveView, NodeRole, NodeState, NodeView,
+    PhaseView, PlanView, TransitionView, rfc3339,
 };
 use starling_peer::messages::Candidate;
 use starling_peer::messages::Progress;
@@ -151,6 +151,11 @@ impl Topology {
             copies: None,
             bucket_copies: Vec::new(),
             limits: Some(limits),
+            declared_only: state.features.is_declared_only(),
+            last_backup: state.features.last_backup_ms().map(|ms| LastBackupView {
+                finished: rfc3339(ms),
+                age_seconds: self.runtime.clock.wall_ms().saturating_sub(ms) / 1_000,
+            }),
         })
     }
 

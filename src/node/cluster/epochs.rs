@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::below::Below;
+use crate::cluster::own_past::OwnPast;
 use crate::cluster::recovery::Recoveries;
 use crate::disk::Disk;
 use crate::disk::directory::Directory;
@@ -59,6 +60,7 @@ pub struct Epochs {
     replica: Arc<Replica>,
     peers: Arc<Peers>,
     transfer: Arc<Transfer>,
+    past: Arc<OwnPast>,
     /// Lets one state be stored at a time. Holds the last one that is on disk.
     pub kept: tokio::sync::Mutex<Option<StateStamp>>,
     /// The newest state that was told to this node while it is in no layout.
@@ -88,7 +90,7 @@ pub enum AdoptError {
 }
 
 impl Epochs {
-    pub fn new(below: &Below, transfer: &Arc<Transfer>) -> Self {
+    pub fn new(below: &Below, transfer: &Arc<Transfer>, past: &Arc<OwnPast>) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         let recoveries = tokio::sync::Mutex::new(Recoveries::new(&runtime.opened));
         Self {
@@ -98,6 +100,7 @@ impl Epochs {
             replica,
             peers,
             transfer: Arc::clone(transfer),
+            past: Arc::clone(past),
             recoveries,
             kept: tokio::sync::Mutex::default(),
             offered: Mutex::default(),
@@ -170,6 +173,12 @@ impl Epochs {
                 return Err(error.into());
             }
         };
+        if *self.runtime.phase.borrow() == Phase::Serving
+            && self.replica.lacks_a_drop(&layout.state)
+        {
+            self.past.end_for_drop();
+            return Ok(());
+        }
         let found = match self.replica.trees.are_loaded() {
             true => BTreeSet::new(),
             false => self.transfer.find_unkept(&layout).await?,

@@ -48,7 +48,7 @@ pub struct Greetings {
     pub(super) peers: Arc<Peers>,
     /// Whether this start of the directory is the only one.
     pub claim: Claim,
-    pub past: OwnPast,
+    pub past: Arc<OwnPast>,
     /// The first round of greetings is over.
     pub(super) has_begun: AtomicBool,
     /// The nodes that have stored this start, each with its own start that was given the key.
@@ -72,7 +72,7 @@ impl Greetings {
         let Below { runtime, layout, disk, peers, .. } = below.clone();
         Self {
             claim: Claim::new(),
-            past: OwnPast::new(&runtime, &disk),
+            past: Arc::new(OwnPast::new(&runtime, &disk)),
             has_begun: AtomicBool::new(false),
             greeted: Mutex::default(),
             kept: tokio::sync::Mutex::new(runtime.opened.peers.clone()),

@@ -106,6 +106,7 @@ impl Groups {
         let until = Instant::now() + MAKE_WAY;
         loop {
             let layout = self.layout.serving()?;
+            layout.refuse_dropping(bucket)?;
             let present = Arrangement::of(&layout.state, bucket);
             let wanted = Arrangement {
                 separator: separator.clone().unwrap_or_else(|| present.separator.clone()),
@@ -148,7 +149,9 @@ impl Groups {
             Ok(_) | Err(ProposeError::Change(ChangeError::Closed(_))) => {}
             Err(error) => return Err(error.into()),
         }
-        let is_closed = || self.layout.get().is_some_and(|it| it.state.features.is_closed(bucket));
+        let is_closed = || {
+            self.layout.get().is_some_and(|it| it.state.features.closed().any(|it| it == bucket))
+        };
         let changed = loop {
             match self.regroup(bucket, wanted).await {
                 // It stays closed, so that many who change buckets at once don't hold one another up for ever.
@@ -232,7 +235,8 @@ impl Groups {
         match self.exact.count_keys(bucket, &terms).await {
             Ok(0) => Ok(()),
             Ok(_) => Err(TopologyError::NotEmpty(format!(
-                "bucket {bucket} is not empty, so exact and group_by can't change until all of its keys are deleted"
+                "bucket {bucket} is not empty, so exact and group_by can't change until all of its keys are deleted{}",
+                drop_advice(bucket)
             ))),
             Err(_) if !self.exact.has(bucket) => Err(TopologyError::EpochChanged),
             Err(_) => Err(TopologyError::Silent(format!(
@@ -270,8 +274,13 @@ impl Groups {
             let at = rfc3339(self.runtime.clock.wall_ms() + held.grace_left_ms);
             format!("until its deleted keys are purged, soon after {at}")
         };
-        format!("bucket {bucket} is not empty, so exact and group_by can't change {until}")
+        let advice = drop_advice(bucket);
+        format!("bucket {bucket} is not empty, so exact and group_by can't change {until}{advice}")
     }
+}
+
+fn drop_advice(bucket: &Bucket) -> String {
+    format!(". `starling bucket drop {bucket}` removes the bucket and all its keys at once")
 }
 
 fn silent(bucket: &Bucket, node: &NodeId) -> String {

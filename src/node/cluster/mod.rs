@@ -4,7 +4,7 @@
 //! find out whether its data directory is the right one, and `behind` brings an older copy back.
 //! `register` decides the next state, `epochs`
 //! adopts it, `transitions` brings changes to their end, `upgrades` raises the feature level, `groups` changes the groups of
-//! keys, and `access` changes who may do what. `recovery` does without a lost majority. `topology` serves operators.
+//! keys, `drops` drops buckets, and `access` changes who may do what. `recovery` does without a lost majority. `topology` serves operators.
 
 mod access;
 mod behind;
@@ -12,6 +12,7 @@ mod callers;
 mod candidate;
 mod certificates;
 mod cluster_view;
+mod drops;
 mod duplicate;
 mod epochs;
 mod formation;
@@ -46,6 +47,7 @@ use starling_protocol::cluster::register::Acceptor;
 
 pub use self::access::Access;
 pub use self::behind::Restoration;
+pub use self::drops::BucketDrops;
 pub use self::duplicate::Duplicate;
 pub use self::epochs::Epochs;
 pub use self::founding::GroupFounder;
@@ -120,6 +122,7 @@ pub struct Cluster {
     pub groups: Arc<Groups>,
     pub founder: Arc<GroupFounder>,
     pub access: Arc<Access>,
+    pub drops: Arc<BucketDrops>,
     pub topology: Arc<Topology>,
 }
 
@@ -127,7 +130,7 @@ impl Cluster {
     pub fn new(below: &Below, transfer: &Arc<Transfer>, exact: &Arc<Exact>) -> Self {
         let Below { runtime, layout, disk, peers, .. } = below;
         let greetings = Arc::new(Greetings::new(below));
-        let epochs = Arc::new(Epochs::new(below, transfer));
+        let epochs = Arc::new(Epochs::new(below, transfer, &greetings.past));
         let learner: Weak<Epochs> = Arc::downgrade(&epochs);
         peers.set_learner(learner as Weak<dyn Learn>);
         let first_state = Arc::new(FirstState {
@@ -175,6 +178,7 @@ impl Cluster {
             access: Arc::clone(&access),
         });
         Self {
+            drops: Arc::new(BucketDrops::new(below, &register, &access, &epochs, exact)),
             restoration: Arc::new(Restoration::new(below, &greetings, &epochs, &register)),
             greetings,
             first_state,

@@ -19,6 +19,8 @@ use starling_types::{DataIncarnation, NodeId, STARTS_SINCE};
 enum StartEnd {
     /// This peer has seen more of the directory than it holds.
     Behind(NodeId),
+    /// A bucket was dropped without this directory.
+    LacksDrop,
     /// Another process has taken the node's place.
     Replaced,
     /// The process went back in time.
@@ -110,6 +112,12 @@ impl OwnPast {
         }
     }
 
+    /// Ends this start, so that the next one removes the dropped buckets before it serves.
+    pub fn end_for_drop(&self) {
+        self.runtime.refuse(&StartError::LacksDrop.to_string());
+        self.end.change(|end| end.replace(StartEnd::LacksDrop).is_none());
+    }
+
     /// Whether this start no longer speaks for the directory.
     pub fn has_ended(&self) -> bool {
         self.end.borrow().is_some()
@@ -120,6 +128,7 @@ impl OwnPast {
     pub fn check(&self) -> Result<(), StartError> {
         match &*self.end.borrow() {
             Some(StartEnd::Behind(node)) => Err(StartError::Behind { node: node.clone() }),
+            Some(StartEnd::LacksDrop) => Err(StartError::LacksDrop),
             Some(StartEnd::Forgotten) => Err(DirectoryError::Forgotten.into()),
             Some(StartEnd::Replaced) | None => Ok(()),
         }

@@ -53,6 +53,20 @@ pub enum StartError {
         /// The peer that has seen more.
         node: NodeId,
     },
+    /// The data directory still has a bucket that was dropped. The next start removes it.
+    #[error(
+        "a bucket was dropped after this copy of the data directory was made. The node starts again, and removes the bucket"
+    )]
+    LacksDrop,
+    /// The cluster no longer knows all buckets that were dropped since the directory was copied.
+    #[error(
+        "more than 1,000 buckets were dropped after this copy of the data directory was made, and it could bring them \
+         back. Start the node once with --rebuild"
+    )]
+    ForgottenDrops,
+    /// A dropped bucket could not be removed.
+    #[error("a dropped bucket can't be removed from the data directory: {0}")]
+    Drop(String),
     /// A copied folder has no part in the new cluster.
     #[error(transparent)]
     Renewal(#[from] RenewalError),
@@ -82,4 +96,11 @@ pub enum StartError {
     /// The founding nodes can't agree.
     #[error("the cluster can't form: {0}")]
     Formation(#[from] FormationError),
+}
+
+impl StartError {
+    /// Whether the node is to be opened and started again at once.
+    pub const fn starts_again(&self) -> bool {
+        matches!(self, Self::Behind { .. } | Self::LacksDrop)
+    }
 }

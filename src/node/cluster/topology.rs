@@ -12,16 +12,20 @@ use crate::cluster::recovery::RecoverError;
 use crate::cluster::register::ProposeError;
 use crate::cluster::transitions::Unfit;
 use crate::layout::Layout;
-use crate::operation::{BucketChange, BucketPatch, ChangeRequest, RecoverRequest, TopologyError};
+use crate::operation::{
+    BucketChange, BucketPatch, ChangeRequest, ClusterPatch, OperationError, RecoverRequest,
+    TopologyError,
+};
 use crate::view::view_of;
 use crate::view::{BucketView, PlanView};
 use starling_peer::messages::Candidate;
 use starling_protocol::cluster::{
-    BucketProperties, Change, ChangeError, ClusterState, Joiner, edited, with_changes, with_ttl,
+    BucketProperties, Change, ChangeError, ClusterState, Features, Joiner, edited, with_changes,
+    with_declared, with_ttl,
 };
 use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
 use starling_types::{
-    Bucket, CHANGES_SINCE, ERAS_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl,
+    Bucket, CHANGES_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl,
 };
 
 /// How long a candidate has to say who it is.
@@ -102,15 +106,11 @@ impl Topology {
         patch: Option<BucketPatch>,
     ) -> Result<(BucketView, bool), TopologyError> {
         let layout = self.layout.serving()?;
-        let sets_ttl = patch.as_ref().is_some_and(|patch| patch.ttl.flatten().is_some());
-        if sets_ttl && layout.state.features.level() < EXPIRY_SINCE {
-            return Err(TopologyError::LevelTooLow("a bucket can have a ttl".into()));
-        }
+        layout.refuse_dropping(&bucket)?;
+        let declared = patch.as_ref().map_or(Some(None), |patch| patch.declared);
+        check_features(&layout.state, patch.as_ref())?;
         let changes =
             patch.as_ref().map_or(Some(None), |patch| patch.changes).map(|it| it == Some(true));
-        if changes == Some(true) && layout.state.features.level() < CHANGES_SINCE {
-            return Err(TopologyError::LevelTooLow("a bucket can list its changes".into()));
-        }
         // Reports what is wrong with the properties before the groups change.
         change_of(&layout.state, &bucket, patch.as_ref())?;
         // Without properties of its own, a bucket has no groups either, and is not exact.
@@ -131,7 +131,10 @@ impl Topology {
             }
             let (change, ttl) = change_of(state, &bucket, patch.as_ref())?;
             let is_on = changes.unwrap_or(state.features.feed(&bucket).is_some());
-            with_changes(state, with_ttl(state, &change, &bucket, ttl), &bucket, is_on)
+            let is_declared =
+                declared.map_or(state.features.is_declared(&bucket), |it| it == Some(true));
+            let next = with_changes(state, with_ttl(state, &change, &bucket, ttl), &bucket, is_on);
+            with_declared(state, next, &bucket, is_declared)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
             // A transition that runs is another change's.
@@ -143,6 +146,7 @@ impl Topology {
         // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
         let was_exact = layout.state.features.exact(&bucket).is_some();
         if (changes.is_some() && patch.is_some())
+            || state.features.is_declared_only()
             || is_exact.is_some_and(|is_exact| is_exact || was_exact)
         {
             drop(self.access.confirm(&state).await);
@@ -155,11 +159,49 @@ impl Topology {
         Ok((view_of(n, settings, &state.features, &bucket), moves.is_some()))
     }
 
+    /// Changes the properties of the cluster.
+    pub async fn patch_cluster(&self, patch: ClusterPatch) -> Result<(), TopologyError> {
+        let Some(is_on) = patch.declared_only else { return Ok(()) };
+        let state = &self.layout.serving()?.state;
+        if is_on && state.features.level() < DROPS_SINCE {
+            return Err(TopologyError::LevelTooLow("a cluster can be declared_only".into()));
+        }
+        if state.features.level() >= DROPS_SINCE {
+            self.edit(|features| {
+                features.set_declared_only(is_on);
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Notes that a complete backup has just ended.
+    pub async fn note_backup(&self) -> Result<(), TopologyError> {
+        if self.layout.serving()?.state.features.level() < DROPS_SINCE {
+            return Err(TopologyError::LevelTooLow("the cluster knows its last backup".into()));
+        }
+        let now_ms = self.runtime.clock.wall_ms();
+        self.edit(|features| {
+            features.note_backup(now_ms);
+            Ok(())
+        })
+        .await
+    }
+
     /// Has all nodes know that the next writes of an exact bucket need greater revisions than this.
     async fn raise_revisions(&self, bucket: &Bucket, revision: u64) -> Result<(), TopologyError> {
         let raise =
             |orders: &mut GroupOrders| orders.least_revision = orders.least_revision.max(revision);
-        match self.register.propose(|state| edited(state, |it| it.order(bucket, raise))).await {
+        self.edit(|features| features.order(bucket, raise)).await
+    }
+
+    /// Changes features of the cluster state, and tells all nodes that are up.
+    async fn edit(
+        &self,
+        edit: impl Fn(&mut Features) -> Result<(), ChangeError>,
+    ) -> Result<(), TopologyError> {
+        match self.register.propose(|state| edited(state, &edit)).await {
             Ok(state) => drop(self.access.confirm(&state).await),
             Err(ProposeError::Change(ChangeError::Nothing)) => {}
             Err(error) => return Err(error.into()),
@@ -261,6 +303,7 @@ impl From<ChangeError> for TopologyError {
             | ChangeError::Closed(_)
             | ChangeError::StillDropping(_)
             | ChangeError::StillDroppingTable(_) => Self::Running(error.to_string()),
+            ChangeError::Dropping(_) => OperationError::NotReady(error.to_string()).into(),
             ChangeError::NoTransition => Self::NoTransition,
             ChangeError::EpochChanged => Self::EpochChanged,
             ChangeError::Token(error) => Self::Token(error),
@@ -309,6 +352,9 @@ fn change_of(
     bucket: &Bucket,
     patch: Option<&BucketPatch>,
 ) -> Result<(Change, Option<Ttl>), ChangeError> {
+    if state.features.is_dropping(bucket) {
+        return Err(ChangeError::Dropping(bucket.clone()));
+    }
     let present = state.buckets.get(bucket);
     let ttl = match patch {
         Some(patch) => patch.ttl.unwrap_or_else(|| state.features.ttls().get(bucket).copied()),
@@ -337,6 +383,21 @@ fn change_of(
         return Err(ChangeError::TransitionRunning);
     }
     Ok((change(own), ttl))
+}
+
+/// Refuses properties that the cluster's feature level does not have.
+fn check_features(state: &ClusterState, patch: Option<&BucketPatch>) -> Result<(), TopologyError> {
+    let Some(patch) = patch else { return Ok(()) };
+    for (is_asked, since, what) in [
+        (patch.ttl.flatten().is_some(), EXPIRY_SINCE, "a bucket can have a ttl"),
+        (patch.changes == Some(Some(true)), CHANGES_SINCE, "a bucket can list its changes"),
+        (patch.declared == Some(Some(true)), DROPS_SINCE, "a bucket can be declared"),
+    ] {
+        if is_asked && state.features.level() < since {
+            return Err(TopologyError::LevelTooLow(what.into()));
+        }
+    }
+    Ok(())
 }
 
 /// `is_exact`: what the same patch makes of the bucket.
@@ -371,6 +432,7 @@ fn keeps_own(patch: &BucketPatch) -> bool {
         ttl: _,
         group_by: _,
         exact: _,
+        declared: _,
         min_revision: _,
     } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()

@@ -285,6 +285,16 @@ impl<'a> Directory<'a> {
         self.write(MetaKey::Trees, &0_u8).await
     }
 
+    /// The number of the last drop that was carried out here; 0 if there is none.
+    pub(crate) async fn last_drop(self) -> Result<u64, DirectoryError> {
+        Ok(self.read(&MetaKey::Drop).await?.unwrap_or_default())
+    }
+
+    /// Stores that number; fsynced.
+    pub(crate) async fn note_drop(self, number: u64) -> Result<(), CommitError> {
+        self.write(MetaKey::Drop, &number).await
+    }
+
     /// The node that it belongs to; `None` if nothing was ever written to it.
     pub(crate) async fn owner(self) -> Result<Option<NodeId>, DirectoryError> {
         Ok(self.read::<Identity>(&MetaKey::Identity).await?.map(|identity| identity.node))

@@ -65,7 +65,13 @@ impl Directory<'_> {
         for (key, _) in self.all(Space::Meta).await? {
             let stays = matches!(
                 MetaKey::from_bytes(&key),
-                Some(MetaKey::Format | MetaKey::Trees | MetaKey::Upgraded | MetaKey::Seat(_))
+                Some(
+                    MetaKey::Format
+                        | MetaKey::Trees
+                        | MetaKey::Upgraded
+                        | MetaKey::Drop
+                        | MetaKey::Seat(_)
+                )
             );
             if !stays {
                 batch.delete(Space::Meta, key);

@@ -71,6 +71,7 @@ impl Exact {
         is_read: bool,
     ) -> Result<BucketCall<'a>, OperationError> {
         let layout = self.layout.serving()?;
+        layout.refuse_dropping(bucket)?;
         let group = layout
             .state
             .features

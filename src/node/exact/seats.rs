@@ -272,6 +272,20 @@ impl Exact {
         Ok(())
     }
 
+    /// The last revision that this node has applied of a bucket: 0 without a copy, and `None` if the bucket is not exact.
+    pub async fn last_revision(
+        self: &Arc<Self>,
+        layout: &Layout,
+        bucket: &Bucket,
+    ) -> Result<Option<u64>, ExactStoreError> {
+        let revision = match self.seat_report(layout, bucket).await {
+            Ok(report) => report.and_then(|it| it.held).map_or(0, |held| held.head.revision),
+            Err(ExactStoreError::Damaged) => 0,
+            Err(error) => return Err(error),
+        };
+        Ok(layout.state.features.exact(bucket).map(|_| revision))
+    }
+
     /// This node's part in a bucket's group. Fails if the layout has passed.
     pub(super) async fn seat_report(
         self: &Arc<Self>,

@@ -53,6 +53,8 @@ pub struct Handoff {
     reach: Reach,
     /// The bytes of records that were sent since the last rest.
     sent_bytes: AtomicU64,
+    /// The epoch in which the present round began.
+    epoch_seen: AtomicU64,
 }
 
 struct HandoffRounds {
@@ -99,6 +101,7 @@ impl Handoff {
             replica,
             peers,
             sent_bytes,
+            epoch_seen: AtomicU64::default(),
             reach: Reach::new(below),
         }
     }
@@ -113,6 +116,14 @@ impl Handoff {
         if let Err(error) = self.replica.hints.count_if_in_doubt().await {
             tracing::error!(%error, "hints can't be read");
         }
+        // No delivery is under way here. One that had read such a hint could send it after the drop.
+        let layout = self.layout.get().expect("hints are of a layout");
+        if let Some(bucket) = layout.state.features.drops().running()
+            && let Err(error) = self.hint_store.remove_all_of(bucket).await
+        {
+            tracing::error!(%bucket, %error, "the hints of a dropped bucket can't be removed");
+        }
+        self.epoch_seen.store(layout.state.epoch.get(), Ordering::Relaxed);
         for target in self.targets().await {
             if self.runtime.phase.borrow().is_over() {
                 return;
@@ -254,7 +265,7 @@ impl Handoff {
         pace: &mut Pace,
     ) -> bool {
         while !entries.is_empty() {
-            if self.runtime.phase.borrow().is_over() {
+            if self.runtime.phase.borrow().is_over() || self.has_drop_begun() {
                 return false;
             }
             let most = if pace.are_clients_served() { BESIDE_CLIENTS } else { entries.len() };
@@ -267,6 +278,14 @@ impl Handoff {
             }
         }
         true
+    }
+
+    /// Whether a drop has begun during this round. It waits for the next round, and deliveries can take hours.
+    fn has_drop_begun(&self) -> bool {
+        self.layout.get().is_some_and(|layout| {
+            layout.state.features.drops().running().is_some()
+                && layout.state.epoch.get() != self.epoch_seen.load(Ordering::Relaxed)
+        })
     }
 
     /// Drops hints that are too old, together, but never one that was counted. A hint whose date can't be true (see

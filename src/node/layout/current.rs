@@ -13,7 +13,7 @@ use crate::runtime::{Phase, Runtime};
 use starling_config::{BucketSettings, Secret};
 use starling_peer::messages::Refusal;
 use starling_protocol::causality::TokenKey;
-use starling_protocol::cluster::{BucketProperties, StateStamp};
+use starling_protocol::cluster::{BucketProperties, ChangeError, StateStamp};
 use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_types::{Bucket, KeyPath, ReplicationFactor, Ttl, VnodeId};
@@ -30,6 +30,18 @@ pub struct CurrentLayout {
     /// The stamp of the layout's state, for tasks that wait for another one.
     pub present: Watched<Option<StateStamp>>,
     token_key: OnceLock<TokenKey>,
+}
+
+impl Layout {
+    /// Refuses a request for a bucket that is being dropped.
+    pub fn refuse_dropping(&self, bucket: &Bucket) -> Result<(), OperationError> {
+        match self.state.features.is_dropping(bucket) {
+            true => {
+                Err(OperationError::NotReady(ChangeError::Dropping(bucket.clone()).to_string()))
+            }
+            false => Ok(()),
+        }
+    }
 }
 
 impl CurrentLayout {
@@ -181,6 +193,7 @@ impl CurrentLayout {
         let is_closed =
             self.layout.load().as_ref().is_some_and(|it| it.state.features.is_closed(bucket));
         if is_closed && !self.runtime.instruments.has(PlantedBug::ClosedBucketRead) {
+            self.serving()?.refuse_dropping(bucket)?;
             let why =
                 format!("the properties of bucket {bucket} are being changed; retry in a moment");
             return Err(OperationError::NotReady(why));

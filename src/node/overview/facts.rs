@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::copies::Copies;
 use super::groups::ReportedGroup;
-use super::verdict::{Away, Change, ExpiringToken, Facts};
+use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts};
 use super::{Overview, Said, clocks};
 use crate::layout::{Layout, Peer};
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
@@ -201,6 +201,17 @@ impl Look<'_> {
         slow.map(|(id, status)| (id.clone(), status.sync_ms)).collect()
     }
 
+    fn differing_limit(&self) -> Option<DifferingLimit> {
+        let mut all: BTreeMap<&String, BTreeMap<u64, Vec<NodeId>>> = BTreeMap::new();
+        for (id, status) in self.statuses() {
+            for (name, value) in &status.limits {
+                all.entry(name).or_default().entry(*value).or_default().push(id.clone());
+            }
+        }
+        let (name, values) = all.into_iter().find(|(_, values)| values.len() > 1)?;
+        Some(DifferingLimit { name: name.clone(), values: values.into_iter().collect() })
+    }
+
     fn expiring_tokens(&self, now_ms: u64) -> Vec<ExpiringToken> {
         let tokens = self.layout.state.features.tokens();
         let soon = tokens.iter().filter(|(_, entry)| entry.expires_soon(now_ms));
@@ -282,6 +293,8 @@ impl Overview {
             dead_links,
             slow_disks: look.slow_disks(),
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
+            differing_limit: look.differing_limit(),
+            dropping: state.features.drops().running().cloned(),
         }
     }
 

@@ -90,7 +90,17 @@ impl Overview {
             exact: self.exact.troubles(layout),
             members: if may_tell { self.exact.member_reports(layout) } else { Vec::new() },
             unreached: if may_tell { self.unreached(layout) } else { Vec::new() },
+            limits: if may_tell { self.limits() } else { Vec::new() },
         }
+    }
+
+    fn limits(&self) -> Vec<(String, u64)> {
+        let settings = &self.runtime.settings;
+        let limits = [
+            ("max_value_bytes", settings.max_value_bytes),
+            ("max_siblings", settings.max_siblings),
+        ];
+        limits.map(|(name, value)| (name.into(), value as u64)).into()
     }
 
     /// The nodes that others still hear from, and that this node's calls don't reach.

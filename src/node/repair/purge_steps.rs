@@ -280,8 +280,8 @@ impl Repair {
         if highest <= minter.floor {
             return Ok(());
         }
-        let raised = self.replica.vnodes.raise_floor(vnode, minter.actor, highest).await;
-        raised.map_err(|_| Refusal::StoreFailed)
+        let floors = [((vnode, minter.actor), highest)].into();
+        self.replica.vnodes.raise_floors(&floors).await.map_err(|_| Refusal::StoreFailed)
     }
 
     /// Gives deletions a new date if theirs can't be true, for whatever reason (see `local_time`):

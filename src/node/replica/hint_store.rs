@@ -14,9 +14,10 @@ use crate::replica::hints::{Hint, HintsOfBatch, PAGE, Target, is_damaged};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Carried, Refusal, Reply};
 use starling_protocol::causality::{Liveness, Record};
+use starling_protocol::cluster::StateStamp;
 use starling_storage::schema::{hint_key, parse_hint_key};
-use starling_storage::{Batch, CommitError, KeyRange, Space, Syncing};
-use starling_types::{KeyPath, NodeId, PurgeNumber, VnodeId};
+use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space, Syncing};
+use starling_types::{Bucket, KeyPath, NodeId, PurgeNumber, VnodeId};
 
 /// A hint as it was read.
 pub struct KeptHint {
@@ -76,6 +77,7 @@ impl HintStore {
     /// client.
     pub async fn answer(
         &self,
+        at: &StateStamp,
         target: NodeId,
         path: KeyPath,
         carried: Carried,
@@ -88,13 +90,15 @@ impl HintStore {
             return Err(Refusal::NoReplica);
         }
         let place = Place::new(set.vnode, path);
-        self.keep(&place, Some(target), carried, deadline).await?;
+        self.keep(at, &place, Some(target), carried, deadline).await?;
         Ok(Answer::Kept)
     }
 
-    /// Keeps a record as a counted hint; durable when it returns.
+    /// Keeps a record as a counted hint; durable when it returns. It is refused in any other state than `at`: its
+    /// bucket may have been dropped since.
     pub async fn keep(
         &self,
+        at: &StateStamp,
         place: &Place,
         target: Target,
         carried: Carried,
@@ -104,6 +108,9 @@ impl HintStore {
             Record::from_stored_bytes(carried.record).map_err(|_| Refusal::Malformed)?;
         let guard = tokio::time::timeout_at(deadline, self.replica.locks.lock(place.key())).await;
         let _guard = guard.map_err(|_| Refusal::TooLate)?;
+        if !self.replica.runtime.instruments.has(PlantedBug::HintEpochUnchecked) {
+            self.replica.layout.refuse_stale(at)?;
+        }
         match record.has_live_value() {
             true => self.replica.disk.refuse_writes()?,
             false => self.replica.disk.refuse_deletions()?,
@@ -265,6 +272,25 @@ impl HintStore {
             self.replica.hints.remove(&kept.target, bytes);
         }
         true
+    }
+
+    /// Removes all hints of a dropped bucket, unsent. No hint may be on its way to its target meanwhile.
+    pub async fn remove_all_of(&self, bucket: &Bucket) -> Result<(), Refusal> {
+        let mut batch = Batch::default();
+        for range in self.replica.hint_ranges_of(bucket).await? {
+            let first =
+                self.replica.disk.store.scan(Space::Hints, range.clone(), ScanLimit::ONE).await;
+            if !first.map_err(|_| Refusal::StoreFailed)?.entries.is_empty() {
+                batch.delete_prefix(Space::Hints, range.start);
+            }
+        }
+        if batch.is_empty() {
+            return Ok(());
+        }
+        // No fsync: the node fsyncs before it confirms the drop.
+        self.commit(batch, Syncing::Later).await.map_err(|_| Refusal::StoreFailed)?;
+        self.replica.hints.doubt();
+        self.replica.hints.count_if_in_doubt().await.map_err(|_| Refusal::StoreFailed)
     }
 
     /// Gives a hint a new date if the old one can't be true, unless the hint has changed since it was read.

@@ -9,12 +9,14 @@ use crate::replica::imprint::{Deleted, Imprint};
 use starling_peer::messages::{Holdings, Refusal};
 use starling_protocol::causality::{Liveness, Summary};
 use starling_protocol::cluster::StateStamp;
-use starling_storage::schema::{bucket_range, dated_key, hints_for, parse_record_key, vnode_key};
+use starling_storage::schema::{
+    bucket_range, dated_key, hints_for_vnode, parse_hint_key, parse_record_key, vnode_key,
+};
 use starling_storage::{KeyRange, Page, ScanLimit, Space, Store};
 use starling_types::{Bucket, Order, PartitionId, ReplicationFactor, VnodeId};
 
 /// How much is read at once. A page is dropped before the next one is read.
-const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
+pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 /// After so many deleted keys no value is looked for any more: the bucket is not empty.
 const MOST_LOOKED_AT: usize = 50_000;
@@ -29,14 +31,9 @@ impl Replica {
     ) -> Result<Option<Holdings>, Refusal> {
         self.layout.refuse_stale(at)?;
         let mut held = Holdings::default();
-        let store = &*self.disk.store;
-        let targets = self.hints.targets().into_iter().flatten().map(Some).chain([None]);
-        for mut left in targets.map(|target| hints_for(target.as_ref())) {
-            let prefix = left.start.len();
-            while let Some(range) = next_of(store, prefix, &mut left, bucket).await? {
-                held.has_hints |=
-                    !page(store, Space::Hints, range, ScanLimit::ONE).await?.entries.is_empty();
-            }
+        for range in self.hint_ranges_of(bucket).await? {
+            let first = page(&*self.disk.store, Space::Hints, range, ScanLimit::ONE).await?;
+            held.has_hints |= !first.entries.is_empty();
         }
         held.has_values = self.quarantine.places().iter().any(|it| it.path.bucket == *bucket);
         let has_records = !held.has_values && self.look_at_records(bucket, &mut held).await?;
@@ -45,34 +42,55 @@ impl Replica {
         Ok((has_records || held.has_values || held.has_hints).then_some(held))
     }
 
-    /// Looks through the records of a bucket until it finds a value. Returns whether there is any record.
-    async fn look_at_records(&self, bucket: &Bucket, held: &mut Holdings) -> Result<bool, Refusal> {
-        let store = &*self.disk.store;
+    /// The ranges in which hints of a bucket may be: one for each target and vnode with any hints on the disk.
+    pub(super) async fn hint_ranges_of(&self, bucket: &Bucket) -> Result<Vec<KeyRange>, Refusal> {
+        let (mut ranges, mut left) = (Vec::new(), KeyRange::all());
+        loop {
+            let first = page(&*self.disk.store, Space::Hints, left.clone(), ScanLimit::ONE).await?;
+            let Some((key, _)) = first.entries.first() else { return Ok(ranges) };
+            left = match parse_hint_key(key) {
+                Ok((target, vnode, _)) => {
+                    let KeyRange { start, end } = hints_for_vnode(target.as_ref(), vnode);
+                    ranges.push(KeyRange::prefix(
+                        [&start, bucket.as_str().as_bytes(), &[0]].concat(),
+                    ));
+                    left.resume_at(end.ok_or(Refusal::StoreFailed)?)
+                }
+                Err(_) => left.resume_behind(key),
+            };
+        }
+    }
+
+    /// The ranges in which records of a bucket may be. By these, the store need not read what other buckets have beside
+    /// this one, which may be large.
+    pub(super) async fn ranges_of(&self, bucket: &Bucket) -> Result<Vec<KeyRange>, Refusal> {
         let partitions = self.layout.get().ok_or(Refusal::NotServing)?.state.partitions;
-        let mut count = 0;
+        let mut ranges = Vec::new();
         for table in ReplicationFactor::all() {
             let of_table = vnode_key(VnodeId { table, partition: PartitionId::new(0) }).slice(..1);
             let any = KeyRange::prefix(of_table);
-            if page(store, Space::Records, any, ScanLimit::ONE).await?.entries.is_empty() {
-                continue;
+            if !page(&*self.disk.store, Space::Records, any, ScanLimit::ONE)
+                .await?
+                .entries
+                .is_empty()
+            {
+                let vnodes = partitions.iter().map(|partition| VnodeId { table, partition });
+                ranges.extend(vnodes.map(|vnode| bucket_range(vnode, bucket)));
             }
-            let vnodes = (0..partitions.get()).map(PartitionId::new);
-            let vnodes = vnodes.map(|partition| VnodeId { table, partition });
-            // By these ranges the store need not read what other buckets have beside this one, which may be large.
-            let mut left: Vec<KeyRange> = vnodes.map(|vnode| bucket_range(vnode, bucket)).collect();
-            while !left.is_empty() {
-                let page = store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await;
-                let page = page.map_err(|_| Refusal::StoreFailed)?;
-                count += page.entries.len();
-                if self.has_value(page.entries, held).await {
-                    held.has_values = true;
-                    return Ok(true);
-                }
-                if count >= MOST_LOOKED_AT {
-                    return Ok(true);
-                }
-                left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
-            }
+        }
+        Ok(ranges)
+    }
+
+    /// Looks through the records of a bucket until it finds a value. Returns whether there is any record.
+    async fn look_at_records(&self, bucket: &Bucket, held: &mut Holdings) -> Result<bool, Refusal> {
+        let (mut left, mut count) = (self.ranges_of(bucket).await?, 0);
+        while !left.is_empty() && !held.has_values && count < MOST_LOOKED_AT {
+            let page =
+                self.disk.store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await;
+            let page = page.map_err(|_| Refusal::StoreFailed)?;
+            count += page.entries.len();
+            held.has_values = self.has_value(page.entries, held).await;
+            left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
         }
         Ok(count > 0)
     }
@@ -110,31 +128,13 @@ impl Replica {
 }
 
 /// What is left of ranges once a page of them was read.
-fn resumed(mut ranges: Vec<KeyRange>, next: Bytes) -> Vec<KeyRange> {
+pub(super) fn resumed(mut ranges: Vec<KeyRange>, next: Bytes) -> Vec<KeyRange> {
     let done = ranges.iter().position(|range| range.contains(&next)).unwrap_or(ranges.len());
     ranges.drain(..done);
     if let Some(first) = ranges.first_mut() {
         *first = first.resume_at(next);
     }
     ranges
-}
-
-/// The range of a bucket's hints in the next vnode of which there are any. Their keys go on as record keys do behind a
-/// prefix of this length.
-async fn next_of(
-    store: &dyn Store,
-    prefix: usize,
-    left: &mut KeyRange,
-    bucket: &Bucket,
-) -> Result<Option<KeyRange>, Refusal> {
-    let mut next = page(store, Space::Hints, left.clone(), ScanLimit::ONE).await?.entries;
-    let Some((key, _)) = next.pop() else { return Ok(None) };
-    let (vnode, _) = parse_record_key(&key[prefix..]).map_err(|_| Refusal::StoreFailed)?;
-    let vnode = Bytes::from([&key[..prefix], &vnode_key(vnode)].concat());
-    let of_bucket = [&vnode[..], bucket.as_str().as_bytes(), &[0]].concat();
-    let end = KeyRange::prefix(vnode).end.ok_or(Refusal::StoreFailed)?;
-    *left = left.resume_at(end);
-    Ok(Some(KeyRange::prefix(of_bucket)))
 }
 
 async fn page(

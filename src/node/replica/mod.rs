@@ -3,6 +3,7 @@
 mod change;
 mod damaged;
 mod disposal;
+mod dropped;
 pub mod edit;
 pub mod feed;
 mod hint_store;
@@ -30,7 +31,7 @@ pub use disposal::{is_left_over, is_to_be_dropped};
 pub use hint_store::{HintStore, KeptHint, Unchanged};
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
@@ -78,6 +79,7 @@ pub struct Replica {
     pub uncompared: Arc<Uncompared>,
     /// An actor was retired in memory only: this run must not end as a clean one.
     pub is_tainted: AtomicBool,
+    last_drop: AtomicU64,
 }
 
 impl Replica {
@@ -102,6 +104,7 @@ impl Replica {
             past_roots: PastRoots::default(),
             uncompared: Arc::default(),
             is_tainted: AtomicBool::new(false),
+            last_drop: AtomicU64::new(directory.last_drop().await?),
             runtime: Arc::clone(runtime),
             layout: Arc::clone(layout),
             disk: Arc::clone(disk),

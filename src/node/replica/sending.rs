@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use foldhash::HashMap;
 
 use crate::layout::Place;
-use starling_types::KeyPath;
+use starling_types::{Bucket, KeyPath};
 
 /// See the module's head.
 #[derive(Debug, Default)]
@@ -36,6 +36,12 @@ impl Sending {
     pub fn has(&self, place: &Place) -> bool {
         let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.contains_key(&place.path)
+    }
+
+    /// Whether any record of a bucket is being sent.
+    pub fn has_key_of(&self, bucket: &Bucket) -> bool {
+        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        keys.keys().any(|path| path.bucket == *bucket)
     }
 }
 

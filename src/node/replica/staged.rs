@@ -11,6 +11,7 @@ use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::locks::KeyGuard;
 use crate::replica::merge::Received;
 use crate::replica::vnodes::{Minter, PurgeStanding};
+use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
 
@@ -72,7 +73,9 @@ impl Replica {
                 }
             }
             Next::Merge(Received { record: incoming, carried, from, too_early, .. }) => {
-                self.layout.refuse_closed(&place.path.bucket)?;
+                if !self.runtime.instruments.has(PlantedBug::MergesNotRefused) {
+                    self.layout.refuse_closed(&place.path.bucket)?;
+                }
                 if self.vnodes.purge_standing(place.vnode, carried.purge) != PurgeStanding::Current
                 {
                     Box::pin(self.meet_number_of(place, carried.purge)).await?;

@@ -356,22 +356,25 @@ impl Vnodes {
         self.change(&changing, vnode, enter).await
     }
 
-    /// Raises the floor of an actor to this counter, fsynced. Memory changes first, as the floor
-    /// there may be too high but never too low. Does nothing if another actor mints by now.
-    pub async fn raise_floor(
+    /// Raises the floors of actors to these counters, fsynced. Memory changes first, as a floor
+    /// there may be too high but never too low. Does nothing where another actor mints by now.
+    pub async fn raise_floors(
         &self,
-        vnode: VnodeId,
-        actor: ActorId,
-        counter: u64,
+        floors: &BTreeMap<(VnodeId, ActorId), u64>,
     ) -> Result<(), CommitError> {
-        let raise = |meta: &mut Meta| {
-            if meta.actor.is_some_and(|(current, _)| current == actor) {
-                meta.floor = meta.floor.max(counter);
+        let is_current = |vnode, actor| self.current(vnode).is_some_and(|it| it.actor == actor);
+        self.with(|metas| {
+            for (&(vnode, actor), counter) in floors {
+                let meta = metas.get_mut(&vnode);
+                if let Some(meta) = meta.filter(|it| it.actor.is_some_and(|(it, _)| it == actor)) {
+                    meta.floor = meta.floor.max(*counter);
+                }
             }
-        };
-        self.with(|metas| raise(metas.entry(vnode).or_default()));
-        let changing = self.changing.lock().await;
-        self.change(&changing, vnode, raise).await
+        });
+        let _changing = self.changing.lock().await;
+        let raised = floors.keys().filter(|(vnode, actor)| is_current(*vnode, *actor));
+        let raised: Vec<_> = raised.map(|(vnode, _)| (*vnode, self.meta(*vnode))).collect();
+        if raised.is_empty() { Ok(()) } else { self.persist(&raised).await }
     }
 
     /// Changes what is persisted of a vnode: on disk first, then in memory.

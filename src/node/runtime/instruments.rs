@@ -156,6 +156,24 @@ pub enum PlantedBug {
     ReceiptsAgeByWallClock,
     /// An atomic batch of reads goes through the log, and gets a receipt.
     ReadsKeepReceipts,
+    /// A bucket that is being dropped takes other replicas' records.
+    MergesNotRefused,
+    /// A drop is given up while a node is away.
+    DropReopened,
+    /// A drop removes records, and forgets their dots.
+    FloorNotRaised,
+    /// A drop removes hints beside the task that delivers them.
+    HintsDeletedAside,
+    /// A hint of an earlier epoch is stored.
+    HintEpochUnchecked,
+    /// A node confirms a drop while it keeps hints of the bucket.
+    HintsNotAwaited,
+    /// A node confirms a drop while it sends a write of the bucket.
+    SendsNotAwaited,
+    /// A drop finishes once a majority has confirmed it.
+    MajorityDrops,
+    /// A restored directory keeps a bucket that was dropped since.
+    OldCopyKeepsBucket,
 }
 
 impl PlantedBug {

@@ -89,7 +89,16 @@ async fn a_node_gets_its_hints_though_another_one_that_some_of_them_go_to_is_dow
         let carried = Carried { record, purge: node.replica.vnodes.purge_number(vnode) };
         let place = Place::new(vnode, key.clone());
         let deadline = Instant::now() + Duration::from_secs(5);
-        node.hint_store.keep(&place, Some(id(3)), carried, deadline).await.expect("it has room");
+        node.hint_store
+            .keep(
+                &node.cluster_state().expect("it has one").stamp(),
+                &place,
+                Some(id(3)),
+                carried,
+                deadline,
+            )
+            .await
+            .expect("it has room");
         match holders == [id(3)] {
             true => theirs.push(key),
             false => moved += 1,
@@ -120,7 +129,16 @@ async fn hints_for_a_node_that_has_left_are_not_sent_again_and_again_while_a_dis
             Carried { record: record.clone(), purge: node.replica.vnodes.purge_number(vnode) };
         let (place, deadline) =
             (Place::new(vnode, key.clone()), Instant::now() + Duration::from_secs(5));
-        node.hint_store.keep(&place, Some(id(9)), carried, deadline).await.expect("it has room");
+        node.hint_store
+            .keep(
+                &node.cluster_state().expect("it has one").stamp(),
+                &place,
+                Some(id(9)),
+                carried,
+                deadline,
+            )
+            .await
+            .expect("it has room");
     }
     let calls = || world.metric(1, "starling_replica_calls_total");
     let before = calls();

@@ -212,7 +212,16 @@ async fn keep_for_an_answer(world: &World, key: &KeyPath) {
     let carried = Carried { record, purge: node.replica.vnodes.purge_number(vnode) };
     let deadline = Instant::now() + Duration::from_secs(5);
     let place = Place::new(vnode, key.clone());
-    node.hint_store.keep(&place, Some(id(3)), carried, deadline).await.expect("there is room");
+    node.hint_store
+        .keep(
+            &node.cluster_state().expect("it has one").stamp(),
+            &place,
+            Some(id(3)),
+            carried,
+            deadline,
+        )
+        .await
+        .expect("there is room");
 }
 
 #[tokio::test(start_paused = true)]
@@ -430,7 +439,16 @@ async fn a_write_that_a_replica_misses_leaves_a_damaged_hint() {
     let record = world.stored(1, &key).expect("just written").to_stored_bytes();
     let carried = Carried { record, purge: node.replica.vnodes.purge_number(vnode) };
     let deadline = Instant::now() + Duration::from_secs(5);
-    let kept = node.hint_store.keep(&Place::new(vnode, key), Some(id(3)), carried, deadline).await;
+    let kept = node
+        .hint_store
+        .keep(
+            &node.cluster_state().expect("it has one").stamp(),
+            &Place::new(vnode, key),
+            Some(id(3)),
+            carried,
+            deadline,
+        )
+        .await;
     assert_eq!(kept, Err(Refusal::StoreFailed), "counted nowhere");
     assert_eq!(damaged(&store), before);
 }

@@ -10,7 +10,7 @@ use starling_protocol::cluster::renewal::NewCluster;
 use starling_storage::MemoryStore;
 use starling_types::Level;
 
-fn named(missing: &[usize], accepts_differences: bool) -> NewCluster {
+pub(super) fn named(missing: &[usize], accepts_differences: bool) -> NewCluster {
     let missing = missing.iter().map(|i| id(*i)).collect();
     NewCluster { name: "look".into(), missing, accepts_differences }
 }
@@ -21,7 +21,11 @@ async fn renew(disk: &MemoryStore, i: usize, asked: &NewCluster) {
 }
 
 /// Starts copies as nodes of a new cluster, in a world of their own.
-async fn launch_copies(size: usize, copies: &[(usize, &MemoryStore)], asked: &NewCluster) -> World {
+pub(super) async fn launch_copies(
+    size: usize,
+    copies: &[(usize, &MemoryStore)],
+    asked: &NewCluster,
+) -> World {
     let mut world =
         World::new(size).configure(|settings| settings.gc_grace = Duration::from_secs(60));
     for (i, copy) in copies {
@@ -34,7 +38,7 @@ async fn launch_copies(size: usize, copies: &[(usize, &MemoryStore)], asked: &Ne
     world
 }
 
-async fn wait_until_merged(world: &World, nodes: &[usize]) {
+pub(super) async fn wait_until_merged(world: &World, nodes: &[usize]) {
     let is_whole =
         |world: &World, i| world.serves(i) && world.member(i).node.incomplete_vnodes().is_empty();
     world.within(60, "they are merged", |world| nodes.iter().all(|i| is_whole(world, *i))).await;

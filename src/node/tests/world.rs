@@ -12,7 +12,7 @@ use super::clocks::TestClock;
 use super::late_handler::LateHandler;
 use crate::operation::{ChangeRequest, Get, GetAnswer, Service, Terms, TopologyError, Write};
 use crate::view::PlanView;
-use crate::{Instruments, Node, Process, Randomness, Seams, StartError};
+use crate::{Instruments, Node, PlantedBug, Process, Randomness, Seams, StartError};
 use starling_config::{InitialNode, Overrides, Settings};
 use starling_peer::PeerAddress;
 use starling_peer::loopback::LoopbackNetwork;
@@ -54,6 +54,8 @@ pub(super) struct World {
     pub(super) doubts: BTreeMap<usize, Vec<starling_storage::Doubtful>>,
     /// Nodes that are no founders, and whether they apply for themselves.
     joiners: BTreeMap<usize, bool>,
+    /// The bug of nodes that start from now on.
+    pub(super) bug: Option<PlantedBug>,
     /// Nodes that start at the address of another number.
     pub(super) places: BTreeMap<usize, usize>,
 }
@@ -103,6 +105,7 @@ impl World {
             release: Release::THIS,
             doubts: BTreeMap::new(),
             joiners: BTreeMap::new(),
+            bug: None,
             places: BTreeMap::new(),
         }
     }
@@ -135,7 +138,7 @@ impl World {
         let mut behind = Vec::new();
         for (i, outcome) in which.iter().zip(self.try_start(which).await) {
             match outcome {
-                Err(StartError::Behind { .. }) => behind.push(*i),
+                Err(error) if error.starts_again() => behind.push(*i),
                 outcome => outcome.expect("it starts"),
             }
         }
@@ -282,7 +285,7 @@ impl World {
             admin: super::access::admin_file(i, settings.auth),
             process: process.clone(),
             release: self.release,
-            instruments: Instruments::default(),
+            instruments: Instruments { bug: self.bug, ..Instruments::default() },
             has_lost_data: false,
             doubts: self.doubts.remove(&i).unwrap_or_default(),
             rebuild: self.to_rebuild.remove(&i),

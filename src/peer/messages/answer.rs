@@ -119,6 +119,9 @@ pub enum Answer {
     /// To [`Request::Witness`](super::Request::Witness): the witness of the present moment, or `None` if the disk has
     /// gone back. Since version 14.
     Witness(Option<starling_protocol::changes::Witness>),
+    /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have given out, or
+    /// `None` if the node has not confirmed. Since version 14.
+    Dropped(Option<u64>),
 }
 
 /// A node's keys in some leaves of a vnode.

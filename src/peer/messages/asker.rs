@@ -42,6 +42,7 @@ impl Request {
             | Self::Inspect { .. }
             | Self::Census(_)
             | Self::Witness(_)
+            | Self::Dropped
             | Self::Page { .. }
             | Self::Digests { .. }
             | Self::Husks { .. }

@@ -51,6 +51,7 @@ impl Request {
             Self::PurgeNumbers => ("purge-numbers", Lane::Control),
             Self::Survey(_) => ("survey", Lane::Control),
             Self::Witness(_) => ("witness", Lane::Control),
+            Self::Dropped => ("dropped", Lane::Control),
             Self::Exact(request) => request.ask.kind(),
         }
     }

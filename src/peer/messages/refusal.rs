@@ -63,8 +63,8 @@ pub enum Refusal {
     /// The deadline had passed by the receiver's clock, which showed this, in ms since 1970. Since version 12.
     #[error("the deadline had passed by its clock")]
     LateByClock(u64),
-    /// The bucket takes no writes while its groups are being changed. Since version 12.
-    #[error("the group_by of the bucket is being changed")]
+    /// The bucket takes no writes while it is being dropped, or its groups are being changed. Since version 12.
+    #[error("the bucket is being changed or dropped")]
     Closed,
     /// The sender's certificate names another node than the request does, or one that may not ask this. Since
     /// version 12.

@@ -66,6 +66,8 @@ pub struct Status {
     pub members: Vec<MemberReport>,
     /// The nodes that count as up, and that its own calls don't reach. Empty below feature level 3.
     pub unreached: Vec<NodeId>,
+    /// The names and values of the settings that limit what clients may store. Empty below feature level 3.
+    pub limits: Vec<(String, u64)>,
 }
 
 /// How far a node is that runs and does not serve yet.
@@ -213,6 +215,7 @@ impl From<Tagged> for Status {
             exact: fields.get(50).unwrap_or_default(),
             members: fields.get(51).unwrap_or_default(),
             unreached: fields.get(52).unwrap_or_default(),
+            limits: fields.get(53).unwrap_or_default(),
         }
     }
 }
@@ -263,6 +266,9 @@ impl From<Status> for Tagged {
         }
         if !status.unreached.is_empty() {
             fields.set(52, &status.unreached);
+        }
+        if !status.limits.is_empty() {
+            fields.set(53, &status.limits);
         }
         fields
     }

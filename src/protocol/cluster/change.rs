@@ -91,6 +91,9 @@ pub enum ChangeError {
     /// Another change of the bucket's arrangement is under way.
     #[error("group_by or exact of bucket {0} is being changed; try again in a moment")]
     Closed(Bucket),
+    /// This bucket is being dropped.
+    #[error("bucket {0} is being dropped; retry when that has ended")]
+    Dropping(Bucket),
     /// A name that the cluster does not have.
     #[error("the cluster has no node {0}")]
     UnknownNode(NodeId),
@@ -145,6 +148,14 @@ impl ClusterState {
     /// The next epoch, with nothing changed yet.
     pub fn next(&self) -> Self {
         Self { epoch: self.epoch.next(), ..self.clone() }
+    }
+
+    /// The state that other changes have made of this one, or the next epoch if they have changed nothing.
+    pub(super) fn or_next(&self, changed: Result<Self, ChangeError>) -> Result<Self, ChangeError> {
+        match changed {
+            Err(ChangeError::Nothing) => Ok(self.next()),
+            changed => changed,
+        }
     }
 
     /// Begins the switch phase: new replicas have the bulk of the data, and reads use both sets.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::declared::{DECLARED, DECLARED_ONLY};
+use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
 use super::tokens::{TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
@@ -35,6 +37,9 @@ const GROUP_ORDERS: u32 = 21;
 /// The number of the field that says whether an operator has agreed to lose what the given-up nodes had.
 const LOSS_ACCEPTED: u32 = 22;
 
+/// The number of the field with the time of the last complete backup.
+const LAST_BACKUP: u32 = 26;
+
 /// Tagged fields of the cluster state. At feature level 0 there are none, and the state is as release
 /// 0.1.0 knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +53,9 @@ pub struct Features {
     exact: BTreeMap<Bucket, ExactGroup>,
     orders: BTreeMap<Bucket, GroupOrders>,
     pub(super) tokens: Arc<Tokens>,
+    pub(super) drops: Drops,
+    pub(super) declared: BTreeSet<Bucket>,
+    pub(super) is_declared_only: bool,
 }
 
 impl From<Tagged> for Features {
@@ -59,6 +67,9 @@ impl From<Tagged> for Features {
             exact: fields.get(EXACT).unwrap_or_default(),
             orders: fields.get(GROUP_ORDERS).unwrap_or_default(),
             tokens: fields.get(TOKENS).unwrap_or_default(),
+            drops: fields.get(DROPS).unwrap_or_default(),
+            declared: fields.get(DECLARED).unwrap_or_default(),
+            is_declared_only: fields.get(DECLARED_ONLY).unwrap_or_default(),
             fields,
         }
     }
@@ -159,14 +170,24 @@ impl Features {
         }
     }
 
-    /// The buckets that take no writes now.
+    /// When the last complete backup ended, in ms since 1970.
+    pub fn last_backup_ms(&self) -> Option<u64> {
+        self.fields.get(LAST_BACKUP)
+    }
+
+    /// Notes the end of a complete backup.
+    pub fn note_backup(&mut self, now_ms: u64) {
+        self.fields.set(LAST_BACKUP, &now_ms);
+    }
+
+    /// The buckets that are closed for a change of `group_by` or `exact`.
     pub fn closed(&self) -> impl Iterator<Item = &Bucket> {
         self.closed.iter()
     }
 
     /// Whether a bucket takes no writes now.
     pub fn is_closed(&self, bucket: &Bucket) -> bool {
-        self.closed.contains(bucket)
+        self.closed.contains(bucket) || self.is_dropping(bucket)
     }
 
     pub(super) fn group(&mut self, bucket: &Bucket, separator: Option<Separator>) {
@@ -195,6 +216,24 @@ impl Features {
     pub fn ttls(&self) -> BTreeMap<Bucket, Ttl> {
         self.fields.get(TTLS).unwrap_or_default()
     }
+
+    fn set_ttl(&mut self, bucket: &Bucket, ttl: Option<Ttl>) {
+        let mut ttls = self.ttls();
+        match ttl {
+            Some(ttl) => drop(ttls.insert(bucket.clone(), ttl)),
+            None => drop(ttls.remove(bucket)),
+        }
+        self.fields.set(TTLS, &ttls);
+    }
+
+    /// Removes all properties of a bucket that are kept here.
+    pub(super) fn reset(&mut self, bucket: &Bucket) {
+        self.set_exact(bucket, None);
+        self.group(bucket, None);
+        self.set_ttl(bucket, None);
+        self.set_feed(bucket, None);
+        self.declare(bucket, false);
+    }
 }
 
 /// The state that begins a change of one bucket's properties, its default `ttl` among them.
@@ -208,19 +247,11 @@ pub fn with_ttl(
     ttl: Option<Ttl>,
 ) -> Result<ClusterState, ChangeError> {
     let begun = change.begin(state);
-    let mut ttls = state.features.ttls();
-    let before = match ttl {
-        Some(ttl) => ttls.insert(bucket.clone(), ttl),
-        None => ttls.remove(bucket),
-    };
-    if before == ttl {
+    if state.features.ttls().get(bucket).copied() == ttl {
         return begun;
     }
-    let mut next = match begun {
-        Err(ChangeError::Nothing) => state.next(),
-        begun => begun?,
-    };
-    next.features.fields.set(TTLS, &ttls);
+    let mut next = state.or_next(begun)?;
+    next.features.set_ttl(bucket, ttl);
     Ok(next)
 }
 

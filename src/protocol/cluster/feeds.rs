@@ -17,6 +17,16 @@ impl Features {
     pub fn feeds(&self) -> impl Iterator<Item = (&Bucket, FeedId)> {
         self.feeds.iter().map(|(bucket, id)| (bucket, *id))
     }
+
+    pub(super) fn set_feed(&mut self, bucket: &Bucket, feed: Option<FeedId>) {
+        let mut feeds = std::mem::take(&mut self.feeds);
+        match feed {
+            Some(feed) => drop(feeds.insert(bucket.clone(), feed)),
+            None => drop(feeds.remove(bucket)),
+        }
+        self.set(FEEDS, &feeds);
+        self.feeds = feeds;
+    }
 }
 
 /// Switches `changes` on or off in the state that follows `state`. `next` has the other changes of that epoch.
@@ -32,17 +42,8 @@ pub fn with_changes(
     if state.features.feed(bucket).is_some() == is_on {
         return next;
     }
-    let mut next = match next {
-        Err(ChangeError::Nothing) => state.next(),
-        next => next?,
-    };
-    let mut feeds = std::mem::take(&mut next.features.feeds);
-    match is_on {
-        // An epoch's number may come again after a forced recovery, or in a restored cluster. Its hash does not.
-        true => drop(feeds.insert(bucket.clone(), FeedId(state.stamp().hash.to_be_bytes()))),
-        false => drop(feeds.remove(bucket)),
-    }
-    next.features.set(FEEDS, &feeds);
-    next.features.feeds = feeds;
+    let mut next = state.or_next(next)?;
+    // An epoch's number may come again after a forced recovery, or in a restored cluster. Its hash does not.
+    next.features.set_feed(bucket, is_on.then(|| FeedId(state.stamp().hash.to_be_bytes())));
     Ok(next)
 }

@@ -64,8 +64,11 @@ pub fn partition_of_group(
 ///
 /// # Errors
 /// [`ChangeError::TransitionRunning`]: nodes may come in that hold keys of it. [`ChangeError::Closed`] if it is closed
-/// already.
+/// already, and [`ChangeError::Dropping`].
 pub fn closed(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
+    if state.features.is_dropping(bucket) {
+        return Err(ChangeError::Dropping(bucket.clone()));
+    }
     if state.transition.is_some() {
         return Err(ChangeError::TransitionRunning);
     }
@@ -101,6 +104,10 @@ pub fn regrouped(
             bucket,
             is_exact.then_some(ExactGroup { id, generation: 0, founding: None }),
         );
+        let revision = state.features.drops().last_revision(bucket);
+        if is_exact && revision > 0 {
+            next.features.order(bucket, |orders| orders.least_revision = revision)?;
+        }
     }
     Ok(next)
 }

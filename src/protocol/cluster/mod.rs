@@ -8,6 +8,8 @@
 
 mod bucket;
 pub mod change;
+mod declared;
+pub mod drops;
 mod features;
 mod feeds;
 pub mod formation;
@@ -25,6 +27,7 @@ mod written;
 
 pub use bucket::BucketProperties;
 pub use change::{Change, ChangeError, Joiner};
+pub use declared::with_declared;
 pub use features::{Features, edited, raised, with_ttl};
 pub use feeds::with_changes;
 pub use invitations::{INVITED_FOR_MS, InvitationError, Invited};

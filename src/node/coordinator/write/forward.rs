@@ -20,7 +20,7 @@ use starling_peer::messages::{Answer, Carried, ForwardedWrite, Mint, Minted, Ref
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
 use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
 use starling_protocol::quorum::ReplicaIndex;
-use starling_types::{ActorId, Level, Lifespan, OperationId};
+use starling_types::{ActorId, Bucket, Level, Lifespan, OperationId};
 
 impl WriteGroup {
     /// Gives each write a minter, or a setback.
@@ -35,8 +35,8 @@ impl WriteGroup {
 
     fn minter_of(&self, writing: &Writing) -> Result<ReplicaIndex, Setback> {
         let Writing { set, level, search, .. } = writing;
-        if !self.is_forwarded && self.layout.state.features.is_closed(&writing.path().bucket) {
-            return Err(Setback::Closed);
+        if !self.is_forwarded {
+            self.admit(&writing.path().bucket)?;
         }
         level.for_write(set.n()).map_err(OperationError::from)?;
         let available =
@@ -48,6 +48,22 @@ impl WriteGroup {
             true => Setback::NoMinter,
             false => error.into(),
         })
+    }
+
+    /// Checks that a bucket takes a client's write.
+    fn admit(&self, bucket: &Bucket) -> Result<(), Setback> {
+        let state = &self.layout.state;
+        if state.features.is_closed(bucket) {
+            self.layout.refuse_dropping(bucket)?;
+            return Err(Setback::Closed);
+        }
+        if state.features.is_declared_only()
+            && !state.has_properties(bucket)
+            && !self.coordinator.runtime.settings.buckets.contains_key(bucket)
+        {
+            return Err(OperationError::Undeclared(bucket.clone()).into());
+        }
+        Ok(())
     }
 
     /// The first live replica if the write needs it, otherwise this node. Only the node that took the write from its
@@ -154,6 +170,10 @@ impl WriteGroup {
     /// hint for the first replica that is back. The write has seen what its token covers, or nothing.
     pub(super) async fn keep_as_hint(mut self) {
         let outcome = self.mint_as_hint(&self.writes[0]).await;
+        let is_unbegun = outcome.as_ref().is_err_and(|failure| failure.is_unbegun);
+        if is_unbegun && self.coordinator.layout.is_past(&self.terms.at) {
+            return self.start_in_next_epoch().await;
+        }
         self.writes[0].answer(outcome);
     }
 
@@ -177,7 +197,8 @@ impl WriteGroup {
             seen: seen.clone(),
         });
         let place = Place::new(set.vnode, path.clone());
-        let kept = coordinator.hint_store.keep(&place, None, carried, self.terms.deadline).await;
+        let (at, deadline) = (&self.terms.at, self.terms.deadline);
+        let kept = coordinator.hint_store.keep(at, &place, None, carried, deadline).await;
         let cover =
             token_cover_after_write(&record, &seen, &[], dot, runtime.instruments.token_room());
         let context =

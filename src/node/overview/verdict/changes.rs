@@ -85,6 +85,20 @@ pub fn running(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(Severity::Info, "change-running", facts.data(), act).because(why))
 }
 
+pub fn dropping(facts: &Facts) -> Option<Finding> {
+    let bucket = facts.dropping.as_ref()?;
+    let down: Vec<_> = facts.down.iter().map(|away| away.node.clone()).collect();
+    let (severity, act) = match &down[..] {
+        [] => (Severity::Info, format!("Bucket {bucket} is being dropped, nothing to do.")),
+        _ => (
+            Severity::Warn,
+            format!("The drop of bucket {bucket} waits for {}.", list(&down, "and")),
+        ),
+    };
+    let why = "The bucket refuses all requests until every node has removed it.";
+    Some(Finding::new(severity, "bucket-dropping", facts.data(), act).because(why))
+}
+
 fn progress(change: &Change) -> String {
     if change.is_ending {
         return "Nodes drop what they held before.".into();

@@ -76,6 +76,18 @@ pub struct Facts {
     pub dead_links: Vec<(NodeId, NodeId)>,
     /// Tokens that expire soon.
     pub expiring_tokens: Vec<ExpiringToken>,
+    /// A limit that differs between nodes.
+    pub differing_limit: Option<DifferingLimit>,
+    /// The bucket that is being dropped.
+    pub dropping: Option<Bucket>,
+}
+
+/// A setting whose values differ between nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DifferingLimit {
+    pub name: String,
+    /// Each value with its nodes, the least first.
+    pub values: Vec<(u64, Vec<NodeId>)>,
 }
 
 /// The group of an exact bucket.

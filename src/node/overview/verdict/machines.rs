@@ -1,7 +1,7 @@
-//! Situations of one machine: a node that starts, a slow disk, a wrong clock, a dead link.
+//! Situations of one machine: a node that starts, a slow disk, a wrong clock, a dead link, other limits.
 
 use super::words::{are, list, milliseconds};
-use super::{Facts, Finding, UNREACHED};
+use super::{DifferingLimit, Facts, Finding, UNREACHED};
 use crate::view::Severity;
 use starling_peer::messages::StartStage;
 use starling_types::NodeId;
@@ -93,6 +93,18 @@ pub fn wrong_clock(facts: &Facts) -> Option<Finding> {
         _ => "On that machine, see whether the time is synchronised.",
     };
     Some(finding.advise("The clock", check, Some("timedatectl".into())))
+}
+
+pub fn limits_differ(facts: &Facts) -> Option<Finding> {
+    let DifferingLimit { name, values } = facts.differing_limit.as_ref()?;
+    let act = format!("The nodes differ in {name}: give all the same value.");
+    let each = values.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes, "and")));
+    let why = format!(
+        "It is {}. So one node may refuse a write that another one accepts.",
+        each.collect::<Vec<_>>().join("; ")
+    );
+    let finding = Finding::new(Severity::Warn, "limits-differ", facts.data(), act).because(why);
+    Some(finding.advise("The setting", "Correct it, and restart those nodes one at a time.", None))
 }
 
 fn nodes_of<T>(all: &[(NodeId, T)]) -> Vec<NodeId> {

@@ -15,7 +15,9 @@ mod tokens;
 mod troubles;
 mod words;
 
-pub use facts::{Away, Change, CopiesLeft, ExpiringToken, Facts, GroupFacts, OfferedCopy};
+pub use facts::{
+    Away, Change, CopiesLeft, DifferingLimit, ExpiringToken, Facts, GroupFacts, OfferedCopy,
+};
 
 use crate::view::{AdviceView, Severity, VerdictView};
 use starling_types::NodeId;
@@ -69,7 +71,9 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     machines::dead_link,
     machines::wrong_clock,
     machines::slow_disk,
+    machines::limits_differ,
     changes::running,
+    changes::dropping,
     exact::unsettled,
     troubles::too_few_nodes,
     troubles::not_compared,

@@ -1,5 +1,6 @@
 //! Plots aim faults at moments that chance does not reach. Each checks the manual's promise for its moment.
 
+mod drops;
 mod losses;
 mod requests;
 mod restores;
@@ -24,7 +25,7 @@ type Played = Result<(), Violation>;
 type Plot = for<'a> fn(&'a Stage, bool) -> BoxFuture<'a, Played>;
 
 /// Each plot with the size of its cluster.
-const PLOTS: [(usize, Plot); 15] = [
+const PLOTS: [(usize, Plot); 16] = [
     (5, |stage, _| Box::pin(losses::leavers_are_cut_off(stage))),
     (3, |stage, is_damaged| Box::pin(losses::the_latest_copies_are_hurt(stage, is_damaged))),
     (5, |stage, _| Box::pin(losses::a_founder_is_alone(stage))),
@@ -40,6 +41,7 @@ const PLOTS: [(usize, Plot); 15] = [
     (3, |stage, is_restarted| Box::pin(restores::members_differ(stage, is_restarted, true))),
     (5, |stage, _| Box::pin(losses::the_founder_dies(stage))),
     (5, |stage, _| Box::pin(requests::the_voters_lose_their_links(stage))),
+    (5, |stage, is_exact| Box::pin(drops::a_bucket_is_dropped(stage, is_exact))),
 ];
 
 /// So many seeds in a row play each plot in both variants.

@@ -14,7 +14,7 @@ use starling_node::operation::{
 use starling_storage::MemoryStore;
 
 impl Stage {
-    fn restart(&self, node: usize, disk: Option<MemoryStore>) {
+    pub(super) fn restart(&self, node: usize, disk: Option<MemoryStore>) {
         self.kill(node);
         disk.into_iter()
             .for_each(|disk| self.world.machines[node].with_disk_at_rest(|it| *it = disk));

@@ -1,0 +1,55 @@
+//! `starling cluster set`.
+
+use clap::Args;
+
+use crate::bucket_contents::census;
+use crate::client::{Client, NodeArgs, json, read, send};
+use crate::exit::{Outcome, WrongUsage};
+use crate::output;
+use starling_api::buckets::BucketsView;
+use starling_api::cluster::{ClusterPatch, ClusterView};
+
+#[derive(Args, Debug)]
+pub(crate) struct SetClusterArgs {
+    /// Whether only declared buckets take writes, so that a mistyped name fails. See `starling bucket create`
+    #[arg(long, required = true)]
+    declared_only: Option<bool>,
+    /// Switch it on even if buckets that hold keys are not declared
+    #[arg(long)]
+    yes: bool,
+    /// Write the node's response as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(crate) async fn run(args: SetClusterArgs) -> anyhow::Result<Outcome> {
+    let (client, declared_only) = (args.node.client()?, args.declared_only);
+    if declared_only == Some(true) && !args.yes {
+        refuse_undeclared(&client).await?;
+    }
+    let request = client.request("PATCH", "/v1/cluster").json(&ClusterPatch { declared_only });
+    output::show(&json(&send(request).await?)?, args.json, |cluster: &ClusterView| {
+        let which = if cluster.declared_only { "only declared buckets" } else { "all buckets" };
+        format!("{which} take writes\n")
+    })?;
+    Ok(Outcome::Done)
+}
+
+/// Fails if buckets hold keys, and would no longer take writes.
+async fn refuse_undeclared(client: &Client) -> anyhow::Result<()> {
+    let all: BucketsView<String> = read(&census(client).await?)?;
+    let declared: BucketsView<String> = client.get("/v1/buckets").await?;
+    let others = all.buckets.keys().filter(|bucket| !declared.buckets.contains_key(*bucket));
+    let names: Vec<&str> = others.map(|bucket| bucket.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "nothing was changed: these buckets hold keys, and would refuse writes: {}. Declare each with `starling bucket \
+         create NAME`, or say --yes",
+        names.join(", ")
+    );
+    Err(WrongUsage(why).into())
+}

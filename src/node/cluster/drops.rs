@@ -1,0 +1,379 @@
+//! Drops buckets (correctness, section 13; `protocol/cluster/drops.rs` has the states).
+//!
+//! While a drop runs, each node has two tasks. One empties this node, and then confirms. The other asks all nodes for
+//! their confirmations, and the first voter proposes the next state. So a drop ends even if the node dies that began it.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::register::ProposeError;
+use super::transitions::is_first_voter;
+use super::{Access, Epochs, Register, StartError};
+use crate::below::Below;
+use crate::exact::Exact;
+use crate::layout::{Layout, Peer};
+use crate::operation::TopologyError;
+use crate::replica::HintStore;
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use crate::runtime::watched::Watched;
+use starling_peer::messages::{Answer, Reply, Request};
+use starling_protocol::cluster::drops::{abandoned, begun, confirmed};
+use starling_protocol::cluster::{ChangeError, StateStamp};
+use starling_protocol::operation::OperationError;
+use starling_storage::{KeyRange, ScanLimit, Space};
+use starling_types::{Bucket, NodeId};
+
+/// How long a request waits for the end of a drop.
+const REQUEST_WAITS: Duration = Duration::from_secs(5);
+
+/// How long a node has to respond, and how long it waits for its own confirmation before it does.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_WAITS: Duration = Duration::from_millis(500);
+
+/// The pause between the rounds of both tasks, and after a round that has failed.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// More writes than the log of an exact bucket can hold without having applied them.
+const UNAPPLIED_WRITES: u64 = 1 << 24;
+
+/// This node holds nothing of the bucket that is being dropped in a state.
+#[derive(Clone, Copy)]
+struct Confirmation {
+    at: StateStamp,
+    /// The greatest revision that the bucket may have given out.
+    revision: u64,
+}
+
+/// See the module's head.
+pub struct BucketDrops {
+    below: Below,
+    register: Arc<Register>,
+    access: Arc<Access>,
+    epochs: Arc<Epochs>,
+    exact: Arc<Exact>,
+    confirmation: Watched<Option<Confirmation>>,
+    /// The number of the running drop, and the nodes that had confirmed it when they were last asked.
+    heard: Mutex<(u64, BTreeSet<NodeId>)>,
+}
+
+impl BucketDrops {
+    pub fn new(
+        below: &Below,
+        register: &Arc<Register>,
+        access: &Arc<Access>,
+        epochs: &Arc<Epochs>,
+        exact: &Arc<Exact>,
+    ) -> Self {
+        Self {
+            below: below.clone(),
+            register: Arc::clone(register),
+            access: Arc::clone(access),
+            epochs: Arc::clone(epochs),
+            exact: Arc::clone(exact),
+            confirmation: Watched::new(None),
+            heard: Mutex::default(),
+        }
+    }
+
+    /// Carries out drops until the node stops.
+    pub fn start(self: &Arc<Self>) {
+        self.below.runtime.run(Emptying { drops: Arc::clone(self), pause: Duration::ZERO });
+        self.below.runtime.run(DropRounds(Arc::clone(self)));
+    }
+
+    /// Drops a bucket, or joins its running drop. Returns when the drop has finished, or after [`REQUEST_WAITS`].
+    pub async fn drop_bucket(self: &Arc<Self>, bucket: &Bucket) -> Result<(), TopologyError> {
+        let until = Instant::now() + REQUEST_WAITS;
+        let number = loop {
+            let layout = self.below.layout.serving()?;
+            match self.begin(&layout, bucket).await? {
+                Some(number) => break number,
+                None if self.wait_for(number_of(&layout), until).await => {}
+                None => {
+                    let why = "another bucket is being dropped; retry when that has ended";
+                    return Err(OperationError::NotReady(why.into()).into());
+                }
+            }
+        };
+        if self.wait_for(number, until).await {
+            // A node without this state would refuse the client's next request.
+            drop(self.access.confirm(&self.below.layout.serving()?.state).await);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of the bucket's drop, or `None` while another bucket is being dropped.
+    async fn begin(&self, layout: &Layout, bucket: &Bucket) -> Result<Option<u64>, TopologyError> {
+        let begun = match begun(&layout.state, bucket) {
+            Ok(_) => {
+                self.refuse_unless_all_respond(bucket).await?;
+                self.register.propose(|state| begun(state, bucket)).await
+            }
+            Err(error) => Err(error.into()),
+        };
+        match begun {
+            Ok(state) => Ok(Some(state.features.drops().finished() + 1)),
+            // That drop may have begun, or ended, after the layout was taken.
+            Err(ProposeError::Change(ChangeError::Dropping(other))) => {
+                let present = self.below.layout.serving()?;
+                let drops = present.state.features.drops();
+                let number = drops.finished() + u64::from(drops.running() == Some(bucket));
+                Ok((other == *bucket).then_some(number))
+            }
+            Err(ProposeError::Change(ChangeError::LevelTooLow)) => {
+                Err(TopologyError::LevelTooLow("a bucket can be dropped".into()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// A drop waits for every node, and its bucket is closed meanwhile. So it does not begin while a node is away.
+    async fn refuse_unless_all_respond(&self, bucket: &Bucket) -> Result<(), TopologyError> {
+        loop {
+            let layout = self.below.layout.serving()?;
+            let mut answers = self.ask_all(&layout).await.into_iter();
+            match answers.find(|(_, answer)| answer.is_none()) {
+                None => return Ok(()),
+                Some(_) if self.below.layout.is_past(&layout.stamp) => {}
+                Some((node, _)) => {
+                    return Err(TopologyError::Silent(format!(
+                        "{node} does not respond, and every node has to remove bucket {bucket}. Nothing has changed; \
+                         retry when the node is back, or has been removed"
+                    )));
+                }
+            }
+        }
+    }
+
+    /// Waits until the drop with this number has finished. False if the time is up first.
+    async fn wait_for(&self, number: u64, until: Instant) -> bool {
+        let layout = &self.below.layout;
+        let is_done = |_: &Option<StateStamp>| {
+            layout.get().is_some_and(|it| it.state.features.drops().finished() >= number)
+        };
+        timeout_at(until, layout.present.wait_for(is_done)).await.is_ok()
+    }
+
+    /// The nodes that have not confirmed the running drop.
+    pub fn waiting_for(&self, layout: &Layout) -> Vec<NodeId> {
+        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_confirmed = |id: &NodeId| heard.0 == number_of(layout) && heard.1.contains(id);
+        layout.peers.iter().map(|peer| peer.id.clone()).filter(|id| !has_confirmed(id)).collect()
+    }
+
+    /// Tells a peer whether this node has confirmed the drop that runs in a state.
+    pub async fn answer(&self, at: &StateStamp) -> Reply {
+        let layout = self.below.layout.serving_at(at)?;
+        let revision = |it: &Option<Confirmation>| Some(it.filter(|it| it.at == *at)?.revision);
+        if layout.state.features.drops().running().is_some() {
+            drop(
+                timeout(ANSWER_WAITS, self.confirmation.wait_for(|it| revision(it).is_some()))
+                    .await,
+            );
+        }
+        Ok(Answer::Dropped(revision(&self.confirmation.borrow())))
+    }
+
+    /// Each node with its response; `None` if it gave none.
+    async fn ask_all(&self, layout: &Layout) -> Vec<(NodeId, Option<Option<u64>>)> {
+        let deadline = Instant::now() + ASK_TIMEOUT;
+        let ask = async |peer: &Arc<Peer>| {
+            let call = self.below.peers.call(&layout.stamp, peer, Request::Dropped, deadline, None);
+            match if layout.is_up(peer) { call.await.ok() } else { None } {
+                Some(Answer::Dropped(revision)) => (peer.id.clone(), Some(revision)),
+                _ => (peer.id.clone(), None),
+            }
+        };
+        join_all(layout.peers.iter().map(ask)).await
+    }
+
+    /// Waits until a drop runs.
+    async fn until_running(&self) {
+        let layout = &self.below.layout;
+        let runs = |_: &Option<StateStamp>| {
+            layout.get().is_some_and(|it| it.state.features.drops().running().is_some())
+        };
+        layout.present.wait_for(runs).await;
+    }
+
+    /// Removes the bucket's records, and confirms if nothing else is left. Otherwise returns what it waits for.
+    async fn empty(&self, layout: &Arc<Layout>, bucket: &Bucket) -> anyhow::Result<Stand> {
+        let Below { runtime, replica, .. } = &self.below;
+        let has = |bug| runtime.instruments.has(bug);
+        replica.remove_records_of(layout, bucket).await?;
+        if has(PlantedBug::HintsDeletedAside) {
+            HintStore::new(replica).remove_all_of(bucket).await?;
+        }
+        // A write that is still being sent may leave hints. So this comes before the look at the hints.
+        if replica.sending.has_key_of(bucket) && !has(PlantedBug::SendsNotAwaited) {
+            return Ok(Stand::Waiting(format!("writes of bucket {bucket} to end")));
+        }
+        let held = replica.holdings(&layout.stamp, bucket).await?;
+        if held.is_some() && !has(PlantedBug::HintsNotAwaited) {
+            runtime.due.hand_off();
+            return Ok(Stand::Waiting(format!("the removal of the hints of bucket {bucket}")));
+        }
+        let applied = self.exact.last_revision(layout, bucket).await?;
+        // An era that is not applied yet has its revisions from a clock, in µs.
+        let revision = applied.map_or(0, |applied| {
+            applied.max(runtime.shared_ms().saturating_mul(1_000)).saturating_add(UNAPPLIED_WRITES)
+        });
+        replica.note_drop(number_of(layout)).await?;
+        let confirmation = Confirmation { at: layout.stamp, revision };
+        self.confirmation.change(|it| {
+            *it = Some(confirmation);
+            true
+        });
+        Ok(Stand::Done)
+    }
+
+    /// Asks all nodes for their confirmations, and proposes the next state once it has them all.
+    async fn go_on(&self, layout: &Layout, bucket: &Bucket) -> Stand {
+        let answers = self.ask_all(layout).await;
+        let revisions = || answers.iter().filter_map(|(node, it)| Some((node, it.flatten()?)));
+        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) =
+            (number_of(layout), revisions().map(|(node, _)| node.clone()).collect());
+        let has = |bug| self.below.runtime.instruments.has(bug);
+        let (count, all) = (revisions().count(), answers.len());
+        if count < all && !(has(PlantedBug::MajorityDrops) && 2 * count > all) {
+            if has(PlantedBug::DropReopened) && answers.iter().any(|(_, it)| it.is_none()) {
+                drop(self.register.propose(|state| Ok(abandoned(state))).await);
+            }
+            let nodes: Vec<String> =
+                self.waiting_for(layout).iter().map(NodeId::to_string).collect();
+            return Stand::Waiting(format!("{} to remove bucket {bucket}", nodes.join(", ")));
+        }
+        let revision = revisions().map(|(_, revision)| revision).max().unwrap_or_default();
+        let next = match confirmed(&layout.state, revision) {
+            Ok(next) if is_first_voter(layout) => next,
+            Ok(_) => return Stand::Waiting(format!("the end of the drop of bucket {bucket}")),
+            Err(error) => return Stand::Waiting(format!("bucket {bucket}: {error}")),
+        };
+        let decided = self.register.propose(|state| match state.stamp() == layout.stamp {
+            true => Ok(next.clone()),
+            false => Err(ChangeError::EpochChanged),
+        });
+        match decided.await {
+            Ok(state) if !state.features.is_dropping(bucket) => {
+                tracing::info!(%bucket, "a bucket was dropped");
+                Stand::Done
+            }
+            Ok(_) => Stand::Waiting(format!("the transition of bucket {bucket}")),
+            Err(error) => Stand::Failed(error.to_string()),
+        }
+    }
+
+    /// Carries out the finished drops that the directory lacks, and then calls `serve`. No state is adopted between the
+    /// last look and that call.
+    ///
+    /// # Errors
+    /// [`StartError::ForgottenDrops`], or the disk fails.
+    pub async fn catch_up(&self, serve: impl FnOnce()) -> Result<(), StartError> {
+        let Below { runtime, replica, .. } = &self.below;
+        let _no_adoption = self.epochs.kept.lock().await;
+        let layout = self.below.layout.get().expect("a node starts in a layout");
+        if replica.lacks_a_drop(&layout.state) {
+            let drops = layout.state.features.drops();
+            let buckets = match drops.since(replica.last_drop()) {
+                _ if self.is_empty().await => Vec::new(),
+                buckets => buckets.ok_or(StartError::ForgottenDrops)?,
+            };
+            for bucket in buckets {
+                runtime.say(&format!(
+                    "removing bucket {bucket}, which was dropped after this copy was made"
+                ));
+                let removed = async {
+                    replica.remove_records_of(&layout, bucket).await?;
+                    anyhow::Ok(HintStore::new(replica).remove_all_of(bucket).await?)
+                };
+                match removed.await.with_context(|| format!("bucket {bucket}")) {
+                    Err(_) if runtime.phase.borrow().is_over() => return Ok(()),
+                    removed => removed.map_err(|error| StartError::Drop(format!("{error:#}")))?,
+                }
+            }
+            replica.note_drop(drops.finished()).await?;
+        }
+        serve();
+        Ok(())
+    }
+
+    /// Whether the directory has no record, hint or damaged key. A new one lacks all drops, and has nothing to remove.
+    async fn is_empty(&self) -> bool {
+        for space in [Space::Records, Space::Hints, Space::Quarantine] {
+            let first = self.below.disk.store.scan(space, KeyRange::all(), ScanLimit::ONE).await;
+            if !first.is_ok_and(|page| page.entries.is_empty()) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// The number of the drop that runs in a layout, or of the next one.
+fn number_of(layout: &Layout) -> u64 {
+    layout.state.features.drops().finished() + 1
+}
+
+/// Empties this node, once for each state in which a drop runs.
+struct Emptying {
+    drops: Arc<BucketDrops>,
+    pause: Duration,
+}
+
+impl Recurring for Emptying {
+    const NAME: &'static str = "drop-removal";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        let confirmed = self.drops.confirmation.borrow().map(|it| it.at);
+        self.drops.below.layout.present.wait_for(|present| *present != confirmed).await;
+        self.drops.until_running().await;
+        sleep(self.pause).await;
+    }
+
+    async fn round(&mut self, report: &Report) -> Stand {
+        let layout = self.drops.below.layout.get().expect("only a serving node drops");
+        let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
+        report.at(format!("bucket {bucket}"));
+        let stand;
+        (stand, self.pause) = match self.drops.empty(&layout, bucket).await {
+            Ok(Stand::Done) => (Stand::Done, Duration::ZERO),
+            Ok(waiting) => (waiting, LOOK_EVERY),
+            Err(_) if self.drops.below.layout.is_past(&layout.stamp) => {
+                (Stand::Done, Duration::ZERO)
+            }
+            Err(error) => (Stand::Failed(format!("bucket {bucket}: {error:#}")), AFTER_FAILURE),
+        };
+        stand
+    }
+}
+
+/// Brings the running drop to its end.
+struct DropRounds(Arc<BucketDrops>);
+
+impl Recurring for DropRounds {
+    const NAME: &'static str = "drops";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        self.0.until_running().await;
+    }
+
+    async fn round(&mut self, _report: &Report) -> Stand {
+        let current = &self.0.below.layout;
+        let layout = current.get().expect("only a serving node drops");
+        let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
+        let stand = self.0.go_on(&layout, bucket).await;
+        let changed = current.present.wait_for(|present| *present != Some(layout.stamp));
+        drop(timeout(ANSWER_WAITS, changed).await);
+        let runs = current.get().is_some_and(|it| it.state.features.drops().running().is_some());
+        if runs { stand } else { Stand::Done }
+    }
+}

@@ -1,0 +1,245 @@
+//! Dropped buckets (correctness, section 13).
+//!
+//! ```text
+//! open ──begun──▶ closed ──all nodes confirm──▶ open, without keys or properties
+//!                   ▲  │
+//!                   └──┘ a bucket with its own n first moves back to the cluster's table
+//! ```
+//!
+//! Drops have consecutive numbers, and one runs at a time. A data directory stores the number of the last drop that it
+//! has carried out, so a restored directory can tell which buckets it must empty.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{BucketProperties, Change, ChangeError, ClusterState, Features};
+use crate::exact::MOST_FIRST_REVISION;
+use starling_types::{Bucket, DROPS_SINCE};
+
+/// The number of the field with the drops.
+pub(super) const DROPS: u32 = 23;
+
+/// How many dropped names a state keeps.
+const MOST_NAMES: usize = 1_000;
+
+/// The drops of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drops {
+    /// How many drops have finished.
+    finished: u64,
+    /// The bucket of the next drop, while that runs.
+    running: Option<Bucket>,
+    names: BTreeMap<Bucket, DroppedName>,
+    /// The greatest number and revision among the names that are no longer kept.
+    forgotten: DroppedName,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct DroppedName {
+    /// The number of its last finished drop; 0 during its first one.
+    number: u64,
+    /// No exact bucket of this name has given out a greater revision.
+    revision: u64,
+}
+
+impl Drops {
+    /// The bucket that is being dropped.
+    pub const fn running(&self) -> Option<&Bucket> {
+        self.running.as_ref()
+    }
+
+    /// The number of the last finished drop; 0 if there is none.
+    pub const fn finished(&self) -> u64 {
+        self.finished
+    }
+
+    /// The buckets of the finished drops after this number. `None` if some of them are no longer known.
+    pub fn since(&self, number: u64) -> Option<Vec<&Bucket>> {
+        let later = self.names.iter().filter(|(_, name)| name.number > number);
+        (self.forgotten.number <= number).then(|| later.map(|(bucket, _)| bucket).collect())
+    }
+
+    /// A revision that no dropped bucket of this name has exceeded.
+    pub(super) fn last_revision(&self, bucket: &Bucket) -> u64 {
+        let known = self.names.get(bucket).map_or(0, |name| name.revision);
+        known.max(self.forgotten.revision)
+    }
+
+    fn finish(&mut self, bucket: &Bucket) {
+        (self.finished, self.running) = (self.finished + 1, None);
+        self.names.entry(bucket.clone()).or_default().number = self.finished;
+        if self.names.len() > MOST_NAMES
+            && let Some((oldest, &name)) = self.names.iter().min_by_key(|(_, name)| name.number)
+        {
+            let revision = self.forgotten.revision.max(name.revision);
+            self.forgotten = DroppedName { number: name.number, revision };
+            self.names.remove(&oldest.clone());
+        }
+    }
+}
+
+impl Features {
+    /// The running drop, and the finished ones.
+    pub const fn drops(&self) -> &Drops {
+        &self.drops
+    }
+
+    /// Whether a bucket is being dropped.
+    pub fn is_dropping(&self, bucket: &Bucket) -> bool {
+        self.drops.running.as_ref() == Some(bucket)
+    }
+
+    fn change_drops(&mut self, change: impl FnOnce(&mut Drops)) {
+        let mut drops = std::mem::take(&mut self.drops);
+        change(&mut drops);
+        self.set(DROPS, &drops);
+        self.drops = drops;
+    }
+}
+
+/// The state that begins a drop. The bucket is closed, and only [`confirmed`] opens it again.
+///
+/// # Errors
+/// [`ChangeError::LevelTooLow`], [`ChangeError::TransitionRunning`], and [`ChangeError::Dropping`] while a drop runs.
+pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
+    if state.features.level() < DROPS_SINCE {
+        return Err(ChangeError::LevelTooLow);
+    }
+    if let Some(running) = state.features.drops.running() {
+        return Err(ChangeError::Dropping(running.clone()));
+    }
+    if state.transition.is_some() {
+        return Err(ChangeError::TransitionRunning);
+    }
+    let mut next = state.next();
+    // The drop takes over from a change of `group_by` or `exact`.
+    next.features.open(bucket);
+    next.features.change_drops(|drops| drops.running = Some(bucket.clone()));
+    Ok(next)
+}
+
+/// The state that follows once all nodes have confirmed, in this very state, that they hold nothing of the bucket.
+/// `revision` is the greatest that the bucket may have given out.
+///
+/// It removes the bucket's properties, and finishes the drop. If the bucket has its own `n`, it begins the transition to
+/// the cluster's table instead, and the drop goes on.
+///
+/// # Errors
+/// [`ChangeError::Nothing`] if no drop runs. [`ChangeError::TransitionRunning`] until former holders have let go. Those
+/// of [`Change::begin`].
+pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, ChangeError> {
+    let bucket = state.features.drops.running().ok_or(ChangeError::Nothing)?;
+    if state.transition.is_some() || !state.former.is_empty() {
+        return Err(ChangeError::TransitionRunning);
+    }
+    let own_n = Some(state.factor_of(bucket)).filter(|n| *n != state.replication_factor);
+    let mut next = match own_n {
+        Some(_) => {
+            Change { buckets: [(bucket.clone(), None)].into(), ..Change::default() }.begin(state)?
+        }
+        None => state.next(),
+    };
+    next.buckets.remove(bucket);
+    next.buckets
+        .extend(own_n.map(|n| (bucket.clone(), BucketProperties { n: Some(n), ..<_>::default() })));
+    let ordered = state.features.orders(bucket).map_or(0, |orders| orders.least_revision);
+    next.features.reset(bucket);
+    next.features.change_drops(|drops| {
+        let name = drops.names.entry(bucket.clone()).or_default();
+        name.revision = name.revision.max(revision).max(ordered).min(MOST_FIRST_REVISION);
+        if own_n.is_none() {
+            drops.finish(bucket);
+        }
+    });
+    Ok(next)
+}
+
+/// The state that gives up the running drop. Only a planted bug uses it: a stale replica may be all that is left.
+#[doc(hidden)]
+pub fn abandoned(state: &ClusterState) -> ClusterState {
+    let mut next = state.next();
+    next.features.change_drops(|drops| drops.running = None);
+    next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::features::tests::{formed, written};
+    use crate::cluster::groups::{Arrangement, closed, opened, regrouped};
+    use crate::cluster::{raised, with_changes, with_ttl};
+    use starling_types::{FeatureLevel, ReplicationFactor, Separator};
+
+    fn bucket(name: &str) -> Bucket {
+        Bucket::new(name).expect("valid")
+    }
+
+    fn ready() -> ClusterState {
+        raised(&formed(), DROPS_SINCE).expect("higher")
+    }
+
+    fn dropped(state: &ClusterState, name: &str, revision: u64) -> ClusterState {
+        confirmed(&begun(state, &bucket(name)).expect("begins"), revision).expect("finishes")
+    }
+
+    fn made_exact(state: &ClusterState, name: &str) -> ClusterState {
+        let exact = Arrangement { separator: Separator::new("/").ok(), is_exact: true };
+        regrouped(&closed(state, &bucket(name)).expect("open"), &bucket(name), exact)
+            .expect("closed")
+    }
+
+    #[test]
+    fn only_the_end_of_the_drop_opens_its_bucket() {
+        let (b, c) = (bucket("b"), bucket("c"));
+        let old = raised(&formed(), FeatureLevel::new(2)).expect("higher");
+        assert_eq!(begun(&old, &b), Err(ChangeError::LevelTooLow));
+        let state = begun(&closed(&ready(), &b).expect("open"), &b).expect("begins");
+        let state: ClusterState = postcard::from_bytes(&written(&state)).expect("decodes");
+        assert!(state.features.is_closed(&b) && !state.features.is_closed(&c));
+        assert_eq!(opened(&state, &b), Err(ChangeError::Nothing));
+        assert_eq!(regrouped(&state, &b, Arrangement::default()), Err(ChangeError::Nothing));
+        assert_eq!(closed(&state, &b), Err(ChangeError::Dropping(b.clone())));
+        assert_eq!(begun(&state, &c), Err(ChangeError::Dropping(b.clone())));
+        assert!(!confirmed(&state, 0).expect("finishes").features.is_closed(&b));
+    }
+
+    #[test]
+    fn a_drop_removes_all_properties_and_moves_the_bucket_back_before_it_opens() {
+        let (b, state) = (bucket("b"), made_exact(&ready(), "b"));
+        let own = BucketProperties { n: ReplicationFactor::new(1).ok(), ..<_>::default() };
+        let change = Change { buckets: [(b.clone(), Some(own))].into(), ..Change::default() };
+        let state =
+            with_changes(&state, with_ttl(&state, &change, &b, "1h".parse().ok()), &b, true);
+        let settled = |state: ClusterState| {
+            let state = state.switched().and_then(|it| it.finished()).expect("a transition");
+            let all = state.nodes.iter().map(|node| node.id.clone()).collect();
+            state.released(&all, &all).unwrap_or(state)
+        };
+        let mut state = settled(state.expect("changes"));
+        state.features.declare(&b, true);
+        let moving = confirmed(&begun(&state, &b).expect("begins"), 0).expect("moves");
+        assert!(moving.features.is_dropping(&b) && moving.features.exact(&b).is_none());
+        assert_eq!(confirmed(&moving, 0), Err(ChangeError::TransitionRunning));
+        let done = confirmed(&settled(moving), 0).expect("finishes");
+        assert_eq!((done.features.drops().finished(), done.has_properties(&b)), (1, false));
+        assert!(done.features.ttls().is_empty() && done.features.feed(&b).is_none());
+    }
+
+    #[test]
+    fn a_name_that_becomes_exact_again_continues_above_its_revisions() {
+        let least = |state: &ClusterState| {
+            made_exact(state, "b").features.orders(&bucket("b")).expect("level 3").least_revision
+        };
+        let mut state = dropped(&dropped(&made_exact(&ready(), "b"), "b", 77), "b", 0);
+        assert_eq!(least(&state), 77);
+        for name in 0..MOST_NAMES {
+            assert!(state.features.drops().since(0).is_some());
+            state = dropped(&state, &format!("other-{name}"), 0);
+        }
+        let drops = state.features.drops();
+        assert_eq!((drops.since(1), least(&state)), (None, 77));
+        assert_eq!(drops.since(2).map(|names| names.len()), Some(MOST_NAMES));
+        assert_eq!(drops.since(drops.finished() - 1), Some(vec![&bucket("other-999")]));
+    }
+}
