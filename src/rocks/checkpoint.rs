@@ -98,6 +98,37 @@ impl CheckpointReader {
         self.read(space, std::slice::from_ref(range), Order::Ascending, limit)
     }
 
+    /// Reads all blocks of the data files that `is_new` selects by name, so that RocksDB checks their checksums.
+    ///
+    /// # Errors
+    /// A block is damaged, in such a file or in one that overlaps it.
+    pub fn verify(&self, is_new: impl Fn(&str) -> bool) -> Result<(), EngineError> {
+        let mut files = self.db.live_files().map_err(failed)?;
+        files.retain(|file| is_new(file.name.trim_start_matches('/')));
+        files.sort_by(|one, other| one.start_key.cmp(&other.start_key));
+        for space in KEPT {
+            let Some(family) = self.db.cf_handle(space.name()) else { continue };
+            let mut options = checked();
+            options.fill_cache(false);
+            // Blocks under a range deletion would be skipped.
+            #[expect(deprecated, reason = "RocksDB has no other way to read a whole file")]
+            options.set_ignore_range_deletions(true);
+            let mut entries = self.db.raw_iterator_cf_opt(&family, options);
+            let mut read_up_to = None;
+            for file in files.iter().filter(|file| file.column_family_name == space.name()) {
+                if read_up_to < Some(&file.start_key) {
+                    entries.seek(file.start_key.as_deref().unwrap_or_default());
+                }
+                while entries.key().is_some_and(|key| Some(key) <= file.end_key.as_deref()) {
+                    entries.next();
+                }
+                entries.status().map_err(failed)?;
+                read_up_to = read_up_to.max(Some(&file.end_key));
+            }
+        }
+        Ok(())
+    }
+
     fn read(
         &self,
         space: Space,

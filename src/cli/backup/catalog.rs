@@ -11,10 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
-use bytes::Bytes;
-use futures_util::TryStreamExt;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -56,6 +53,12 @@ pub(super) fn is_plain(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'))
 }
 
+/// Whether a file manager or a NAS has made a file or folder of this name by itself.
+pub(super) fn is_litter(name: &str) -> bool {
+    name.starts_with(['.', '@', '#'])
+        || ["thumbs.db", "desktop.ini"].iter().any(|known| name.eq_ignore_ascii_case(known))
+}
+
 /// Which documents a backup has.
 #[derive(Debug, Default)]
 pub(super) struct BackupFolder {
@@ -72,24 +75,23 @@ pub(super) struct UsedFiles {
 }
 
 impl UsedFiles {
+    /// Whether a sound manifest names a file.
+    pub(super) fn names(&self, path: &Path) -> bool {
+        self.files.contains(path)
+    }
+
     pub(super) fn may_have(&self, path: &Path) -> bool {
-        self.files.contains(path) || node_of_file(path).is_some_and(|it| self.unknown.contains(&it))
+        self.names(path) || node_of_file(path).is_some_and(|it| self.unknown.contains(&it))
     }
 }
 
 impl BackupTarget {
-    /// All objects below a folder.
-    pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<ObjectMeta>> {
-        let listed = self.store.list(Some(&folder.into())).try_collect().await;
-        listed.with_context(|| format!("can't list {}", self.name))
-    }
-
     /// The sizes of all data files.
     pub(super) async fn files(&self) -> anyhow::Result<BTreeMap<Path, u64>> {
         Ok(self.list(FILES).await?.into_iter().map(|file| (file.location, file.size)).collect())
     }
 
-    /// All backups, also unfinished ones. Their names sort by age.
+    /// All backups, also unfinished ones, by their names.
     pub(super) async fn backups(&self) -> anyhow::Result<BTreeMap<String, BackupFolder>> {
         let mut backups: BTreeMap<String, BackupFolder> = BTreeMap::new();
         for object in self.list(BACKUPS).await? {
@@ -100,27 +102,14 @@ impl BackupTarget {
                 }
                 [_, name, "nodes", file] => {
                     let node = file.strip_suffix(".json").and_then(|it| NodeId::new(it).ok());
-                    backups.entry(name.into()).or_default().manifests.extend(node);
+                    if let Some(node) = node.filter(|_| !is_litter(file)) {
+                        backups.entry(name.into()).or_default().manifests.insert(node);
+                    }
                 }
                 _ => {}
             }
         }
         Ok(backups)
-    }
-
-    /// The backup with this name, or the latest one that is complete.
-    pub(super) async fn choose(
-        &self,
-        name: Option<&str>,
-    ) -> anyhow::Result<(String, BackupFolder)> {
-        let (mut backups, target) = (self.backups().await?, &self.name);
-        let Some(name) = name else {
-            let latest = backups.into_iter().rfind(|(_, folder)| folder.is_complete);
-            return latest.with_context(|| format!("{target} has no complete backup"));
-        };
-        backups.remove_entry(name).with_context(|| {
-            format!("{target} has no backup {name}; `starling backup list` shows its backups")
-        })
     }
 
     /// Adds the files that a backup's manifests name.
@@ -140,29 +129,6 @@ impl BackupTarget {
             }
         }
         Ok(())
-    }
-
-    /// The bytes of an object; `None` if it does not exist.
-    pub(super) async fn get(&self, path: &Path) -> anyhow::Result<Option<Bytes>> {
-        match async { self.store.get(path).await?.bytes().await }.await {
-            Ok(bytes) => Ok(Some(bytes)),
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("can't read {}", self.shown(path))),
-        }
-    }
-
-    /// Stores an object. It appears whole or not at all.
-    pub(super) async fn put(&self, path: &Path, bytes: Bytes) -> anyhow::Result<()> {
-        let stored = self.store.put(path, bytes.into()).await;
-        stored.map(drop).with_context(|| format!("can't write {}", self.shown(path)))
-    }
-
-    /// Deletes an object, if it exists.
-    pub(super) async fn remove(&self, path: &Path) -> anyhow::Result<()> {
-        match self.store.delete(path).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error).with_context(|| format!("can't delete {}", self.shown(path))),
-        }
     }
 
     pub(super) async fn read<T: DeserializeOwned>(
@@ -188,10 +154,5 @@ impl BackupTarget {
         let are_plain = manifest.files.iter().all(|file| is_plain(&file.name));
         ensure!(are_plain, "{} names a file that no checkpoint has", self.shown(&path));
         Ok(manifest)
-    }
-
-    /// An object's path as users know it.
-    pub(super) fn shown(&self, path: &Path) -> String {
-        format!("{}/{path}", self.name.trim_end_matches('/'))
     }
 }

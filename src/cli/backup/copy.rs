@@ -11,9 +11,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::catalog::{completion_path, file_path, manifest_path};
-use super::delete::wait_for_deletions;
 use super::documents::{BackupPlan, Completion};
 use super::list::now_ms;
+use super::marker::wait_for_deletions;
 use super::members::{BackupMember, BeginAgain};
 use super::target::BackupTarget;
 use starling_api::checkpoints::{Manifest, SavedFile};

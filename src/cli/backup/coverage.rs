@@ -3,13 +3,22 @@
 use std::collections::BTreeMap;
 
 use super::documents::{BackupPlan, GroupCopies};
+use starling_types::Bucket;
 
 /// How many partitions a message names.
 const NAMED: usize = 20;
 
 /// Describes the partitions and exact buckets with too few copies in the backup. Empty if there are none.
 pub(super) fn gaps(plan: &BackupPlan) -> Vec<String> {
-    [of_partitions(plan), of_exact_buckets(plan)].concat()
+    [of_partitions(plan, |_| true), of_exact_buckets(plan)].concat()
+}
+
+/// Whether the backup has too few copies of one bucket.
+pub(super) fn lacks(plan: &BackupPlan, bucket: &Bucket) -> bool {
+    match plan.exact_buckets().get(bucket) {
+        Some(copies) => !has_majority(copies),
+        None => !of_partitions(plan, |n| Some(n) == plan.n_of(bucket)).is_empty(),
+    }
 }
 
 /// Describes the exact buckets of which the backup lacks a majority.
@@ -29,9 +38,9 @@ fn has_majority(copies: &GroupCopies<'_>) -> bool {
     latest.voters.iter().all(|voters| 2 * voters.iter().filter(is_saved).count() > voters.len())
 }
 
-fn of_partitions(plan: &BackupPlan) -> Vec<String> {
+fn of_partitions(plan: &BackupPlan, has_n: impl Fn(u8) -> bool) -> Vec<String> {
     let mut tables: BTreeMap<(u8, u8), Vec<u8>> = BTreeMap::new();
-    for table in plan.nodes.values().flatten() {
+    for table in plan.nodes.values().flatten().filter(|table| has_n(table.n)) {
         let copies = tables.entry((table.n, table.replicas)).or_default();
         copies.resize(plan.partitions as usize, 0);
         for partition in &table.complete {

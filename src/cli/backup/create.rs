@@ -14,8 +14,9 @@ use tokio::time::{Instant, sleep};
 use super::catalog::plan_path;
 use super::copy::{Copied, Copying};
 use super::documents::{BackupPlan, Completion};
+use super::history::{StoredBackup, followed_by};
 use super::list::{describe, name_at, now_ms, state};
-use super::members::{BackupMember, BackupMembers, BeginAgain, describe_absent};
+use super::members::{BackupMember, BackupMembers, BeginAgain, describe_absent, note_backup};
 use super::target::{BackupTarget, TargetArgs};
 use super::{coverage, delete};
 use crate::client::NodeArgs;
@@ -71,8 +72,6 @@ struct Created {
 
 pub(super) async fn run(args: CreateBackupArgs) -> anyhow::Result<Outcome> {
     let (began, target) = (Instant::now(), args.target.create()?);
-    // No node is asked for a checkpoint if the target can't be reached.
-    target.backups().await?;
     let mut signals = StopSignals::catch()?;
     let mut random = StdRng::try_from_rng(&mut SysRng)?;
     let (mut failed_once, mut left_out) = (BTreeSet::new(), BTreeMap::new());
@@ -140,11 +139,22 @@ impl BackupAttempt<'_> {
         {
             tell!("starling: unfinished backups stay: {}", in_one_line(&error));
         }
+        if completion.is_some()
+            && coverage::gaps(&plan).is_empty()
+            && let Err(error) = note_backup(&self.args.node.client()?).await
+        {
+            tell!(
+                "starling: the cluster's status does not show this backup: {}",
+                in_one_line(&error)
+            );
+        }
         Ok(Created { name, plan, copied, completion })
     }
 
     /// Makes the checkpoints, and stores the plan.
     async fn begin(&mut self) -> anyhow::Result<(String, BackupPlan)> {
+        // No node is asked for a checkpoint if the target can't be reached.
+        let existing = self.target.backups().await?;
         let mut plan = self.members.make_checkpoints(self.id, now_ms()).await?;
         plan.is_shared = self.args.only.is_some();
         let gaps = coverage::gaps(&plan);
@@ -165,6 +175,13 @@ impl BackupAttempt<'_> {
             bail!(why);
         }
         let name = name_at(plan.begun_ms);
+        plan.follows = followed_by(&name, existing.into_keys());
+        if let Some(later) = plan.follows.last() {
+            tell!(
+                "starling: warning: the earlier backup {later} has a later date, so a clock is or was wrong. This backup \
+                 counts as the latest"
+            );
+        }
         self.target.write(&plan_path(&name), &plan).await?;
         self.is_shared = plan.is_shared;
         Ok((name, plan))
@@ -174,9 +191,9 @@ impl BackupAttempt<'_> {
     async fn join(&self, node: &NodeId) -> anyhow::Result<Option<(String, BackupPlan)>> {
         let member = self.member(node)?;
         self.wait_for_turn().await?;
-        let backups = self.target.backups().await?.into_iter().rev();
-        for (name, _) in backups.take_while(|(_, folder)| !folder.is_complete) {
-            let plan = self.target.read::<BackupPlan>(&plan_path(&name)).await?.sound();
+        let is_own = |it: &StoredBackup| it.cluster() == Some(&self.members.cluster_id);
+        let backups = self.target.history().await?.into_iter().rev().filter(is_own);
+        for StoredBackup { name, plan, .. } in backups.take_while(|it| !it.folder.is_complete) {
             if let Some(plan) = plan.filter(|plan| plan.is_shared && plan.nodes.contains_key(node))
                 && member.checkpoint(plan.id).await.is_ok()
             {
@@ -216,10 +233,11 @@ impl BackupAttempt<'_> {
     /// Deletes the unfinished backups of this cluster that are older than this one, and their checkpoints.
     async fn remove_abandoned(&self, completed: &str) -> anyhow::Result<()> {
         let mut abandoned = Vec::new();
-        for (name, folder) in self.target.backups().await? {
+        let history = self.target.history().await?.into_iter().rev();
+        for StoredBackup { name, folder, plan, .. } in history.skip_while(|it| it.name != completed)
+        {
             if !folder.is_complete
-                && *name < *completed
-                && let Some(plan) = self.target.read::<BackupPlan>(&plan_path(&name)).await?.sound()
+                && let Some(plan) = plan
                 && plan.cluster_id == self.members.cluster_id
             {
                 self.members.release("checkpoints", plan.id).await;
@@ -261,7 +279,7 @@ fn report(args: &CreateBackupArgs, created: &Created, took: Duration) -> anyhow:
     let copied = format!("copied {} in {:.1} s", HumanBytes(copied.bytes), took.as_secs_f64());
     output::write_line(&match completion {
         Some(done) => {
-            format!("backup {name} is {}: {}; {copied}", state(done), HumanBytes(done.bytes))
+            format!("backup {name} is {}: {}; {copied}", state(plan), HumanBytes(done.bytes))
         }
         None => format!("backup {name} waits for the commands of other nodes; {copied}"),
     })?;

@@ -1,36 +1,26 @@
-//! `starling backup delete`.
-//!
-//! A `create` may run at the same time, and rely on a file that only the deleted backup uses so far. So a deletion first
-//! stores a marker, and then reads the manifests. A `create` first stores its manifests, then waits until no marker is
-//! left, and only then looks which files exist. Whichever comes first, no file that a backup needs is lost.
+//! `starling backup delete`. `marker` keeps it apart from a `create`.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use anyhow::{Context as _, bail};
 use clap::Args;
 use futures_util::future::try_join_all;
 use indicatif::HumanBytes;
 use object_store::path::Path;
-use rand::rngs::{StdRng, SysRng};
-use rand::{RngExt, SeedableRng};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 use super::catalog::{FILES, UsedFiles, completion_path, manifest_path, node_of_file, plan_path};
-use super::coverage;
-use super::documents::Completion;
+use super::marker::Marker;
 use super::target::{BackupTarget, TargetArgs};
 use crate::exit::Outcome;
 use crate::output::{self, tell};
 
-const MARKERS: &str = "deleting";
-
-/// A deletion stores its marker again before each step. A marker that stays unchanged for so long was left by a command
-/// that has died.
-const MARKER_LASTS: Duration = Duration::from_secs(60);
-
 /// How many files are deleted in one step.
 const AT_ONCE: usize = 16;
+
+/// How often a deletion looks at the target before it gives up.
+const ATTEMPTS: u32 = 20;
 
 #[derive(Args, Debug)]
 pub(crate) struct DeleteBackupArgs {
@@ -39,7 +29,7 @@ pub(crate) struct DeleteBackupArgs {
     /// The backup, as `starling backup list` names it
     #[arg(required_unless_present = "keep", conflicts_with = "keep")]
     backup: Option<String>,
-    /// Keep the latest N complete backups, and delete all that are older
+    /// Keep the latest N complete backups of each cluster, and delete all that are older
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Write the result as JSON
@@ -51,13 +41,9 @@ pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
     let names = match args.keep {
         Some(keep) => older_than_latest(&target, keep as usize).await?,
-        None => vec![target.choose(args.backup.as_deref()).await?.0],
+        None => vec![target.choose(args.backup.as_deref()).await?.name],
     };
-    // From here on they are unfinished backups, which nobody restores.
-    for name in &names {
-        target.remove(&completion_path(name)).await?;
-    }
-    let freed_bytes = remove_unfinished(&target, &names).await?;
+    let freed_bytes = delete(&target, &names).await?;
     if args.json {
         output::write_json(&json!({"deleted": names, "freed_bytes": freed_bytes}))?;
     } else {
@@ -67,80 +53,151 @@ pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// The backups that are older than the latest `keep` good ones. A partial or damaged backup must not displace a good one.
-async fn older_than_latest(target: &BackupTarget, keep: usize) -> anyhow::Result<Vec<String>> {
-    let (mut kept, mut older) = (0, Vec::new());
-    for name in target.backups().await?.into_keys().rev() {
-        if kept == keep {
-            older.insert(0, name);
-        } else if let Some(done) = target.read::<Completion>(&completion_path(&name)).await?.sound()
-        {
-            kept += usize::from(coverage::gaps(&done.plan).is_empty());
-        }
+/// The backups that are older than the latest `keep` whole ones of their cluster. A partial or damaged backup must not
+/// displace a good one.
+pub(super) async fn older_than_latest(
+    target: &BackupTarget,
+    keep: usize,
+) -> anyhow::Result<Vec<String>> {
+    let (history, files) = (target.history().await?, target.files().await?);
+    let mut kept: BTreeMap<&str, usize> =
+        history.iter().filter_map(|backup| Some((backup.cluster()?, 0))).collect();
+    let mut older = Vec::new();
+    for backup in history.iter().rev() {
+        let is_older = match backup.cluster().and_then(|cluster| kept.get_mut(cluster)) {
+            Some(count) if *count < keep => {
+                *count += usize::from(target.is_whole(backup, &files).await?);
+                false
+            }
+            Some(_) => true,
+            // It may belong to any of them.
+            None => !kept.is_empty() && kept.values().all(|count| *count == keep),
+        };
+        older.extend(is_older.then(|| backup.name.clone()));
     }
+    older.reverse();
     Ok(older)
 }
 
-/// Deletes these backups unless they are complete, and all files that no other backup uses. Returns the size of the files.
+/// Deletes these backups, and all files that no other backup uses. Returns the size of the files.
+pub(super) async fn delete(target: &BackupTarget, names: &[String]) -> anyhow::Result<u64> {
+    let sweep = Sweep { target, names, takes_complete: true, freed: Cell::new(0) };
+    let marker = Marker::new(target)?;
+    match marker.store().await {
+        Ok(()) => sweep.under(marker).await,
+        // A full target takes no marker. Nodes never go back to the files that a later backup has replaced, so no
+        // `create` relies on those.
+        Err(refusal) => {
+            let replaced = older_than_latest(target, 1).await?;
+            if names.iter().any(|name| !replaced.contains(name)) {
+                return Err(refusal.context(
+                    "nothing was deleted: while the target takes no uploads, only backups that are older than a \
+                     complete one can be deleted",
+                ));
+            }
+            sweep.run(None).await.map(|_| sweep.freed.get())
+        }
+    }
+}
+
+/// Like [`delete`], but a backup stays that has been completed meanwhile.
 pub(super) async fn remove_unfinished(
     target: &BackupTarget,
     names: &[String],
-) -> anyhow::Result<u64> {
-    let id: u64 = StdRng::try_from_rng(&mut SysRng)?.random();
-    let mut sweep =
-        Sweep { target, marker: Path::from_iter([MARKERS, &format!("{id:016x}")]), steps: 0 };
-    let freed = sweep.run(names).await;
-    let unmarked = target.remove(&sweep.marker).await;
-    freed.and_then(|freed| unmarked.map(|()| freed))
+) -> anyhow::Result<()> {
+    let marker = Marker::new(target)?;
+    marker.store().await?;
+    Sweep { target, names, takes_complete: false, freed: Cell::new(0) }
+        .under(marker)
+        .await
+        .map(drop)
 }
 
-/// A deletion under its marker.
+/// One deletion.
 struct Sweep<'a> {
     target: &'a BackupTarget,
-    marker: Path,
-    steps: u64,
+    names: &'a [String],
+    takes_complete: bool,
+    freed: Cell<u64>,
 }
 
 impl Sweep<'_> {
-    async fn run(&mut self, names: &[String]) -> anyhow::Result<u64> {
-        self.mark().await?;
-        let files = self.target.files().await?;
-        let (mut used, mut doomed) = (UsedFiles::default(), Vec::new());
-        let mut is_any_running = false;
-        for (name, folder) in self.target.backups().await? {
-            if !folder.is_complete && names.contains(&name) {
-                doomed.push((name, folder));
-            } else {
+    /// Deletes while a stored marker lasts, and begins again whenever it has lapsed.
+    async fn under(&self, marker: Marker<'_>) -> anyhow::Result<u64> {
+        let swept = async {
+            for _ in 0..ATTEMPTS {
+                let is_done = tokio::select! {
+                    biased;
+                    () = marker.until_lapsed() => false,
+                    is_done = self.run(Some(&marker)) => is_done?,
+                };
+                if is_done {
+                    return Ok(self.freed.get());
+                }
+                tell!("starling: the deletion has stood still, so it looks at the backups again");
+                marker.store().await.context("start the command again to continue")?;
+            }
+            bail!(
+                "the deletion has stood still {ATTEMPTS} times; start the command again to continue"
+            )
+        };
+        let freed = swept.await;
+        let unmarked = marker.remove().await;
+        freed.and_then(|freed| unmarked.map(|()| freed))
+    }
+
+    /// Looks at the target, and deletes. Returns false if the marker has lapsed. Without a marker, it deletes only files
+    /// that the deleted backups name.
+    async fn run(&self, marker: Option<&Marker<'_>>) -> anyhow::Result<bool> {
+        let (target, has_lapsed) =
+            (self.target, || marker.is_some_and(|it| it.time_left().is_none()));
+        for name in self.names.iter().filter(|_| self.takes_complete) {
+            // From here on it is an unfinished backup, which nobody restores.
+            target.remove(&completion_path(name)).await?;
+        }
+        let files = target.files().await?;
+        let (mut used, mut given_up) = (UsedFiles::default(), UsedFiles::default());
+        let (mut doomed, mut is_any_running) = (Vec::new(), false);
+        for (name, folder) in target.backups().await? {
+            if folder.is_complete || !self.names.contains(&name) {
                 is_any_running |= !folder.is_complete;
-                self.mark().await?;
-                self.target.add_used(&mut used, &name, &folder).await?;
+                target.add_used(&mut used, &name, &folder).await?;
+            } else {
+                if marker.is_none() {
+                    target.add_used(&mut given_up, &name, &folder).await?;
+                }
+                doomed.push((name, folder));
             }
         }
-        let is_unused = |path: &Path| node_of_file(path).is_some() && !used.may_have(path);
+        let is_unused = |path: &Path| {
+            node_of_file(path).is_some()
+                && !used.may_have(path)
+                && (marker.is_some() || given_up.names(path))
+        };
         let unused: Vec<(Path, u64)> = files.into_iter().filter(|(it, _)| is_unused(it)).collect();
-        let freed = unused.iter().map(|(_, bytes)| bytes).sum();
-        let bar = super::bytes_bar("deleted", freed);
+        let bar = super::bytes_bar("deleted", unused.iter().map(|(_, bytes)| bytes).sum());
         for some in unused.chunks(AT_ONCE) {
-            self.mark().await?;
-            try_join_all(some.iter().map(|(path, _)| self.target.remove(path))).await?;
-            bar.inc(some.iter().map(|(_, bytes)| bytes).sum());
+            if has_lapsed() {
+                return Ok(false);
+            }
+            try_join_all(some.iter().map(|(path, _)| target.remove(path))).await?;
+            let bytes = some.iter().map(|(_, bytes)| bytes).sum();
+            self.freed.set(self.freed.get() + bytes);
+            bar.inc(bytes);
         }
-        if let Some(folder) = self.target.folder.as_ref().filter(|_| !is_any_running) {
+        if let Some(folder) = target.folder().filter(|_| !is_any_running && !has_lapsed()) {
             remove_half_written(&folder.join(FILES));
         }
         for (name, folder) in doomed {
-            self.mark().await?;
-            for node in &folder.manifests {
-                self.target.remove(&manifest_path(&name, node)).await?;
+            if has_lapsed() {
+                return Ok(false);
             }
-            self.target.remove(&plan_path(&name)).await?;
+            for node in &folder.manifests {
+                target.remove(&manifest_path(&name, node)).await?;
+            }
+            target.remove(&plan_path(&name)).await?;
         }
-        Ok(freed)
-    }
-
-    async fn mark(&mut self) -> anyhow::Result<()> {
-        self.steps += 1;
-        self.target.put(&self.marker, self.steps.to_string().into()).await
+        Ok(true)
     }
 }
 
@@ -154,27 +211,5 @@ fn remove_half_written(files: &std::path::Path) {
         if name.rsplit_once('#').is_some_and(|(_, number)| number.parse::<u32>().is_ok()) {
             drop(std::fs::remove_file(file.path()));
         }
-    }
-}
-
-/// Waits until no command deletes files.
-pub(super) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<()> {
-    let mut unchanged_since = BTreeMap::new();
-    loop {
-        let markers = target.list(MARKERS).await?;
-        if markers.is_empty() {
-            return Ok(());
-        }
-        if unchanged_since.is_empty() {
-            tell!("starling: waiting for another command that deletes a backup");
-        }
-        for marker in markers {
-            let version = (marker.location.clone(), marker.last_modified, marker.e_tag);
-            if unchanged_since.entry(version).or_insert_with(Instant::now).elapsed() > MARKER_LASTS
-            {
-                target.remove(&marker.location).await?;
-            }
-        }
-        sleep(Duration::from_millis(500)).await;
     }
 }

@@ -1,6 +1,6 @@
 //! The JSON files that describe a backup. Each has a checksum of its content.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub(super) struct BackupPlan {
     pub absent: BTreeMap<NodeId, String>,
     /// Each node is copied by a command of its own, with `--only`.
     pub is_shared: bool,
+    /// The backups that existed when this one began, and whose names sort after its own. Empty unless a clock was wrong.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub follows: BTreeSet<String>,
 }
 
 /// The copies of an exact bucket in a backup.
@@ -62,6 +65,21 @@ impl BackupPlan {
     /// The properties that a bucket had.
     pub(super) fn properties(&self, bucket: &Bucket) -> &Value {
         self.buckets.get(bucket).unwrap_or(&self.defaults)
+    }
+
+    /// How many replicas a bucket had.
+    pub(super) fn n_of(&self, bucket: &Bucket) -> Option<u8> {
+        self.properties(bucket)["n"].as_u64().and_then(|n| u8::try_from(n).ok())
+    }
+
+    /// Whether a bucket was being dropped. The checkpoints may have some of its records, which don't count.
+    pub(super) fn was_dropping(&self, bucket: &Bucket) -> bool {
+        !self.properties(bucket)["dropping"].is_null()
+    }
+
+    /// A name that no bucket had, so it has the defaults.
+    pub(super) fn unused_name(&self) -> Bucket {
+        Bucket::new(&self.id.to_string()).expect("hex digits are a name")
     }
 }
 

@@ -6,13 +6,16 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::catalog::completion_path;
 use super::coverage;
-use super::documents::Completion;
+use super::documents::{BackupPlan, Completion};
+use super::history::StoredBackup;
 use super::target::TargetArgs;
 use crate::exit::Outcome;
-use crate::output::{self, tell};
+use crate::output::{self, span, tell};
 use crate::table::{Align, Table};
+
+/// How far the clocks of two machines may differ.
+const CLOCKS_DIFFER_MS: u64 = 5 * 60 * 1_000;
 
 #[derive(Args, Debug)]
 pub(crate) struct ListBackupsArgs {
@@ -26,10 +29,9 @@ pub(crate) struct ListBackupsArgs {
 pub(super) async fn run(args: ListBackupsArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
     let mut backups = Vec::new();
-    for (name, folder) in target.backups().await? {
+    for StoredBackup { name, folder, completion, .. } in target.history().await? {
         if folder.is_complete {
-            let completion = target.read::<Completion>(&completion_path(&name)).await?;
-            backups.push((name, completion.sound()));
+            backups.push((name, completion));
         } else {
             tell!("starling: {name} is unfinished; the next backup uses its files, and deletes it");
         }
@@ -63,17 +65,38 @@ fn render(backups: &[(String, Option<Completion>)]) -> String {
         };
         table.push([
             name.as_str().into(),
-            state(completion).into(),
+            state(plan).into(),
             format!("{} of {}", plan.nodes.len(), plan.nodes.len() + plan.absent.len()).into(),
             HumanBytes(completion.bytes).to_string().into(),
-            plan.cluster_id.chars().take(8).collect::<String>().into(),
+            short_cluster(plan).into(),
         ]);
     }
     table.render()
 }
 
-pub(super) fn state(completion: &Completion) -> &'static str {
-    if coverage::gaps(&completion.plan).is_empty() { "complete" } else { "partial" }
+/// The state of a finished backup.
+pub(super) fn state(plan: &BackupPlan) -> &'static str {
+    if coverage::gaps(plan).is_empty() { "complete" } else { "partial" }
+}
+
+/// Names a finished backup, with its age and its cluster.
+pub(super) fn introduce(name: &str, plan: &BackupPlan) -> String {
+    let age = match age_seconds(plan) {
+        Some(seconds) => format!("{} old", span(seconds)),
+        None => "dated in the future".into(),
+    };
+    format!("backup {name}, {}, {age}, of cluster {}", state(plan), short_cluster(plan))
+}
+
+/// How long ago a backup began. `None` if its date is well in the future.
+pub(super) fn age_seconds(plan: &BackupPlan) -> Option<u64> {
+    let now_ms = now_ms();
+    (plan.begun_ms <= now_ms + CLOCKS_DIFFER_MS)
+        .then(|| now_ms.saturating_sub(plan.begun_ms) / 1_000)
+}
+
+fn short_cluster(plan: &BackupPlan) -> String {
+    plan.cluster_id.chars().take(8).collect()
 }
 
 /// A backup as `--json` shows it.
@@ -81,7 +104,7 @@ pub(super) fn describe(name: &str, completion: &Completion) -> Value {
     let Completion { plan, finished_ms, files, bytes, .. } = completion;
     json!({
         "name": name,
-        "state": state(completion),
+        "state": state(plan),
         "begun": rfc3339(plan.begun_ms),
         "finished": rfc3339(*finished_ms),
         "cluster_id": plan.cluster_id,

@@ -1,6 +1,6 @@
 //! The nodes of a cluster, as `backup create` calls them: hold, checkpoint, files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -188,6 +188,7 @@ impl BackupMembers {
             groups,
             absent: self.absent.clone(),
             is_shared: false,
+            follows: BTreeSet::new(),
         })
     }
 
@@ -222,4 +223,12 @@ impl BackupMembers {
 /// Names the nodes that take no part, each with the reason.
 pub(super) fn describe_absent(absent: &BTreeMap<NodeId, String>) -> String {
     absent.iter().map(|(node, why)| format!("{node} ({why})")).collect::<Vec<_>>().join(", ")
+}
+
+/// Tells the cluster that a complete backup has just ended. A cluster below feature level 3 does not keep that.
+pub(super) async fn note_backup(client: &Client) -> anyhow::Result<()> {
+    let answer = send_again(|| Ok(client.request("POST", "/v1/backups").repeatable())).await?;
+    let is_old =
+        matches!(answer.header("starling-error"), Some("no-such-route" | "upgrade-unfinished"));
+    if answer.status.is_success() || is_old { Ok(()) } else { Err(problem(&answer)) }
 }

@@ -1,18 +1,23 @@
 //! `starling backup`.
 //!
-//! `target` opens a folder or an S3 bucket, and `catalog` knows what is where in it. `members` calls the nodes. The other
-//! files are the commands and their steps.
+//! `target` opens a folder or an S3 bucket, and `catalog` knows what is where in it, and `history` orders its backups.
+//! `contents` reads the keys of one. `members` calls the nodes. The other files are the commands and their steps.
 
 mod catalog;
+mod contents;
 mod copy;
 mod coverage;
 mod create;
 mod delete;
 mod documents;
+mod history;
 mod list;
+mod marker;
 mod members;
 mod properties;
 mod restore;
+mod s3;
+mod show;
 mod target;
 mod verify;
 mod workspace;
@@ -32,6 +37,10 @@ pub(super) enum BackupCommand {
     Create(create::CreateBackupArgs),
     /// Show the backups in a folder or in S3
     List(list::ListBackupsArgs),
+    /// Show the buckets of a backup, with their numbers of keys and their properties
+    ///
+    /// It reads the whole backup. One in S3 is downloaded first.
+    Show(show::ShowBackupArgs),
     /// Read all files of a backup, and name those that are missing, damaged or foreign
     ///
     /// The files are compared with the hashes that the nodes have computed. A foreign file belongs to no backup.
@@ -39,7 +48,8 @@ pub(super) enum BackupCommand {
     /// Write the keys of a backup into a cluster of any size
     ///
     /// The cluster may be in use. Buckets get their properties back, restored values replace the present ones, and keys that
-    /// the backup lacks stay. A restore that was interrupted continues when it is started again.
+    /// the backup lacks stay. In a terminal, it asks before it replaces values. A restore that was interrupted continues when
+    /// it is started again. The exit code is 0 only if everything is back.
     Restore(restore::RestoreArgs),
     /// Delete backups, and the files that no other backup uses
     ///
@@ -51,6 +61,7 @@ pub(super) async fn run(command: BackupCommand) -> anyhow::Result<Outcome> {
     match command {
         BackupCommand::Create(args) => create::run(args).await,
         BackupCommand::List(args) => list::run(args).await,
+        BackupCommand::Show(args) => show::run(args).await,
         BackupCommand::Verify(args) => verify::run(args).await,
         BackupCommand::Restore(args) => restore::run(args).await,
         BackupCommand::Delete(args) => delete::run(args).await,
@@ -72,3 +83,6 @@ fn bar(length: u64, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("a template that was tried");
     ProgressBar::new(length).with_style(style.progress_chars("━━ "))
 }
+
+#[cfg(test)]
+mod tests;

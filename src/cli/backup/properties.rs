@@ -1,52 +1,165 @@
 //! Restores the properties of a bucket. They pass as JSON, so new ones need no code here.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
+use starling_client::Request;
 use tokio::time::sleep;
 
-use crate::client::{Client, json as json_of};
+use crate::client::{Client, json as json_of, read};
 use crate::output::tell;
 use crate::pages::send_again;
 use starling_api::buckets::BucketPatch;
 use starling_api::cluster::ClusterView;
-use starling_types::Bucket;
+use starling_types::{Bucket, DROPS_SINCE};
 
-/// Gives a bucket the properties that the API has shown as `saved`, and waits until its data has moved.
-pub(super) async fn restore(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
-    let path = format!("/v1/buckets/{bucket}");
-    let restored = async {
-        loop {
-            let mut patch = difference(&client.get_patiently(&path).await?, saved);
-            if patch.is_empty() {
-                return anyhow::Ok(());
-            }
-            // An exact bucket can't have its own value for some properties. So `exact` changes first, and resets those.
-            let is_last = !patch.contains_key("exact");
-            if let Some(exact) = patch.remove("exact") {
-                let reset =
-                    ["r", "w", "resolve", "sloppy"].map(|name| (name.to_owned(), Value::Null));
-                patch = reset.into_iter().chain([("exact".to_owned(), exact)]).collect();
-            }
-            let answer = send_again(|| Ok(client.request("PATCH", &path).json(&patch))).await?;
-            if answer.header("starling-error") != Some("transition-running") {
-                json_of(&answer)?;
-                match answer.status {
-                    StatusCode::ACCEPTED => {}
-                    _ if is_last => return Ok(()),
-                    _ => continue,
-                }
-            }
-            wait_for_transition(client, bucket).await?;
+/// The properties of the buckets of the cluster that is restored into.
+pub(super) struct ClusterBuckets {
+    /// The buckets with properties of their own.
+    own: BTreeMap<Bucket, Value>,
+    defaults: Value,
+    is_declared_only: bool,
+    knows_declared: bool,
+}
+
+/// What a restore does to the properties of one bucket.
+#[derive(Debug, Default)]
+pub(super) struct PropertyChange {
+    step: Option<PropertyStep>,
+    /// The properties that change, with their new values.
+    pub changes: Map<String, Value>,
+    /// The bucket has properties of its own now, and some of them change.
+    pub replaces_own: bool,
+}
+
+#[derive(Debug)]
+enum PropertyStep {
+    /// Gives the bucket the properties that the API has shown.
+    Set(Value),
+    /// Returns the bucket to the defaults. In a cluster with `declared_only`, it is declared.
+    Reset {
+        declares: bool,
+    },
+    Declare,
+}
+
+impl ClusterBuckets {
+    /// `unused` is a name that no bucket has.
+    pub(super) async fn ask(client: &Client, unused: &Bucket) -> anyhow::Result<Self> {
+        let cluster: Value = client.get_patiently("/v1/cluster").await?;
+        let listed: Value = client.get_patiently("/v1/buckets").await?;
+        Ok(Self {
+            own: read(&listed["buckets"])?,
+            defaults: client.get_patiently(&format!("/v1/buckets/{unused}")).await?,
+            is_declared_only: cluster["declared_only"] == true,
+            knows_declared: cluster["feature_level"].as_u64() >= Some(DROPS_SINCE.get().into()),
+        })
+    }
+
+    /// The change that gives a bucket the saved properties; `None` stands for the defaults.
+    pub(super) fn change_to(&self, bucket: &Bucket, saved: Option<&Value>) -> PropertyChange {
+        let present = self.own.get(bucket);
+        let mut wanted = saved.unwrap_or(&self.defaults).clone();
+        if self.is_declared_only || !self.knows_declared {
+            wanted["declared"] = present.unwrap_or(&self.defaults)["declared"].clone();
         }
+        let changes = difference(present.unwrap_or(&self.defaults), &wanted);
+        if changes.is_empty() {
+            return self.keep(bucket);
+        }
+        if self.is_declared_only {
+            wanted["declared"] = true.into();
+        }
+        let step = match saved {
+            Some(_) => PropertyStep::Set(wanted),
+            None => PropertyStep::Reset { declares: self.is_declared_only },
+        };
+        PropertyChange { step: Some(step), changes, replaces_own: present.is_some() }
+    }
+
+    /// The change that leaves the properties alone, and only lets the bucket take writes.
+    pub(super) fn keep(&self, bucket: &Bucket) -> PropertyChange {
+        let is_undeclared = self.is_declared_only && !self.own.contains_key(bucket);
+        PropertyChange {
+            step: is_undeclared.then_some(PropertyStep::Declare),
+            ..PropertyChange::default()
+        }
+    }
+}
+
+impl PropertyChange {
+    /// Changes the properties, and waits until the bucket's data has moved.
+    pub(super) async fn apply(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+        let path = format!("/v1/buckets/{bucket}");
+        let (method, body) = match &self.step {
+            None => return Ok(()),
+            Some(PropertyStep::Set(saved)) => return set(client, bucket, saved).await,
+            Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
+            Some(PropertyStep::Reset { declares: true }) => (
+                "PUT",
+                Some(json!({"declared": true, "changes": false, "exact": false, "group_by": null})),
+            ),
+            Some(PropertyStep::Declare) => ("PATCH", Some(json!({"declared": true}))),
+        };
+        let request =
+            || body.iter().fold(client.request(method, &path), |request, it| request.json(it));
+        change(client, bucket, request).await
+    }
+}
+
+async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
+    let path = format!("/v1/buckets/{bucket}");
+    let patch = async || anyhow::Ok(difference(&client.get_patiently(&path).await?, saved));
+    // An exact bucket can't have its own value for some properties. So `exact` changes first, and resets those.
+    if let Some(exact) = patch().await?.remove("exact") {
+        let first = json!({"exact": exact, "r": null, "w": null, "resolve": null, "sloppy": null});
+        change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
+    }
+    let rest = patch().await?;
+    if rest.is_empty() {
+        return Ok(());
+    }
+    change(client, bucket, || client.request("PATCH", &path).json(&rest)).await
+}
+
+/// Sends a change of properties. Waits for a transition that is in its way, and for one that it begins.
+async fn change(
+    client: &Client,
+    bucket: &Bucket,
+    request: impl Fn() -> Request,
+) -> anyhow::Result<()> {
+    loop {
+        let answer = send_again(|| Ok(request())).await?;
+        if answer.header("starling-error") == Some("transition-running") {
+            wait_for_transition(client, bucket).await?;
+            continue;
+        }
+        ensure!(
+            answer.header("starling-error") != Some("bucket-not-empty"),
+            "it differs from the backup in exact or group_by, and it has been written to. Stop its clients, run \
+             `starling bucket drop {bucket} --yes`, and restore again. Or restore it under another name with --as"
+        );
+        json_of(&answer)
+            .context("its properties can't be set (--keep-properties restores only its keys)")?;
+        if answer.status != StatusCode::ACCEPTED {
+            return Ok(());
+        }
+        wait_for_transition(client, bucket).await?;
+    }
+}
+
+/// Properties and their values, for people.
+pub(super) fn describe(properties: &Map<String, Value>) -> String {
+    let one = |(name, value): (&String, &Value)| match value {
+        Value::String(text) => format!("{name}={text}"),
+        Value::Null if ["exact", "declared"].contains(&name.as_str()) => format!("{name}=false"),
+        Value::Null => format!("{name}=none"),
+        other => format!("{name}={other}"),
     };
-    restored.await.with_context(|| {
-        format!(
-            "can't restore the properties of {bucket} (--keep-properties restores only its keys)"
-        )
-    })
+    properties.iter().map(one).collect::<Vec<_>>().join(" ")
 }
 
 /// Has an exact bucket give out only revisions above those of the backup, whatever the clocks say.
@@ -73,7 +186,7 @@ pub(super) async fn raise_revisions(
 }
 
 /// The patch that turns `present` into `saved`. It leaves out fields that only describe a bucket.
-fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
+pub(super) fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = [present, saved].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
     let is_property =
         |name: &&String| serde_json::from_value::<BucketPatch>(json!({*name: null})).is_ok();

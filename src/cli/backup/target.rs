@@ -4,20 +4,27 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
+use bytes::{Bytes, BytesMut};
 use clap::Args;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Setting};
+use futures_util::StreamExt;
 use object_store::local::LocalFileSystem;
-use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use object_store::path::Path as ObjectPath;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
+use tokio::time::timeout;
 
+use super::s3::{Hanging, S3Call, S3Server};
 use crate::exit::WrongUsage;
+
+/// An upload that is slower than this, in bytes a second, counts as hanging.
+const SLOWEST_UPLOAD: u64 = 256 << 10;
 
 #[derive(Args, Debug)]
 pub(super) struct TargetArgs {
-    /// A folder, or s3://BUCKET/PREFIX. S3 uses the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and
-    /// AWS_ENDPOINT_URL
+    /// A folder, or s3://BUCKET/PREFIX. S3 uses the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION,
+    /// AWS_ENDPOINT_URL and AWS_CA_BUNDLE
     target: String,
     /// Without keys for S3, get credentials from the metadata service of this EC2 instance
     #[arg(long)]
@@ -26,11 +33,15 @@ pub(super) struct TargetArgs {
 
 /// An open target.
 pub(super) struct BackupTarget {
-    pub(super) store: Arc<dyn ObjectStore>,
-    /// `None` for S3.
-    pub(super) folder: Option<PathBuf>,
+    pub(super) storage: TargetStorage,
     /// As it was typed.
     pub(super) name: String,
+}
+
+/// The kinds of targets.
+pub(super) enum TargetStorage {
+    Folder(PathBuf, Arc<dyn ObjectStore>),
+    S3(S3Server),
 }
 
 impl TargetArgs {
@@ -38,14 +49,15 @@ impl TargetArgs {
     pub(super) fn open(&self) -> anyhow::Result<BackupTarget> {
         let name = self.target.clone();
         if let Some(place) = name.strip_prefix("s3://") {
-            return Ok(BackupTarget { store: self.open_s3(place)?, folder: None, name });
+            let storage = TargetStorage::S3(S3Server::open(place, self.instance_role)?);
+            return Ok(BackupTarget { storage, name });
         }
         let folder = self.folder()?.canonicalize();
         let folder = folder.with_context(|| format!("can't open the folder {name}"))?;
         anyhow::ensure!(folder.is_dir(), "{name} is not a folder");
         let store = LocalFileSystem::new_with_prefix(&folder)?;
         let store = Arc::new(store.with_fsync(true).with_automatic_cleanup(true));
-        Ok(BackupTarget { store, folder: Some(folder), name })
+        Ok(BackupTarget { storage: TargetStorage::Folder(folder, store), name })
     }
 
     /// Opens the target. Creates a folder that is missing, for its owner alone.
@@ -57,55 +69,103 @@ impl TargetArgs {
     }
 
     fn folder(&self) -> Result<&Path, WrongUsage> {
-        if self.target.is_empty() || self.target.contains("://") {
-            let target = &self.target;
+        let target = &self.target;
+        // Libraries for paths turn `//` into `/`. Such a backup must not end up on the local disk.
+        let is_mistyped = target.trim_start().split_once(':').is_some_and(|(scheme, rest)| {
+            scheme.eq_ignore_ascii_case("s3") || (rest.starts_with('/') && !scheme.contains('/'))
+        });
+        if target.is_empty() || target.contains("://") || is_mistyped {
             return Err(WrongUsage(format!("{target:?} must be a folder or s3://BUCKET/PREFIX")));
         }
-        Ok(Path::new(&self.target))
-    }
-
-    fn open_s3(&self, place: &str) -> anyhow::Result<Arc<dyn ObjectStore>> {
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        let prefix = object_store::path::Path::parse(prefix).ok().filter(|_| !bucket.is_empty());
-        let wrong = || WrongUsage(format!("{:?} must be s3://BUCKET/PREFIX", self.target));
-        let prefix = prefix.ok_or_else(wrong)?;
-        let retry = RetryConfig { max_retries: 6, ..RetryConfig::default() };
-        let mut s3 = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
-        if !self.instance_role && !has_credentials(&s3) {
-            let why = "S3 needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use the role of this \
-                       EC2 instance with --instance-role";
-            return Err(WrongUsage(why.into()).into());
-        }
-        let endpoints = [S3Setting::S3Endpoint, S3Setting::Endpoint];
-        let endpoint = endpoints.iter().find_map(|setting| s3.get_config_value(setting));
-        if let Some(endpoint) = endpoint {
-            let url = reqwest::Url::parse(&endpoint).ok();
-            let url = url.filter(|url| matches!(url.scheme(), "http" | "https"));
-            let why = format!("AWS_ENDPOINT_URL must begin with http:// or https://: {endpoint:?}");
-            s3 = s3.with_allow_http(url.ok_or(WrongUsage(why))?.scheme() == "http");
-        }
-        // The default of 30 seconds is too short for a data file on a slow line.
-        if std::env::var_os("AWS_TIMEOUT").is_none() {
-            s3 = s3.with_config(S3Setting::Client(ClientConfigKey::Timeout), "15m");
-        }
-        // The S3 client takes no provider as a parameter. This fails only if one is installed already.
-        drop(Arc::unwrap_or_clone(starling_tls::provider()).install_default());
-        let s3 = s3.build().with_context(|| format!("can't open {}", self.target))?;
-        Ok(Arc::new(PrefixStore::new(s3, prefix)))
+        Ok(Path::new(target))
     }
 }
 
-/// Whether the environment has keys, or names a source of credentials. Otherwise the client would ask the instance's
-/// metadata service. Outside of EC2, that ends in a long wait and a confusing error.
-fn has_credentials(s3: &AmazonS3Builder) -> bool {
-    let sources: [&[S3Setting]; 4] = [
-        &[S3Setting::AccessKeyId, S3Setting::SecretAccessKey],
-        &[S3Setting::WebIdentityTokenFile, S3Setting::RoleArn],
-        &[S3Setting::ContainerCredentialsRelativeUri],
-        &[S3Setting::ContainerCredentialsFullUri, S3Setting::ContainerAuthorizationTokenFile],
-    ];
-    let is_set = |setting| s3.get_config_value(setting).is_some_and(|value| !value.is_empty());
-    sources.iter().any(|settings| settings.iter().all(is_set))
+impl BackupTarget {
+    /// `None` for S3.
+    pub(super) fn folder(&self) -> Option<&Path> {
+        match &self.storage {
+            TargetStorage::Folder(folder, _) => Some(folder),
+            TargetStorage::S3(_) => None,
+        }
+    }
+
+    async fn call<T>(
+        &self,
+        kind: S3Call,
+        request: impl AsyncFn(&dyn ObjectStore, Duration) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        match &self.storage {
+            TargetStorage::Folder(_, store) => request(&**store, Duration::MAX).await,
+            TargetStorage::S3(server) => server.call(kind, request).await,
+        }
+    }
+
+    /// All objects below a folder.
+    pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<ObjectMeta>> {
+        let listed = self.call(S3Call::Read, async |store, patience| {
+            let (mut objects, mut all) = (store.list(Some(&folder.into())), Vec::new());
+            while let Some(object) = within(patience, objects.next()).await? {
+                match object {
+                    // No backup has a file with such a name. The other files of a folder follow it.
+                    Err(object_store::Error::InvalidPath { .. }) if self.folder().is_some() => {}
+                    object => all.push(object?),
+                }
+            }
+            Ok(all)
+        });
+        listed.await.with_context(|| format!("can't list {}", self.name))
+    }
+
+    /// The bytes of an object; `None` if it does not exist.
+    pub(super) async fn get(&self, path: &ObjectPath) -> anyhow::Result<Option<Bytes>> {
+        let read = self.call(S3Call::Read, async |store, patience| {
+            let found = match within(patience, store.get(path)).await? {
+                Err(object_store::Error::NotFound { .. }) => return Ok(None),
+                found => found?,
+            };
+            if self.folder().is_some() {
+                return Ok(Some(found.bytes().await?));
+            }
+            let (mut pieces, mut content) = (found.into_stream(), BytesMut::new());
+            while let Some(piece) = within(patience, pieces.next()).await? {
+                content.extend_from_slice(&piece?);
+            }
+            Ok(Some(content.freeze()))
+        });
+        read.await.with_context(|| format!("can't read {}", self.shown(path)))
+    }
+
+    /// Stores an object. It appears whole or not at all.
+    pub(super) async fn put(&self, path: &ObjectPath, bytes: Bytes) -> anyhow::Result<()> {
+        let stored = self.call(S3Call::Write, async |store, patience| {
+            // The library does not tell how far an upload is.
+            let periods = 1 + bytes.len() as u64 / (30 * SLOWEST_UPLOAD);
+            let patience = patience.saturating_mul(periods as u32);
+            Ok(within(patience, store.put(path, bytes.clone().into())).await??)
+        });
+        stored.await.map(drop).with_context(|| format!("can't write {}", self.shown(path)))
+    }
+
+    /// Deletes an object, if it exists.
+    pub(super) async fn remove(&self, path: &ObjectPath) -> anyhow::Result<()> {
+        let removed = self.call(S3Call::Delete, async |store, patience| {
+            match within(patience, store.delete(path)).await? {
+                Err(object_store::Error::NotFound { .. }) => Ok(()),
+                removed => Ok(removed?),
+            }
+        });
+        removed.await.with_context(|| format!("can't delete {}", self.shown(path)))
+    }
+
+    /// An object's path as users know it.
+    pub(super) fn shown(&self, path: &ObjectPath) -> String {
+        format!("{}/{path}", self.name.trim_end_matches('/'))
+    }
+}
+
+async fn within<T>(patience: Duration, work: impl Future<Output = T>) -> Result<T, Hanging> {
+    timeout(patience, work).await.map_err(|_| Hanging)
 }
 
 /// Creates a folder that only its owner can read, unless it exists.

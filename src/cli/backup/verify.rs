@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::Context as _;
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::HumanBytes;
@@ -10,20 +11,23 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::catalog::{
-    BACKUPS, BackupFolder, UsedFiles, completion_path, file_path, manifest_path, plan_path,
+    BACKUPS, BackupFolder, UsedFiles, completion_path, file_path, is_litter, manifest_path,
+    plan_path,
 };
 use super::coverage;
 use super::documents::{BackupPlan, Completion, Document};
+use super::history::StoredBackup;
+use super::list::age_seconds;
 use super::target::{BackupTarget, TargetArgs};
 use crate::exit::Outcome;
-use crate::output::{self, tell};
+use crate::output::{self, span, tell};
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_server::backup::hashes;
-use starling_types::NodeId;
+use starling_types::{NodeId, Ttl};
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 the backup is sound; 1 a file is missing or damaged, or the target can't be read; \
+    after_help = "Exit codes: 0 the backup is sound; 1 a file is missing or damaged, the backup is too old, or the target can't be read; \
                         2 wrong usage;\n4 the backup is sound, and there are foreign files"
 )]
 pub(crate) struct VerifyArgs {
@@ -31,6 +35,12 @@ pub(crate) struct VerifyArgs {
     target: TargetArgs,
     /// The backup, as `starling backup list` names it [default: the latest]
     backup: Option<String>,
+    /// Fail if the backup began longer ago than this, such as 26h
+    #[arg(long, value_name = "TIME")]
+    max_age: Option<Ttl>,
+    /// Name foreign files, and exit with 0 all the same
+    #[arg(long)]
+    allow_foreign: bool,
     /// How many files are read at once. Each is held in memory
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = super::jobs())]
     jobs: u16,
@@ -49,7 +59,7 @@ struct Verification<'a> {
 
 pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
     let target = args.target.open()?;
-    let (name, folder) = target.choose(args.backup.as_deref()).await?;
+    let StoredBackup { name, folder, plan, .. } = target.choose(args.backup.as_deref()).await?;
     let (missing, damaged) = Default::default();
     let mut check = Verification { target: &target, name: &name, missing, damaged };
     let (nodes, files) = check.documents(folder).await?;
@@ -82,7 +92,25 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
         check.missing.len(),
         check.damaged.len()
     );
-    Ok(if foreign.is_empty() { Outcome::Done } else { Outcome::Code(4) })
+    if let (Some(most), Some(plan)) = (args.max_age, &plan) {
+        check_age(&name, plan, most)?;
+    }
+    Ok(if foreign.is_empty() || args.allow_foreign { Outcome::Done } else { Outcome::Code(4) })
+}
+
+fn check_age(name: &str, plan: &BackupPlan, most: Ttl) -> anyhow::Result<()> {
+    let future = || {
+        format!(
+            "the age of backup {name} is not known: its date is in the future, so a clock is wrong"
+        )
+    };
+    let seconds = age_seconds(plan).with_context(future)?;
+    anyhow::ensure!(
+        seconds.saturating_mul(1_000) <= most.ms(),
+        "backup {name} is {} old, and --max-age allows {most}. See why no newer one was completed",
+        span(seconds)
+    );
+    Ok(())
 }
 
 impl Verification<'_> {
@@ -159,6 +187,7 @@ impl Verification<'_> {
             manifests.chain([plan_path(self.name), completion_path(self.name)]).collect();
         let listed = self.target.list(&format!("{BACKUPS}/{}", self.name)).await?;
         foreign.extend(listed.into_iter().map(|it| it.location).filter(|it| !own.contains(it)));
+        foreign.retain(|path| !path.as_ref().split('/').any(is_litter));
         Ok(foreign)
     }
 }

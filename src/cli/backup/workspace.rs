@@ -1,25 +1,29 @@
 //! The local folder of a restore. It has the nodes' checkpoints and the progress, so that an interrupted restore continues.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use futures_util::{TryStreamExt, stream};
-use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::file_path;
 use super::target::{BackupTarget, create_private};
+use crate::output::tell;
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_server::backup::hashes;
 use starling_types::{Bucket, NodeId};
 
 const FOLDER_PREFIX: &str = "starling-restore-";
 
-/// After so long, a restore is a new one: what it has written may have been deleted since.
+const PROGRESS: &str = "progress";
+
+/// After so long, a restore counts as given up.
 const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
 
 /// How often the progress is stored.
@@ -28,42 +32,37 @@ const KEEP_EVERY: Duration = Duration::from_secs(1);
 /// How many files are fetched at once.
 const AT_ONCE: usize = 4;
 
-/// How far a restore is. Buckets are restored in the order of their names.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct RestoredUpTo {
-    pub bucket: Bucket,
-    /// How many of its first keys are written.
-    pub keys: u64,
-}
-
 /// See the module's head.
 pub(super) struct Workspace {
-    pub folder: PathBuf,
-    progress: PathBuf,
+    folder: PathBuf,
+    /// For each bucket, how many of its first keys were written.
+    progress: BTreeMap<Bucket, u64>,
+    has_downloads: Cell<bool>,
     kept_at: Instant,
     _lock: File,
 }
 
 impl Workspace {
     /// Opens the folder of the restore that `identity` describes. Deletes the folders of restores that were given up.
-    /// `selection` describes what else decides which keys are written. With another one, only the files are used again.
-    pub(super) fn open(
-        parent: Option<&Path>,
-        identity: &str,
-        selection: &str,
-    ) -> anyhow::Result<Self> {
+    pub(super) fn open(parent: Option<&Path>, identity: &str) -> anyhow::Result<Self> {
         let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
         let parent = (parent.map(Path::to_owned).or_else(|| variable("XDG_CACHE_HOME")))
             .or_else(|| Some(variable("HOME")?.join(".cache")))
             .context("HOME is not set; name a folder for temporary files with --work-dir")?;
         remove_abandoned(&parent);
-        let hash = |text: &str| format!("{:016x}", xxh3_64(text.as_bytes()));
-        let folder = parent.join(format!("{FOLDER_PREFIX}{}", hash(identity)));
-        let progress = folder.join(format!("progress-{}", hash(selection)));
+        let folder = parent.join(format!("{FOLDER_PREFIX}{:016x}", xxh3_64(identity.as_bytes())));
         create_private(&folder).context("name another folder with --work-dir")?;
         let lock = File::open(&folder)?;
         lock.try_lock().map_err(|_| anyhow!("the same restore is running already"))?;
-        Ok(Self { folder, progress, kept_at: Instant::now(), _lock: lock })
+        let progress = fs::read(folder.join(PROGRESS)).unwrap_or_default();
+        let progress = serde_json::from_slice(&progress).unwrap_or_default();
+        Ok(Self {
+            folder,
+            progress,
+            has_downloads: Cell::new(false),
+            kept_at: Instant::now(),
+            _lock: lock,
+        })
     }
 
     /// Puts each node's checkpoint into a folder, and checks all its files. Returns the folders.
@@ -72,6 +71,7 @@ impl Workspace {
         target: &BackupTarget,
         manifests: &[(NodeId, Manifest)],
     ) -> anyhow::Result<Vec<(NodeId, PathBuf)>> {
+        self.has_downloads.set(target.folder().is_none());
         let (mut folders, mut files) = (Vec::new(), Vec::new());
         for (node, manifest) in manifests {
             let folder = self.folder.join("nodes").join(node.as_str());
@@ -91,24 +91,42 @@ impl Workspace {
         fetched.await.map(|()| folders)
     }
 
-    /// How far an earlier command has come.
-    pub(super) fn progress(&self) -> Option<RestoredUpTo> {
-        serde_json::from_slice(&fs::read(&self.progress).ok()?).ok()
+    pub(super) fn has_progress(&self) -> bool {
+        !self.progress.is_empty()
     }
 
-    /// Stores the progress, unless that was done a moment ago.
-    pub(super) fn keep_now_and_then(&mut self, progress: &RestoredUpTo) {
+    /// How many of a bucket's first keys were written before. They may have been changed or deleted since.
+    pub(super) fn progress_of(&self, bucket: &Bucket) -> u64 {
+        self.progress.get(bucket).copied().unwrap_or_default()
+    }
+
+    pub(super) fn forget_progress(&mut self) {
+        self.progress.clear();
+    }
+
+    /// Notes that the first keys of a bucket are written, and stores that now and then.
+    pub(super) fn advance(&mut self, bucket: &Bucket, keys: u64) {
+        self.progress.insert(bucket.clone(), keys.max(self.progress_of(bucket)));
         if self.kept_at.elapsed() >= KEEP_EVERY {
-            self.keep(progress);
+            self.keep();
         }
     }
 
     /// Stores the progress. If that fails, the next command writes some keys again.
-    pub(super) fn keep(&mut self, progress: &RestoredUpTo) {
+    pub(super) fn keep(&mut self) {
         self.kept_at = Instant::now();
-        let (new, path) = (self.progress.with_extension("new"), &self.progress);
-        let progress = serde_json::to_vec(progress).expect("a name and a number");
+        let (new, path) = (self.folder.join("progress.new"), self.folder.join(PROGRESS));
+        let progress = serde_json::to_vec(&self.progress).expect("names and numbers");
         drop(fs::write(&new, progress).and_then(|()| fs::rename(new, path)));
+    }
+
+    /// Leaves the folder to the next command, if it has progress or downloaded files.
+    pub(super) fn leave(self) -> anyhow::Result<()> {
+        if !self.has_progress() && !self.has_downloads.get() {
+            return self.remove();
+        }
+        tell!("starling: a restore that is started again continues with {}", self.folder.display());
+        Ok(())
     }
 
     /// Deletes the folder.
@@ -136,7 +154,7 @@ async fn fetch_file(
     // It may be a link, through which a write would change a backup.
     drop(fs::remove_file(local));
     let path = file_path(node, file);
-    let stored = match &target.folder {
+    let stored = match target.folder() {
         Some(folder) => tokio::fs::symlink(folder.join(path.as_ref()), local).await,
         None => match target.get(&path).await? {
             Some(content) => tokio::fs::write(local, content).await,

@@ -6,8 +6,8 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::{mpsc, watch};
 
 use super::batches::Batches;
-use super::newer;
 use super::place::Place;
+use super::present::Replacing;
 use super::reading::FoundEntry;
 use super::writer::Writer;
 use crate::client::Client;
@@ -20,8 +20,7 @@ pub(crate) struct Destination {
     pub level: Option<Level>,
     /// How many batches are sent at once.
     pub jobs: u16,
-    /// Keys that were modified after their entries are left alone.
-    pub keeps_newer: bool,
+    pub replacing: Replacing,
 }
 
 /// A batch that is written, as are all before it.
@@ -30,8 +29,8 @@ pub(crate) struct WrittenBatch {
     pub entries: u64,
     /// How many of them have expired.
     pub expired: u64,
-    /// How many of them were older than the bucket's keys.
-    pub older: u64,
+    /// How many of them were not written, because of the values that the bucket has.
+    pub left_alone: u64,
     /// Where the last one stands.
     pub(super) last: Option<Place>,
 }
@@ -59,19 +58,27 @@ impl Destination {
         writer.look_at_node().await;
         let batches =
             stream::unfold(batches, async |mut batches| Some((batches.next().await?, batches)));
-        let writes = batches.map(|batch| async {
-            let mut batch = batch.map_err(before_batch)?;
-            let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
-            let writing = async {
-                let mut older = 0;
-                if self.keeps_newer {
+        let (this, writer, mut read) = (&self, &writer, 0);
+        let writes = batches.map(|batch| {
+            let before = read;
+            read += batch.as_ref().map_or(0, |batch| batch.entries);
+            async move {
+                let mut batch = batch.map_err(before_batch)?;
+                let (entries, expired, last) = (batch.entries, batch.expired, batch.last);
+                let writing = async {
                     writer.wait_for_turn(&batch).await?;
-                    older = newer::leave_out(&self.client, &self.bucket, &mut batch).await?;
-                }
-                Ok(older + writer.write(batch).await?)
-            };
-            let older = writing.await.map_err(|error| Stopped { error, is_within_batch: true })?;
-            Ok(WrittenBatch { entries, expired, older, last })
+                    let place = (&this.client, &this.bucket, this.level);
+                    let left_out = this.replacing.select(place, before, &mut batch).await?;
+                    Ok(left_out + writer.write(batch).await?)
+                };
+                let stopped = |error| Stopped { error, is_within_batch: true };
+                Ok(WrittenBatch {
+                    entries,
+                    expired,
+                    left_alone: writing.await.map_err(stopped)?,
+                    last,
+                })
+            }
         });
         let mut writes = pin!(writes.buffered(usize::from(self.jobs)));
         while let Some(batch) = writes.next().await {

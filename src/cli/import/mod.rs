@@ -7,6 +7,7 @@ mod form;
 mod json;
 mod newer;
 mod place;
+mod present;
 mod progress;
 mod reading;
 mod source;
@@ -28,6 +29,7 @@ pub(super) use self::check::Limits;
 pub(super) use self::destination::Destination;
 use self::destination::Stopped;
 use self::place::Place;
+pub(crate) use self::present::Replacing;
 use self::progress::{Progress, Target};
 pub(super) use self::reading::FoundEntry;
 use self::reading::{About, FileReading, Opened};
@@ -107,15 +109,16 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
         );
     }
     let FileReading { found, tally } = opened.read(limits)?;
-    let ImportArgs { bucket, consistency: level, jobs, keep_newer: keeps_newer, .. } = args;
+    let ImportArgs { bucket, consistency: level, jobs, keep_newer, .. } = args;
+    let replacing = if keep_newer { Replacing::Older } else { Replacing::Everything };
     let bar = bar(total);
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let mut last_written = None;
-    let destination = Destination { client, bucket, level, jobs, keeps_newer };
+    let destination = Destination { client, bucket, level, jobs, replacing };
     let written = destination.write_all(found, done, |batch| {
         count += batch.entries;
         expired += batch.expired;
-        older += batch.older;
+        older += batch.left_alone;
         last_written = batch.last;
         progress.keep_now_and_then(count);
         bar.inc(batch.entries);

@@ -11,7 +11,7 @@ use super::place::Place;
 use super::reading::FoundEntry;
 use crate::client::{self, Client, LONGEST};
 use crate::dump::Entry;
-use starling_api::batch::KeyName;
+use starling_api::batch::{FoundValue, KeyName};
 use starling_types::{Bucket, Key, Ttl};
 
 /// The `ttl` of values without an end.
@@ -102,6 +102,24 @@ impl Write {
             writes.clear();
         }
         Ok(writes)
+    }
+
+    /// Whether the bucket has what this write would store.
+    pub(super) fn is_stored_as(&self, found: &FoundValue<'_>) -> bool {
+        let version = &self.version;
+        let date =
+            |text: &Option<String>| text.as_deref().map(super::newer::parse).transpose().ok();
+        // A node computes the date of expiry again, from the time that is left.
+        let is_same_end = match (date(&version.expires), date(&found.expires)) {
+            (Some(Some(one)), Some(Some(other))) => (one - other).abs() < time::Duration::MINUTE,
+            (one, other) => one == Some(None) && other == Some(None),
+        };
+        let meta = found.meta.iter().map(|(name, text)| (&**name, &**text));
+        is_same_end
+            && version.value.as_ref() == Some(&found.value)
+            && version.type_of_value().unwrap_or("application/octet-stream") == found.content_type
+            && version.content_encoding.as_deref() == found.content_encoding.as_deref()
+            && meta.eq(version.meta.iter().map(|(name, text)| (&**name, &**text)))
     }
 
     fn context(&self) -> Option<&'static str> {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -21,7 +22,7 @@ use starling_api::checkpoints::{
 };
 use starling_http::{CheckpointError, Checkpoints};
 use starling_node::Node;
-use starling_rocks::RocksStore;
+use starling_rocks::{CheckpointReader, RocksStore};
 use starling_storage::BoxFuture;
 use starling_types::BackupId;
 
@@ -142,7 +143,7 @@ impl NodeCheckpoints {
         Ok(KeptCheckpoint { tables, groups, manifest: None, used: Instant::now() })
     }
 
-    /// Hashes the files of a checkpoint. Blocks.
+    /// Hashes the files of a checkpoint, and checks the blocks of its new data files. Blocks.
     fn manifest_of(&self, id: BackupId) -> anyhow::Result<Manifest> {
         let mut hashed = self.hashed.lock().unwrap_or_else(PoisonError::into_inner);
         let mut files = Vec::new();
@@ -157,6 +158,10 @@ impl NodeCheckpoints {
                 }
             });
         }
+        // A hash only proves that a copy equals the file.
+        let reader = CheckpointReader::open(&self.folder_of(id), 64);
+        let verified = reader.and_then(|reader| reader.verify(|name| !hashed.contains_key(name)));
+        verified.context("a data file of this node is damaged")?;
         let data_files = files.iter().filter(|file| file.name.ends_with(".sst"));
         *hashed = data_files.map(|file| (file.name.clone(), file.clone())).collect();
         Ok(hashes::manifest(files))

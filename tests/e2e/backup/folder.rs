@@ -74,6 +74,8 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
     assert!(contents(&shell, "copy").await.is_empty());
     assert_eq!(shell.json(&format!("{restore} --without node-2")).await["keys"], 1_000);
     assert_eq!(contents(&shell, "copy").await, contents(&shell, "bulk").await);
+    let (_, why) = shell.ends(1, &format!("{restore} --without node-2 --without node-3")).await;
+    assert!(why.contains("keys of bulk may be missing"), "{why}");
     flip(largest);
     let (_, why) = shell.ends(1, &format!("backup restore {target} --bucket none")).await;
     assert!(why.contains("has no bucket none"), "{why}");
@@ -102,13 +104,17 @@ async fn too_few_replicas_make_only_a_partial_backup_which_has_the_hints() {
     assert_eq!((files_below(&backups).len(), checkpoint_files(&cluster)), (0, 0));
     let (result, _) = shell.ends(0, &format!("backup create {target} --partial")).await;
     assert!(result.contains(" is partial: "), "{result}");
+    assert!(shell.ends(0, "cluster status").await.0.contains("last complete backup: none"));
+    assert!(shell.ends(2, &format!("backup restore {target}")).await.1.contains("is partial"));
+    let partial = result.split(' ').nth(1).expect("a name");
     assert_eq!(
         shell.json(&format!("backup list {target}")).await["backups"][0]["state"],
         "partial"
     );
 
     let new = Cluster::start(1).await;
-    let (_, warning) = shell.at(&new, 0).ends(0, &format!("backup restore {target}")).await;
+    let (_, warning) =
+        shell.at(&new, 0).ends(0, &format!("backup restore {target} {partial}")).await;
     assert!(warning.contains("acknowledged writes may be missing"), "{warning}");
     assert_eq!(contents(&shell.at(&new, 0), "single").await.len(), 60);
     assert_eq!(new.ask(0, Request::get("/v1/buckets/single")).await.json()["n"], 1);
@@ -159,7 +165,14 @@ async fn a_restore_that_has_failed_continues_where_it_was() {
     assert!(of_a.ends(1, &format!("backup restore {target}")).await.1.contains("can't restore b"));
     let (result, told) = admin.ends(1, &format!("backup restore {target} --json")).await;
     let result: Value = serde_json::from_str(&result).expect("JSON");
-    assert_eq!(result["buckets"], json!({"b": {"keys": 150, "expired": 0, "refused": 1}}));
+    assert_eq!(
+        result["buckets"]["a"],
+        json!({"keys": 0, "present": 150, "expired": 0, "refused": 0})
+    );
+    assert_eq!(
+        result["buckets"]["b"],
+        json!({"keys": 150, "present": 0, "expired": 0, "refused": 1})
+    );
     assert!(told.contains("b/large is left out"), "{told}");
     assert_eq!(admin.json("bucket list --all").await["buckets"]["b"]["keys"], 150);
     let listed = of_a.json("bucket list --all").await;

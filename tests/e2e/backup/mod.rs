@@ -3,6 +3,8 @@
 mod buckets;
 mod exact;
 mod folder;
+mod keeping;
+mod restoring;
 mod s3;
 
 use std::collections::BTreeMap;

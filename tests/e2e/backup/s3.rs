@@ -112,6 +112,8 @@ async fn without_credentials_or_with_a_wrong_address_nothing_is_asked() {
         (TARGET, "set AWS_ACCESS_KEY_ID"),
         ("s3://", "must be s3://BUCKET/PREFIX"),
         ("gs://backups", "must be a folder or s3://"),
+        ("s3:/backups/shop", "must be a folder or s3://"),
+        ("S3:backups", "must be a folder or s3://"),
     ] {
         let (_, told) = shell.ends(2, &format!("backup list {target}")).await;
         assert!(told.contains(why), "{told}");

@@ -1,0 +1,116 @@
+//! Keeps a deletion and a `create` apart.
+//!
+//! A `create` may rely on a file that only a deleted backup uses so far. So a deletion first stores a marker, and then
+//! reads the manifests. A `create` first stores its manifests, then waits until no marker is left, and only then looks
+//! which files exist. Whichever comes first, no file that a backup needs is lost.
+//!
+//! A `create` ignores a marker that has not changed for a minute. So a deletion that could not renew its marker for half
+//! that time deletes nothing more before it has looked again.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use object_store::ObjectMeta;
+use object_store::path::Path;
+use rand::rngs::{StdRng, SysRng};
+use rand::{RngExt, SeedableRng};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::list::now_ms;
+use super::target::BackupTarget;
+use crate::output::tell;
+
+const MARKERS: &str = "deleting";
+
+/// A marker that stays unchanged for so long was left by a command that has died.
+const LASTS: Duration = Duration::from_secs(60);
+
+/// A deletion relies on its marker for so long. The rest of the time is for requests that are on their way.
+const TRUSTED: Duration = Duration::from_secs(30);
+
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+
+/// The marker of one deletion.
+pub(super) struct Marker<'a> {
+    target: &'a BackupTarget,
+    path: Path,
+    count: Cell<u64>,
+    /// When the last successful request to store it began. Only the wall clock runs while a machine is suspended.
+    stored: Cell<(Instant, u64)>,
+}
+
+impl<'a> Marker<'a> {
+    pub(super) fn new(target: &'a BackupTarget) -> anyhow::Result<Self> {
+        let id: u64 = StdRng::try_from_rng(&mut SysRng)?.random();
+        let path = Path::from_iter([MARKERS, &format!("{id:016x}")]);
+        Ok(Self { target, path, count: Cell::new(0), stored: Cell::new((Instant::now(), 0)) })
+    }
+
+    /// Stores the marker. Whatever was read before this is out of date.
+    pub(super) async fn store(&self) -> anyhow::Result<()> {
+        self.stored.set(self.put().await?);
+        Ok(())
+    }
+
+    async fn put(&self) -> anyhow::Result<(Instant, u64)> {
+        let began = (Instant::now(), now_ms());
+        self.count.set(self.count.get() + 1);
+        self.target.put(&self.path, self.count.get().to_string().into()).await?;
+        Ok(began)
+    }
+
+    /// For how much longer no `create` can have passed the marker; `None` if one may have.
+    pub(super) fn time_left(&self) -> Option<Duration> {
+        let (instant, wall_ms) = self.stored.get();
+        let by_wall = Duration::from_millis(now_ms().saturating_sub(wall_ms));
+        TRUSTED.checked_sub(instant.elapsed().max(by_wall)).filter(|left| !left.is_zero())
+    }
+
+    /// Renews the marker again and again. Returns once it has lapsed.
+    pub(super) async fn until_lapsed(&self) {
+        while let Some(left) = self.time_left() {
+            let renewal = async {
+                sleep(RENEW_EVERY).await;
+                self.put().await
+            };
+            if let Ok(Ok(began)) = timeout(left, renewal).await
+                && self.time_left().is_some()
+            {
+                self.stored.set(began);
+            }
+        }
+    }
+
+    pub(super) async fn remove(self) -> anyhow::Result<()> {
+        self.target.remove(&self.path).await
+    }
+}
+
+/// Waits until no command deletes files.
+pub(super) async fn wait_for_deletions(target: &BackupTarget) -> anyhow::Result<()> {
+    let is_marker = |object: &ObjectMeta| {
+        object.location.filename().is_some_and(|name| u64::from_str_radix(name, 16).is_ok())
+    };
+    let mut unchanged_since = BTreeMap::new();
+    loop {
+        let (asked, mut is_any_running) = (Instant::now(), false);
+        let has_told = !unchanged_since.is_empty();
+        for marker in target.list(MARKERS).await?.into_iter().filter(is_marker) {
+            let version = (marker.location.clone(), marker.last_modified, marker.e_tag);
+            if asked > *unchanged_since.entry(version).or_insert_with(Instant::now) + LASTS {
+                // These credentials may not be allowed to delete. The next command then waits again.
+                drop(target.remove(&marker.location).await);
+            } else {
+                is_any_running = true;
+            }
+        }
+        if !is_any_running {
+            return Ok(());
+        }
+        if !has_told {
+            tell!("starling: waiting for another command that deletes a backup");
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}

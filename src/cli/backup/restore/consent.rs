@@ -1,0 +1,94 @@
+//! Makes sure that a restore surprises nobody: which backup it takes, and what it replaces.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, Write, stderr, stdin};
+
+use anyhow::bail;
+use tokio::task::spawn_blocking;
+
+use super::BucketJob;
+use crate::backup::history::StoredBackup;
+use crate::backup::list::{introduce, state};
+use crate::backup::properties;
+use crate::backup::target::BackupTarget;
+use crate::exit::WrongUsage;
+use crate::output::tell;
+use crate::table::{Align, Table};
+
+/// The backup with this name. Without a name it is the latest one, unless that may not be what the operator expects.
+pub(super) async fn choose(
+    target: &BackupTarget,
+    name: Option<&str>,
+) -> anyhow::Result<StoredBackup> {
+    if name.is_some() {
+        return target.choose(name).await;
+    }
+    let mut history = target.history().await?;
+    history.retain(|backup| backup.folder.is_complete);
+    let latest_of_each: BTreeMap<&str, String> = history
+        .iter()
+        .filter_map(|it| Some((it.cluster()?, introduce(&it.name, it.plan.as_ref()?))))
+        .collect();
+    if latest_of_each.len() > 1 {
+        let latest = latest_of_each.into_values().collect::<Vec<_>>().join("; ");
+        let why = format!(
+            "{} has backups of several clusters, so name the one to restore. The latest of each: {latest}",
+            target.name
+        );
+        return Err(WrongUsage(why).into());
+    }
+    let Some(latest) = history.pop() else { bail!("{} has no complete backup", target.name) };
+    if latest.plan.as_ref().is_some_and(|plan| state(plan) == "partial") {
+        let why = format!(
+            "the latest backup, {}, is partial, so name the one to restore; `starling backup list` shows them",
+            latest.name
+        );
+        return Err(WrongUsage(why).into());
+    }
+    Ok(latest)
+}
+
+/// In a terminal, shows what the restore does, and asks before it replaces anything. Otherwise it warns.
+///
+/// # Errors
+/// The operator has not agreed.
+pub(super) async fn obtain(introduction: &str, jobs: &[BucketJob]) -> anyhow::Result<()> {
+    let replaced: Vec<&str> =
+        jobs.iter().filter(|job| job.replaces()).map(|job| job.destination.as_str()).collect();
+    let buckets = replaced.join(", ");
+    if !stdin().is_terminal() || !stderr().is_terminal() {
+        if !replaced.is_empty() {
+            tell!(
+                "starling: warning: replacing values or properties of {buckets} with those of {introduction}. --yes \
+                 skips this warning"
+            );
+        }
+        return Ok(());
+    }
+    tell!("{introduction}\n{}", render(jobs));
+    if replaced.is_empty() {
+        return Ok(());
+    }
+    write!(stderr(), "Changes since the backup will be replaced in: {buckets}. Restore? [y/N] ")?;
+    let answer = spawn_blocking(|| stdin().lines().next().transpose()).await??;
+    match answer.unwrap_or_default().trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => bail!(
+            "nothing was restored. --only-missing keeps the present values, and --as uses another name"
+        ),
+    }
+}
+
+fn render(jobs: &[BucketJob]) -> String {
+    let columns = ["BUCKET", "IN THE CLUSTER NOW", "PROPERTIES THAT CHANGE"];
+    let mut table = Table::new(columns.map(|name| (name, Align::Left)));
+    for job in jobs {
+        let name = match job.source == job.destination {
+            true => job.source.to_string(),
+            false => format!("{} as {}", job.source, job.destination),
+        };
+        let now = if job.holds_keys { "has keys" } else { "empty" };
+        table.push([name.into(), now.into(), properties::describe(&job.properties.changes).into()]);
+    }
+    table.render()
+}
