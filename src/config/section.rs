@@ -164,12 +164,23 @@ impl<'f> Section<'f> {
     /// Reports the entries that were not taken: there are no such settings. To be called last.
     pub(super) fn finish(mut self) {
         for (name, Sourced { origin, value }) in self.take_all() {
+            if let Some(advice) = self.repeated_head(&name, &value) {
+                self.report(&name, origin, Problem::Clash(advice));
+                continue;
+            }
             let here = nearest(&name, &self.known).map(|near| self.key_of(&near));
             // In TOML, what stands below the head of a table belongs to that.
             let elsewhere = || keys_in(&name, &value).find(|key| KEYS.contains(&&**key));
             let nearest = here.or_else(elsewhere).or_else(|| nearest(&self.key_of(&name), &KEYS));
             self.report(&name, origin, Problem::Unknown { nearest });
         }
+    }
+
+    /// Advises on a line such as `tls.plain = true` below `[tls]`, which TOML reads as `tls.tls.plain`.
+    fn repeated_head(&self, name: &str, value: &Value) -> Option<String> {
+        let key = keys_in(name, value).find(|key| name == self.path && KEYS.contains(&&**key))?;
+        let (_, short) = key.split_once('.')?;
+        Some(format!("there is no such setting; below `[{name}]`, write `{key}` as `{short}`"))
     }
 
     fn take_raw(&mut self, name: &'static str) -> Option<Sourced> {
