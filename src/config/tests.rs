@@ -185,6 +185,20 @@ fn a_setting_in_the_wrong_section_is_pointed_to_the_right_one() {
 }
 
 #[test]
+fn a_dotted_name_below_its_own_table_is_pointed_to_the_short_name() {
+    assert_only_error("[tls]\ntls.plain = true", "tls.tls", "write `tls.plain` as `plain`");
+}
+
+#[test]
+fn durations_take_fractions_and_several_units() {
+    for (text, ms) in [("1.5s", 1_500), ("30m0s", 1_800_000), ("1h30m", 5_400_000), ("05 s", 5_000)]
+    {
+        let got = settings(&format!("body_timeout = '{text}'"));
+        assert_eq!(got.body_timeout, Duration::from_millis(ms), "{text}");
+    }
+}
+
+#[test]
 fn sizes_and_durations_take_units() {
     let got = settings(
         "max_value_bytes = '64KiB'\nheader_timeout = '500ms'\nbody_timeout = '2m'\n\
@@ -194,7 +208,7 @@ fn sizes_and_durations_take_units() {
     assert_eq!(got.header_timeout, Duration::from_millis(500));
     assert_eq!(got.body_timeout, Duration::from_secs(120));
     assert_eq!((got.storage.min_free_bytes, got.storage.memtable_bytes), (0, 8 << 20));
-    for bad in ["0s", "10", "-1s", "1.5s", "s", "99999999999999999999s", "9999999999h"] {
+    for bad in ["0s", "10", "-1s", "1 5s", "0m0s", "s", "99999999999999999999s", "9999999999h"] {
         assert_only_error(&format!("body_timeout = '{bad}'"), "body_timeout", "must be");
     }
     assert_only_error("idle_timeout = '10s'", "idle_timeout", "at least 75 s");

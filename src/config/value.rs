@@ -14,7 +14,7 @@ use starling_protocol::causality::Resolve;
 use starling_storage::Durability;
 use starling_types::{
     AuthMode, BucketPattern, Level, NodeId, PartitionCount, ReplicationFactor, WebOrigin, Weight,
-    Zone,
+    Zone, duration,
 };
 
 /// A value whose setting, and so whose type, is not known yet.
@@ -238,20 +238,10 @@ impl FromValue for Size {
 
 impl FromValue for Duration {
     const EXPECTED: &'static str =
-        "must be a text with a unit, such as \"500ms\", \"10s\" or \"5m\", more than 0";
+        "must be a text with a unit, such as \"500ms\", \"1.5s\" or \"1h30m\", more than 0";
 
     fn from_value(value: &Value) -> Option<Self> {
-        let (number, unit) = number_and_unit(value.as_text()?)?;
-        let factor_ms = match unit {
-            "ms" => 1,
-            "s" => 1_000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => return None,
-        };
-        // A year is more than any of these can mean, and far from overflowing anything.
-        let ms = number.checked_mul(factor_ms)?;
-        (1..=365 * 24 * 3_600_000).contains(&ms).then(|| Self::from_millis(ms))
+        DurationOrZero::from_value(value).map(|it| it.0).filter(|it| !it.is_zero())
     }
 }
 
@@ -263,10 +253,12 @@ impl FromValue for DurationOrZero {
         "must be a text with a unit, such as \"500ms\", \"5s\" or \"0s\"";
 
     fn from_value(value: &Value) -> Option<Self> {
-        match number_and_unit(value.as_text()?)? {
-            (0, "ms" | "s" | "m" | "h") => Some(Self(Duration::ZERO)),
-            _ => Duration::from_value(value).map(Self),
-        }
+        // Settings may have a space before the unit, and leading zeros.
+        let (number, rest) = number_and_unit(value.as_text()?)?;
+        let has_unit = !rest.starts_with(|c: char| c.is_ascii_digit());
+        let ms = duration::parse_ms(&format!("{number}{rest}")).filter(|_| has_unit)?;
+        // A year is more than any of these can mean, and far from overflowing anything.
+        (ms <= 365 * 24 * 3_600_000).then(|| Self(Duration::from_millis(ms)))
     }
 }
 

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue};
 use super::error::{Code, Failure};
 use super::headers::{META_PREFIX, PREFIX};
 use super::query::{self, keep};
-use starling_types::{Level, LevelError, Lifespan};
+use starling_types::{Level, LevelError, Lifespan, duration};
 
 /// The timeout of a request that names none.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -341,17 +341,14 @@ pub fn parse_flag(Given { name, text }: &Given<'_>) -> Result<bool, Failure> {
     }
 }
 
-/// `[1-9][0-9]*(ms|s)`, at most [`MAX_TIMEOUT`]. `name` is what the client calls it.
+/// A duration above zero, at most [`MAX_TIMEOUT`]. `name` is what the client calls it.
 ///
 /// # Errors
 /// `invalid-parameter`.
 pub fn parse_timeout(name: &str, text: &str) -> Result<Duration, Failure> {
-    let parsed = match text.strip_suffix("ms") {
-        Some(digits) => parse_positive(digits).map(Duration::from_millis),
-        None => text.strip_suffix('s').and_then(parse_positive).map(Duration::from_secs),
-    };
+    let parsed = duration::parse_ms(text).filter(|ms| *ms > 0).map(Duration::from_millis);
     parsed.filter(|timeout| *timeout <= MAX_TIMEOUT).ok_or_else(|| {
-        let detail = format!("{name} is a whole number from 1 with ms or s behind it, at most 60s");
+        let detail = format!("{name} is a duration such as 500ms or 1.5s, above 0 and at most 60s");
         Failure::new(Code::InvalidParameter, detail)
     })
 }
@@ -361,19 +358,13 @@ pub fn parse_timeout(name: &str, text: &str) -> Result<Duration, Failure> {
 /// # Errors
 /// `invalid-parameter`.
 pub fn parse_wait(given: Option<&Given<'_>>) -> Result<Duration, Failure> {
-    let Some(Given { name, text }) = given.filter(|given| !["0s", "0ms"].contains(&&*given.text))
-    else {
-        return Ok(Duration::ZERO);
-    };
-    parse_timeout(name, text).ok().filter(|wait| *wait <= MAX_WAIT).ok_or_else(|| {
-        let detail = format!("{name} is a whole number with ms or s behind it, at most 50s");
-        Failure::new(Code::InvalidParameter, detail)
-    })
-}
-
-fn parse_positive(digits: &str) -> Option<u64> {
-    let plain = digits.bytes().all(|b| b.is_ascii_digit()) && !digits.starts_with('0');
-    plain.then(|| digits.parse().ok())?
+    let Some(Given { name, text }) = given else { return Ok(Duration::ZERO) };
+    duration::parse_ms(text).map(Duration::from_millis).filter(|wait| *wait <= MAX_WAIT).ok_or_else(
+        || {
+            let detail = format!("{name} is a duration such as 500ms or 1.5s, at most 50s");
+            Failure::new(Code::InvalidParameter, detail)
+        },
+    )
 }
 
 /// The headers that ask for something.

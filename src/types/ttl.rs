@@ -6,11 +6,13 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A number of milliseconds, seconds, minutes, hours or days, up to ten years. It keeps the form in which it was
-/// written, such as `30m`.
+use crate::duration;
+
+/// A number of milliseconds, seconds, minutes, hours or days, up to ten years. A whole number with one unit, such as
+/// `30m`, keeps its form. Any other duration gets that form: `1h30m` becomes `90m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
-#[schemars(inline, with = "String", extend("pattern" = "^[1-9][0-9]*(ms|s|m|h|d)$"))]
+#[schemars(inline, with = "String", extend("pattern" = format!("^{}$", duration::PATTERN)))]
 pub struct Ttl {
     count: u64,
     unit: Unit,
@@ -18,7 +20,7 @@ pub struct Ttl {
 
 /// Why a text is no [`Ttl`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a whole number from 1 with ms, s, m, h or d behind it, at most 3650d")]
+#[error("a duration such as 500ms, 1.5s, 1h30m or 7d, above 0 and at most 3650d")]
 pub struct TtlError;
 
 /// Why a text is no [`Lifespan`].
@@ -36,7 +38,7 @@ enum Unit {
 }
 
 impl Unit {
-    /// All of them. A text that ends in `ms` ends in `s` too, so `ms` comes first.
+    /// From the smallest to the largest.
     const ALL: [Self; 5] =
         [Self::Milliseconds, Self::Seconds, Self::Minutes, Self::Hours, Self::Days];
 
@@ -75,12 +77,14 @@ impl FromStr for Ttl {
     type Err = TtlError;
 
     fn from_str(text: &str) -> Result<Self, TtlError> {
-        let split = |unit: Unit| text.strip_suffix(unit.name()).map(|digits| (digits, unit));
-        let (digits, unit) = Unit::ALL.into_iter().find_map(split).ok_or(TtlError)?;
-        let is_plain = digits.bytes().all(|b| b.is_ascii_digit()) && !digits.starts_with('0');
-        let count: u64 = digits.parse().map_err(|_| TtlError)?;
-        let fits = count.checked_mul(unit.ms()).is_some_and(|ms| ms <= Self::MOST_MS);
-        if is_plain && fits { Ok(Self { count, unit }) } else { Err(TtlError) }
+        let ms = duration::parse_ms(text).filter(|ms| (1..=Self::MOST_MS).contains(ms));
+        let ms = ms.ok_or(TtlError)?;
+        // Older releases read only a whole number with one unit, from disks and from other nodes.
+        let written = text.trim_start_matches(|c: char| c.is_ascii_digit());
+        let own = Unit::ALL.into_iter().find(|unit| unit.name() == written);
+        let largest = || Unit::ALL.into_iter().rfind(|unit| ms.is_multiple_of(unit.ms()));
+        let unit = own.or_else(largest).unwrap_or(Unit::Milliseconds);
+        Ok(Self { count: ms / unit.ms(), unit })
     }
 }
 
@@ -192,6 +196,19 @@ mod tests {
     }
 
     #[test]
+    fn other_durations_get_the_form_that_older_releases_read() {
+        for (text, stored) in [
+            ("1.5s", "1500ms"),
+            ("30m0s", "30m"),
+            ("1h30m", "90m"),
+            ("24h0m0s", "1d"),
+            ("1us", "1ms"),
+        ] {
+            assert_eq!(String::from(text.parse::<Ttl>().expect(text)), stored);
+        }
+    }
+
+    #[test]
     fn nothing_else_is_taken() {
         for bad in [
             "",
@@ -204,7 +221,8 @@ mod tests {
             "-5s",
             "5 s",
             "5S",
-            "1.5h",
+            "0m0s",
+            "3650d1ms",
             "1w",
             "1y",
             "5mss",

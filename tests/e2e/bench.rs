@@ -42,7 +42,7 @@ async fn bench_counts_what_it_asked_for_and_keeps_its_results() {
     let folder = tempfile::tempdir().expect("a folder");
     let [save, chart, log] = ["a.json", "a.html", "a.hlog"].map(|name| folder.path().join(name));
     let arguments = format!(
-        "ycsb-f --keys 50 --connections 8 --threads 2 --warm-up 0.2 --count 1500 --verify --json \
+        "ycsb-f --keys 50 --connections 8 --threads 2 --warm-up 0.2s --count 1500 --verify --json \
          --save {} --chart {} --histograms {}",
         save.display(),
         chart.display(),

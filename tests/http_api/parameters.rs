@@ -54,7 +54,7 @@ async fn wrong_parameters_are_400_and_level_errors_name_n() {
         ("GET", "timeout=0s", false),
         ("GET", "timeout=61s", false),
         ("GET", "timeout=5", false),
-        ("GET", "timeout=1.5s", false),
+        ("GET", "timeout=1m1s", false),
         ("GET", "sloppy=yes", false),
         ("GET", "sloppy", false),
         ("GET", "unknown=1", false),

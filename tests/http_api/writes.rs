@@ -213,6 +213,8 @@ async fn a_ttl_goes_to_the_node_and_answers_say_when_the_key_expires() {
     for (target, headers, sent) in [
         ("/v1/kv/b/k", &[][..], ""),
         ("/v1/kv/b/k?ttl=30m", &[], "30m"),
+        ("/v1/kv/b/k?ttl=30m0s&timeout=1.5s", &[], "30m"),
+        ("/v1/kv/b/k?ttl=1h30m&timeout=1m0s", &[], "90m"),
         ("/v1/kv/b/k?ttl=keep", &[("Starling-Ttl", "keep")], "keep"),
         ("/v1/kv64/b/aw", &[("Starling-Ttl", "none")], "none"),
     ] {

@@ -20,7 +20,7 @@ use starling_load::plan::{Length, Pace, Plan};
 use starling_load::request::Target;
 use starling_load::values::{ValueSizes, Values};
 use starling_load::workload::{BATCH_KEYS, Workload};
-use starling_types::{Bucket, Level};
+use starling_types::{Bucket, Level, duration};
 
 /// How much longer than a node's own deadline to wait for its answer.
 const GRACE: Duration = Duration::from_secs(5);
@@ -88,11 +88,12 @@ pub(crate) struct BenchArgs {
     /// Send at this fixed rate, even if responses are slow
     #[arg(long, value_name = "REQUESTS_PER_SECOND")]
     rate: Option<f64>,
-    /// Load before the measurement begins, in seconds
-    #[arg(long, default_value_t = 2.0, value_name = "SECONDS")]
+    /// Load before the measurement begins: seconds, or a duration such as 1m30s
+    #[arg(long, default_value_t = 2.0, value_name = "TIME", value_parser = parse_seconds)]
     warm_up: f64,
-    /// Length of the measurement, in seconds
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", conflicts_with = "count")]
+    /// Length of the measurement: seconds, or a duration such as 1m30s
+    #[arg(long, default_value_t = 10.0, value_name = "TIME", value_parser = parse_seconds)]
+    #[arg(conflicts_with = "count")]
     duration: f64,
     /// Measure this many operations in place of a time
     #[arg(long, value_name = "OPERATIONS", value_parser = clap::value_parser!(u64).range(1..))]
@@ -277,6 +278,11 @@ impl BenchArgs {
 
 fn wrong(error: impl ToString) -> WrongUsage {
     WrongUsage(error.to_string())
+}
+
+fn parse_seconds(text: &str) -> Result<f64, &'static str> {
+    let with_unit = duration::parse_ms(text).map(|ms| Duration::from_millis(ms).as_secs_f64());
+    with_unit.or_else(|| text.parse().ok()).ok_or("use seconds, or a duration such as 1m30s")
 }
 
 fn seconds(name: &str, seconds: f64) -> anyhow::Result<Duration> {

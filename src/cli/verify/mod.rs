@@ -94,7 +94,7 @@ pub(super) struct VerifyArgs {
 fn parse_time(text: &str) -> Result<Duration, String> {
     let time = text.parse::<Ttl>().or_else(|_| format!("{text}s").parse());
     let time = time.ok().map(|time| Duration::from_millis(time.ms())).filter(|it| *it <= LONGEST);
-    time.ok_or_else(|| "use a whole number above 0 with ms, s, m or h, up to 6h".into())
+    time.ok_or_else(|| "use a duration such as 90s or 1h30m, above 0 and up to 6h".into())
 }
 
 pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
@@ -264,10 +264,10 @@ mod tests {
     #[test]
     fn a_time_has_a_unit_or_counts_seconds() {
         assert_eq!(
-            ["90", "90s", "90000ms"].map(parse_time),
+            ["90", "1m30s", "1.5m"].map(parse_time),
             [const { Ok(Duration::from_secs(90)) }; 3]
         );
-        for wrong in ["", "0", "1.5s", "-1", "7h", "m"] {
+        for wrong in ["", "0", "-1", "7h", "m"] {
             assert!(parse_time(wrong).is_err(), "{wrong}");
         }
     }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::parts::{parameters, schema, with_errors};
 use super::{Paths, operation, reading};
+use starling_types::duration::PATTERN;
 
 /// `/v1/changes/{bucket}`.
 pub fn changes() -> Paths {
@@ -32,7 +33,7 @@ pub fn changes() -> Paths {
 
 /// The parameter `wait`.
 pub fn wait(description: &str) -> Value {
-    let schema = json!({"type": "string", "pattern": "^(0|[1-9][0-9]*)(ms|s)$", "default": "0s"});
+    let schema = json!({"type": "string", "pattern": format!("^{PATTERN}$"), "default": "0s"});
     json!({"name": "wait", "in": "query", "description": description, "schema": schema})
 }
 

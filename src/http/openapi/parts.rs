@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use crate::error::ABOUT;
 use starling_types::Level;
+use starling_types::duration::PATTERN;
 
 /// A reference to a shared parameter.
 pub fn parameter(name: &str) -> Value {
@@ -180,7 +181,7 @@ fn both(name: &str, header: &str, description: &str, schema: Value) -> [Value; 2
 /// `components.parameters`.
 pub fn shared_parameters() -> Value {
     let count = json!({"type": "integer", "minimum": 1, "maximum": 255});
-    let timeout = json!({"type": "string", "pattern": "^[1-9][0-9]*(ms|s)$", "default": "5s"});
+    let timeout = json!({"type": "string", "pattern": format!("^{PATTERN}$"), "default": "5s"});
     let level = "How many replicas answer. Default: the bucket's, else quorum";
     let asked = [
         (
@@ -216,7 +217,7 @@ pub fn shared_parameters() -> Value {
                 "Starling-Ttl",
                 "How long the value lives, up to 3650d; none: without end; keep: as long as the \
                  longest-lived of the values that it replaces. Default: the bucket's",
-                json!({"type": "string", "pattern": "^([1-9][0-9]*(ms|s|m|h|d)|none|keep)$"}),
+                json!({"type": "string", "pattern": format!("^({PATTERN}|none|keep)$")}),
             ),
         ),
         (
@@ -225,7 +226,7 @@ pub fn shared_parameters() -> Value {
                 "ttl",
                 "Starling-Ttl",
                 "How long the value lives from now on, up to 3650d; none: without end. Needed, in either form",
-                json!({"type": "string", "pattern": "^([1-9][0-9]*(ms|s|m|h|d)|none)$"}),
+                json!({"type": "string", "pattern": format!("^({PATTERN}|none)$")}),
             ),
         ),
     ];

@@ -7,7 +7,9 @@ fn terms(query: &str, kind: Kind) -> Result<Terms, Failure> {
 
 #[test]
 fn timeouts_keep_to_their_grammar() {
-    for (text, ms) in [("1ms", 1), ("5s", 5_000), ("60s", 60_000), ("60000ms", 60_000)] {
+    for (text, ms) in
+        [("1ms", 1), ("5s", 5_000), ("1.5s", 1_500), ("1m0s", 60_000), ("60000ms", 60_000)]
+    {
         assert_eq!(parse_timeout("timeout", text).expect(text), Duration::from_millis(ms));
     }
     for bad in [
@@ -23,7 +25,7 @@ fn timeouts_keep_to_their_grammar() {
         "5 s",
         "61s",
         "60001ms",
-        "1.5s",
+        "1m0.001s",
         "99999999999999999999s",
     ] {
         assert!(parse_timeout("timeout", bad).is_err(), "{bad:?}");
