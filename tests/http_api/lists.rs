@@ -101,6 +101,14 @@ async fn a_large_value_comes_whole() {
 }
 
 #[tokio::test]
+async fn an_empty_cursor_means_the_first_page() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    assert_eq!(client.ask("GET", "/v1/keys/b?cursor=", &[]).await.status, 200);
+    assert_eq!(server.script.last_list().cursor, None);
+}
+
+#[tokio::test]
 async fn what_is_asked_for_reaches_the_node() {
     let server = Server::start().await;
     let mut client = server.client().await;

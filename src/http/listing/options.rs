@@ -63,7 +63,8 @@ impl<'a> Options<'a> {
         let bytes = |given: &Option<Given<'_>>| given.as_ref().map(decode).transpose();
         let is_set = |given: &Option<Given<'_>>| given.as_ref().map(parse_flag).transpose();
         let is_reversed = is_set(reverse)?.unwrap_or_default();
-        let cursor = bytes(cursor)?.map(|cursor| String::from_utf8_lossy(&cursor).into_owned());
+        let cursor = bytes(cursor)?.filter(|cursor| !cursor.is_empty());
+        let cursor = cursor.map(|cursor| String::from_utf8_lossy(&cursor).into_owned());
         Ok(ListOptions {
             selection: Selection {
                 bucket,

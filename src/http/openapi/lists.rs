@@ -50,7 +50,7 @@ fn own_parameters() -> Vec<Value> {
         ("limit", "At most so many keys a page", &limit),
         ("reverse", "The greatest key first; only within a group of keys", &flag),
         ("values", "Whether the values come too", &flag),
-        ("cursor", "`next` of the page before; holds for 24 hours", &text),
+        ("cursor", "`next` of the page before; holds for 24 hours. Empty: the first page", &text),
     ]
     .map(|(name, description, schema)| {
         json!({"name": name, "in": "query", "description": description, "schema": schema})
