@@ -286,6 +286,20 @@ async fn requests_and_answers_have_at_most_16_mib() {
 }
 
 #[tokio::test]
+async fn a_value_that_can_never_fit_the_response_gets_a_final_status() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    // The second value is just below 16 MiB in base64, and leaves no space for the other results.
+    for bytes in [13_000_000, 12_582_000, 1, 1] {
+        server.script.then(one(vec![0; bytes]));
+    }
+    let reply = ask(&mut client, "", &json!([get("a"), get("b"), get("c"), get("d")])).await;
+    assert_eq!(statuses(&reply), [413, 413, 200, 200]);
+    let result = &reply.json()["results"][0];
+    assert_eq!((&result["code"], result.get("retry_after")), (&json!("value-too-large"), None));
+}
+
+#[tokio::test]
 async fn a_node_that_is_not_ready_for_any_operation_refuses_the_whole_batch() {
     let server = Server::start().await;
     let mut client = server.client().await;

@@ -419,8 +419,9 @@ pub static ABOUT: [About; 50] = [
         StatusCode::PAYLOAD_TOO_LARGE,
         "The body is too large",
         [
-            "The value is above max_value_bytes, or a JSON body above 1 MiB. Nothing was written.",
-            "Split the value, or raise max_value_bytes on all nodes.",
+            "The value is above max_value_bytes, or a JSON body above 1 MiB. Nothing was written. For a GET in a batch: \
+             the value does not fit the response.",
+            "Split the value, or raise max_value_bytes on all nodes. Read a large value with GET /v1/kv.",
         ],
     ),
     about(

@@ -152,14 +152,16 @@ impl<'a> Results<'a> {
 
     /// Reserves memory for a result of so many bytes.
     fn make_room(&mut self, bytes: usize) -> Result<(), Failure> {
+        // No retry of this batch would help, even if all other results were errors.
+        if bytes + (self.count - 1) * RESULT_BYTES > MAX_BYTES {
+            let detail =
+                "this value is too large for the response to a batch; read it with GET /v1/kv";
+            return Err(Failure::new(Code::ValueTooLarge, detail));
+        }
         let all = self.json.len() + bytes;
         // The others may all be errors, which are told whatever was found before.
         if all + self.left * RESULT_BYTES > MAX_BYTES {
-            let detail = if bytes > MAX_BYTES {
-                "this value is larger than the answer to a batch may be; read it with GET /v1/kv"
-            } else {
-                "with this value the answer would be larger than 16 MiB; ask for it in another batch"
-            };
+            let detail = "with this value the answer would be larger than 16 MiB; ask for it in another batch";
             return Err(Failure::new(Code::Overloaded, detail));
         }
         let has_room = all <= SMALL_BYTES
