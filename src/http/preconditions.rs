@@ -125,7 +125,8 @@ pub fn of_texts<'a>(
     Ok((read(IF_MATCH, if_match)?, read(IF_NONE_MATCH, if_none_match)?))
 }
 
-/// Explains the failure if a condition failed because its tags can never match, or because of a date.
+/// Explains the failure if a condition failed because its tags can never match, because of a date, or because the key
+/// exists.
 pub fn explain(failure: Failure, headers: &HeaderMap) -> Failure {
     if failure.code() != Code::PreconditionFailed {
         return failure;
@@ -135,6 +136,10 @@ pub fn explain(failure: Failure, headers: &HeaderMap) -> Failure {
             "the key was changed after the date in If-Unmodified-Since, perhaps within the same second, or has \
              siblings; read it and decide again. If-Match with its ETag is exact",
         );
+    }
+    let is_alone = !headers.contains_key(IF_MATCH) && unmodified_since(headers).is_none();
+    if is_alone && matches!(read(headers, IF_NONE_MATCH), Ok(Some(Tags::Anything))) {
+        return failure.with_detail("the key exists already, so nothing was written");
     }
     let if_match = read(headers, IF_MATCH).ok().flatten();
     explain_tags(failure, if_match.as_ref())

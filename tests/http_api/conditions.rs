@@ -171,6 +171,20 @@ async fn conditions_of_writes_reach_the_node() {
 }
 
 #[tokio::test]
+async fn a_failed_create_says_that_the_key_exists() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    server.script.then(Step::Fails(OperationError::PreconditionFailed {
+        set: Some(EtagSet(0xab)),
+        context: "what-is-there".into(),
+        reached: answered(),
+        epoch: Epoch::new(9),
+    }));
+    let reply = client.ask("PUT", "/v1/kv/b/k", &[("If-None-Match", "*")]).await;
+    assert!(detail(&reply).contains("the key exists"), "{}", detail(&reply));
+}
+
+#[tokio::test]
 async fn a_failed_condition_is_412_with_what_is_there() {
     let server = Server::start().await;
     let mut client = server.client().await;
