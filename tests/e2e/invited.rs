@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -44,16 +45,21 @@ impl Place {
     }
 }
 
-async fn invite(secured: &Secured, name: &str) -> PathBuf {
+/// Runs `cluster invite` through node i.
+async fn try_to_invite(secured: &Secured, i: usize, name: &str) -> Output {
     let authority = secured.certificates.file("authority");
-    let node = secured.url(0, "");
+    let node = secured.url(i, "");
     let mut arguments = vec!["cluster", "invite", name, "--node", &node];
     arguments.extend(["--ca", authority.to_str().expect("UTF-8")]);
     let token = secured.cluster.nodes[0].data_dir().join("admin-token");
     if token.exists() {
         arguments.extend(["--token-file", token.to_str().expect("UTF-8")]);
     }
-    let output = run(&arguments).await;
+    run(&arguments).await
+}
+
+async fn invite(secured: &Secured, name: &str) -> PathBuf {
+    let output = try_to_invite(secured, 0, name).await;
     assert!(output.status.success(), "{output:?}");
     let file = secured.cluster.folder().join(format!("{name}.invitation"));
     fs::write(&file, output.stdout).expect("written");
@@ -128,4 +134,26 @@ async fn an_invited_node_joins_and_its_invitation_is_spent() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invitation_needs_a_node_with_the_key_of_the_certificate_authority() {
+    let mut secured = Secured::start(2, "").await;
+    // Only the first node has the key.
+    eventually("the second node invites", Duration::from_secs(60), || async {
+        let output = try_to_invite(&secured, 1, "node-3").await;
+        output.status.success() && !String::from_utf8_lossy(&output.stderr).contains("warning")
+    })
+    .await;
+    secured.cluster.kill9(0);
+    let id = secured.cluster.nodes[0].id.clone();
+    let without_key = secured.certificates.cert(&["node", &id, "--force"]).await;
+    // The manual adds this line to the printed table.
+    secured.cluster.write_settings(0, &format!("{without_key}plain = true\n"));
+    secured.cluster.launch(0);
+    secured.wait_ready(0).await;
+    let output = try_to_invite(&secured, 1, "node-3").await;
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success() && said.contains("tls.authority_key"), "{said}");
+    assert!(output.stdout.is_empty());
 }

@@ -1,13 +1,21 @@
 //! `starling cluster invite`.
 
-use clap::Args;
+use std::time::Duration;
 
-use crate::client::{NodeArgs, read};
+use anyhow::bail;
+use clap::Args;
+use futures_util::future::join_all;
+
+use crate::client::{Client, NodeArgs, read, send};
 use crate::exit::{Outcome, WrongUsage};
 use crate::output;
 use crate::output::tell;
-use starling_api::invitations::{InvitationView, NewInvitation};
+use starling_api::cluster::{ClusterView, NodeState, NodeView};
+use starling_api::invitations::{InvitationView, NewInvitation, Redemption};
 use starling_types::NodeId;
+
+/// The time for asking one node whether it issues certificates.
+const PROBE_TIME: Duration = Duration::from_secs(15);
 
 /// Invites a node: prints a text with which a new machine gets its certificate and joins, once and within an hour.
 /// There it goes to `starling server --invitation -`. A node that is in the cluster gets a new certificate so.
@@ -22,9 +30,54 @@ pub(crate) struct InviteArgs {
 pub(crate) async fn run(args: InviteArgs) -> anyhow::Result<Outcome> {
     let node = NodeId::new(&args.name).map_err(|error| WrongUsage(error.to_string()))?;
     let client = args.node.client()?;
+    ensure_issuer(&args.node, &client).await?;
     let answer = client.post_json("/v1/invitations", &NewInvitation { node }).await?;
     let InvitationView { node, expires, invitation, .. } = read(&answer)?;
     tell!("good for {node}, once, until {expires}: starling server --invitation -");
     output::write_line(&invitation)?;
     Ok(Outcome::Done)
+}
+
+/// Fails if no node that is up has the key of the certificate authority. An invitation names only these nodes.
+async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> {
+    // A node that does not respond fails the next request too, which says why.
+    if issues_certificates(client).await != Some(false) {
+        return Ok(());
+    }
+    let cluster: ClusterView = client.get("/v1/cluster").await?;
+    let is_other = |node: &&NodeView| node.state == NodeState::Up && node.id != cluster.this_node;
+    let others: Vec<&NodeView> = cluster.nodes.iter().filter(is_other).collect();
+    let clients: Vec<_> = others.iter().map(|node| nodes.client_for(&cluster, node).ok()).collect();
+    let probes = clients.iter().map(|client| async { issues_certificates(client.as_ref()?).await });
+    let found = join_all(probes).await;
+    if found.contains(&Some(true)) {
+        return Ok(());
+    }
+    let silent = others.iter().zip(found).filter(|(_, issues)| issues.is_none());
+    let silent: Vec<&str> = silent.map(|(node, _)| node.id.as_str()).collect();
+    if silent.is_empty() {
+        bail!(
+            "no node that is up has the key of the certificate authority, so an invitation would not work. Set \
+             tls.authority_key on one node, or make the certificate with: starling cert node NAME (no-authority)"
+        );
+    }
+    tell!(
+        "warning: the invitation works only if one of these nodes has tls.authority_key, and they can't be asked \
+         from here: {}",
+        silent.join(", ")
+    );
+    Ok(())
+}
+
+/// Sends an invalid redemption. Nodes check for the key first, and change nothing.
+///
+/// Returns `None` if the node gives no verdict.
+async fn issues_certificates(client: &Client) -> Option<bool> {
+    let invalid = Redemption { key: "?".into(), addresses: Vec::new(), signature: "?".into() };
+    let request = client.request("POST", "/v1/invitations/probe").json(&invalid);
+    match send(request.timeout(PROBE_TIME)).await.ok()?.header("starling-error")? {
+        "no-authority" => Some(false),
+        "invalid-request" => Some(true),
+        _ => None,
+    }
 }
