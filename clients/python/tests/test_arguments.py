@@ -24,6 +24,7 @@ CALLS = [
     "put_many",
     "delete_many",
     "list",
+    "keys",
     "page",
 ]
 
@@ -49,7 +50,7 @@ def test_a_wrong_argument_is_told_which_there_are(kind: str, value: Any) -> None
     with serve() as server, connect(kind, [server.url]) as client:
         bucket = client.client.json("b")
         for name in CALLS:
-            finish = client.listed if name == "list" else client.result
+            finish = client.listed if name in ("list", "keys") else client.result
             refuse(getattr(bucket, name), finish, replace=value)
         refuse(client.client.request, client.result, replace=value)
         for name in ("json", "text", "bytes"):

@@ -16,6 +16,7 @@ import pytest
 import starling
 
 from .plain_server import PlainServer, serve
+from .play.clients import KINDS, connect
 
 # Machines that run tests may be busy.
 PATIENCE_SECONDS = 120.0
@@ -41,6 +42,32 @@ def test_many_tasks_share_32_connections() -> None:
     with serve(delay_seconds=0.01) as server:
         assert asyncio.run(get_all(server.url)) == [f"/v1/kv/b/{key}" for key in range(400)]
         assert 2 <= server.most_connections <= 32
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_waits_and_followers_leave_the_connections_to_other_calls(kind: str) -> None:
+    with serve() as server, connect(kind, [server.url], timeout=PATIENCE_SECONDS) as client:
+        bucket = client.client.json("b")
+        entry = client.result(bucket.get("a"))
+        server.is_open.clear()
+        with ThreadPoolExecutor(81) as threads:
+            try:
+                for _ in range(40):
+                    threads.submit(lambda: client.result(bucket.wait(entry, 60)))
+                    threads.submit(client.first, bucket.changes(), 1)
+                await_requests(server, 81)
+                put = threads.submit(lambda: client.result(bucket.put("a", 1)))
+                await_requests(server, 82)
+            finally:
+                server.is_open.set()
+        assert put.result().exists
+
+
+def await_requests(server: PlainServer, count: int) -> None:
+    end = time.monotonic() + PATIENCE_SECONDS / 4
+    while len(server.paths) < count:
+        assert time.monotonic() < end, f"only {len(server.paths)} requests have arrived"
+        time.sleep(0.01)
 
 
 def test_an_answer_can_raise_its_status() -> None:

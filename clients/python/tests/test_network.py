@@ -15,6 +15,8 @@ import pytest
 import starling
 
 from .plain_server import serve
+from .play.clients import KINDS, connect
+from .test_readme import BLOCKS
 
 
 def test_a_proxy_gets_the_whole_address() -> None:
@@ -77,13 +79,45 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return file
 
 
-def test_certificates_are_checked_as_in_httpx(certificate: Path) -> None:
-    ours = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    ours.load_cert_chain(certificate)
-    with serve(tls=ours) as server:
+@pytest.fixture
+def tls(certificate: Path) -> ssl.SSLContext:
+    """The server's side of TLS."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate)
+    return context
+
+
+def test_certificates_are_checked_as_in_httpx(certificate: Path, tls: ssl.SSLContext) -> None:
+    with serve(tls=tls) as server:
         trusting = ssl.create_default_context(cafile=str(certificate))
         for verify in (trusting, False):
             with starling.Client(server.url, verify=verify, timeout=60) as db:
                 assert db.json("b").get("a").exists
-        with pytest.raises(starling.Unavailable, match="certificate verify failed"):
-            starling.Client(server.url, timeout=2).json("b").put("a", 1)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_untrusted_certificate_is_a_final_error(kind: str, tls: ssl.SSLContext) -> None:
+    with serve(tls=tls) as server, connect(kind, [server.url], timeout=20) as client:
+        for _ in range(2):  # The second call finds the node paused.
+            with pytest.raises(starling.Refused, match=r"self.signed certificate.*verify=") as raised:
+                client.result(client.client.json("b").put("a", 1))
+            assert not raised.value.maybe_applied
+
+
+def test_a_call_goes_on_from_an_untrusted_node_to_the_next(tls: ssl.SSLContext) -> None:
+    with (
+        serve(tls=tls) as untrusted,
+        serve() as other,
+        starling.Client([untrusted.url, other.url], timeout=60) as db,
+    ):
+        assert db.json("b").get("a").exists
+
+
+def test_the_tls_example_of_the_readme_connects(certificate: Path, tls: ssl.SSLContext) -> None:
+    (code,) = [code for language, code in BLOCKS if language == "py"]
+    names: dict[str, Any] = {"starling": starling}
+    with serve(tls=tls) as server:
+        code = code.replace("https://db-1.internal:7070", server.url)
+        exec(code.replace("starling-certs/authority.pem", str(certificate)), names)
+        with names["db"] as db:
+            assert db.json("b").get("a", timeout=60).exists

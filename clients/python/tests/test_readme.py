@@ -18,7 +18,8 @@ BLOCKS = re.findall(r"^```(\w+)\n(.*?)^```$", README, re.MULTILINE | re.DOTALL)
 
 
 def test_all_blocks_are_known() -> None:
-    assert {language for language, _ in BLOCKS} == {"bash", "python", "text"}
+    # The block in `py` needs TLS, so `test_network` runs it.
+    assert {language for language, _ in BLOCKS} == {"bash", "py", "python", "text"}
 
 
 @pytest.mark.cluster

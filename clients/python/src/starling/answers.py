@@ -24,6 +24,8 @@ class Lost(NamedTuple):
     reason: str
     was_sent: bool
     """Whether the node may have got the request."""
+    is_untrusted: bool = False
+    """Whether the client has rejected the node's certificate."""
 
 
 class NoConnection(NamedTuple):
@@ -140,12 +142,13 @@ class Refusal(NamedTuple):
     code: str | None = None
     request_id: str | None = None
     retry_after: float | None = None
+    is_untrusted: bool = False
 
 
 def refusal_of(outcome: Answer | Lost) -> Refusal | None:
     """What speaks for another try; `None` if this one has settled the request."""
     if isinstance(outcome, Lost):
-        return Refusal(outcome.reason, maybe_applied=outcome.was_sent)
+        return Refusal(outcome.reason, maybe_applied=outcome.was_sent, is_untrusted=outcome.is_untrusted)
     if outcome.status not in RETRIED:
         return None
     return Refusal(

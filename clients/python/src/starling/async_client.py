@@ -16,7 +16,8 @@ from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
 from .opening import Opening
-from .options import ReadOptions, Selection, Ttl, WriteOptions
+from .options import PutOptions, ReadOptions, Selection, Ttl, WriteOptions
+from .properties import configure
 from .raw import Parts, send_raw
 
 if TYPE_CHECKING:
@@ -47,7 +48,7 @@ class AsyncBucket(Generic[T, D]):
 
         Else it begins anew, so `function` may run several times. `entry.delete()` deletes the key. If nothing
         changes, nothing is written; a function that then returns something new, which is not in the value,
-        raises `TypeError`: it was to change `entry.value`.
+        raises `TypeError`: it was to change `entry.value`. The value keeps its content type and its metadata.
         """
         return await self._run(self._calls.update(key, function, options))
 
@@ -58,12 +59,12 @@ class AsyncBucket(Generic[T, D]):
         *,
         replaces: Entry[Any] = WHATEVER,
         context: str | None = None,
-        **options: Unpack[WriteOptions],
+        **options: Unpack[PutOptions],
     ) -> Present[T]:
         """Replaces whatever is there; with `replaces`, only what that entry has seen, else `Conflict`."""
         return await self._run(self._calls.put(key, value, options, replaces, context))
 
-    async def create(self, key: Key, value: T, **options: Unpack[WriteOptions]) -> Present[T]:
+    async def create(self, key: Key, value: T, **options: Unpack[PutOptions]) -> Present[T]:
         """Writes a key that holds nothing, else raises `Conflict`."""
         return await self._run(self._calls.create(key, value, options))
 
@@ -117,8 +118,11 @@ class AsyncBucket(Generic[T, D]):
         return AsyncAtomic(self._run, self._calls)
 
     async def configure(self, **properties: Any) -> dict[str, Any]:
-        """Changes properties of the bucket in the cluster, such as `exact=True`. Returns all of them."""
-        return await self._run(self._calls.configure(properties))
+        """Changes properties of the bucket in the cluster, such as `exact=True`. Returns all of them.
+
+        `ttl` takes the same values as in `put`. Only a real change needs the right `admin`.
+        """
+        return await self._run(configure(self._calls, properties))
 
     async def list(self, prefix: Key = "", **selection: Unpack[Selection]) -> AsyncIterator[Present[T]]:
         """Goes through all keys that begin with `prefix`. In a bucket with `group_by` they are sorted.
@@ -134,6 +138,16 @@ class AsyncBucket(Generic[T, D]):
             if page.next is None:
                 return
             cursor = page.next
+
+    async def keys(self, prefix: Key = "", **selection: Unpack[Selection]) -> AsyncIterator[str]:
+        """Goes through the same keys as `list`, without reading their values."""
+        cursor = None
+        while True:
+            keys, cursor = await self._run(self._calls.page_of_keys(prefix, cursor, selection))
+            for key in keys:
+                yield key
+            if cursor is None:
+                return
 
     async def page(
         self, prefix: Key = "", limit: int = 100, cursor: str | None = None, **selection: Unpack[Selection]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 from asyncio import AbstractEventLoop, get_running_loop, wait, wrap_future
 from contextlib import closing
 from time import monotonic
@@ -24,6 +25,7 @@ T = TypeVar("T")
 class _Connections(NamedTuple):
     slots: Semaphore
     pool: Pool[httpcore.AsyncConnectionInterface]
+    waits: Pool[httpcore.AsyncConnectionInterface]
 
 
 class AsyncDriver:
@@ -49,13 +51,15 @@ class AsyncDriver:
                 self._of_loops.pop(ended, None)
             opening = httpcore.AsyncConnectionPool(network_backend=AsyncBackend(self.now), **self._settings)
             pool = Pool(lambda address: opening.create_connection(origin_of(address)))
-            connections = _Connections(Semaphore(MOST_CONNECTIONS), pool)
+            waits = Pool(lambda address: opening.create_connection(origin_of(address)), most=math.inf)
+            connections = _Connections(Semaphore(MOST_CONNECTIONS), pool, waits)
             self._of_loops[loop] = connections
         return connections
 
     async def close(self) -> None:
         """Closes all connections. The next call opens new ones."""
-        for connection in self._in_this_loop().pool.empty():
+        _, pool, waits = self._in_this_loop()
+        for connection in pool.empty() + waits.empty():
             await connection.aclose()
 
     async def run(self, steps: Steps[T]) -> T:
@@ -82,7 +86,9 @@ class AsyncDriver:
         return None
 
     async def _try(self, step: Try) -> Outcome:
-        slots, pool = self._in_this_loop()
+        slots, pool, waits = self._in_this_loop()
+        if step.is_wait:
+            return await self._exchange(waits, step.prepare())
         try:
             slots.acquire_nowait()
         except WouldBlock:
@@ -91,12 +97,15 @@ class AsyncDriver:
             if waiting.cancelled_caught:
                 return NoConnection()
         try:
-            outgoing = step.prepare()
-            return NoConnection() if outgoing is None else await self._exchange(pool, outgoing)
+            return await self._exchange(pool, step.prepare())
         finally:
             slots.release()
 
-    async def _exchange(self, pool: Pool[httpcore.AsyncConnectionInterface], outgoing: Outgoing) -> Outcome:
+    async def _exchange(
+        self, pool: Pool[httpcore.AsyncConnectionInterface], outgoing: Outgoing | None
+    ) -> Outcome:
+        if outgoing is None:
+            return NoConnection()
         connection, left_over = pool.take(outgoing.address)
         try:
             for one in left_over:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Callable, Generic, NamedTuple, TypeVar
 
 from .answers import Answer
+from .attributes import Attributes, check_attributes
 from .batches import operation_json
 from .calls import IF_ABSENT, Calls, bound_to, new_write_id
 from .entry import WHATEVER, Entry, Found, Missing, Present
@@ -29,7 +30,7 @@ class _Planned(NamedTuple):
     method: str
     key: str
     json: bytes
-    stored: bytes
+    stored: Body | None
     """The value of a PUT."""
 
 
@@ -70,13 +71,30 @@ class _Operations(Generic[T, D]):
         self._calls = calls
         self._planned: list[_Planned] = []
 
-    def put(self, key: Key, value: T, *, replaces: Entry[Any] = WHATEVER, ttl: Ttl | None = None) -> Self:
+    def put(
+        self,
+        key: Key,
+        value: T,
+        *,
+        replaces: Entry[Any] = WHATEVER,
+        ttl: Ttl | None = None,
+        content_type: str | None = None,
+        meta: Mapping[str, str] | None = None,
+    ) -> Self:
         """Stores a value. With `replaces`, the batch fails if the key has changed since that entry."""
-        return self._put(key, value, bound_to(replaces, key), ttl)
+        return self._put(key, value, bound_to(replaces, key), ttl, check_attributes(content_type, meta))
 
-    def create(self, key: Key, value: T, *, ttl: Ttl | None = None) -> Self:
+    def create(
+        self,
+        key: Key,
+        value: T,
+        *,
+        ttl: Ttl | None = None,
+        content_type: str | None = None,
+        meta: Mapping[str, str] | None = None,
+    ) -> Self:
         """Stores a value. The batch fails if the key has one."""
-        return self._put(key, value, [IF_ABSENT], ttl)
+        return self._put(key, value, [IF_ABSENT], ttl, check_attributes(content_type, meta))
 
     def delete(self, key: Key, *, replaces: Entry[Any] = WHATEVER) -> Self:
         """Deletes a key. With `replaces`, the batch fails if the key has changed since that entry."""
@@ -92,16 +110,18 @@ class _Operations(Generic[T, D]):
             raise TypeError(f"check takes an entry that was read or written, not {entry!r}")
         return self._add("GET", entry.key, bound_to(entry, entry.key))
 
-    def _put(self, key: Key, value: T, conditions: Headers, ttl: Ttl | None) -> Self:
+    def _put(self, key: Key, value: T, conditions: Headers, ttl: Ttl | None, attributes: Attributes) -> Self:
         lifetime = self._calls.options.ttl if ttl is None else check_ttl(ttl)
         fields = [*conditions, ("ttl", lifetime)] if lifetime else conditions
-        return self._add("PUT", key, fields, self._calls.values.form.encode(value))
+        return self._add("PUT", key, fields, self._calls.values.form.to_body(value, attributes))
 
-    def _add(self, method: str, key: Key, fields: Headers, stored: bytes = b"") -> Self:
+    def _add(self, method: str, key: Key, fields: Headers, stored: Body | None = None) -> Self:
         named = (f',"{name.lower().replace("-", "_")}":{json.dumps(text)}' for name, text in fields)
         members = "".join(named).encode()
-        if method == "PUT":
-            members += b"," + self._calls.values.form.in_batch(stored)
+        if stored is not None:
+            content_type, meta = stored.attributes
+            members += b"," + self._calls.values.form.in_batch(stored.data, content_type)
+            members += f',"meta":{json.dumps(dict(meta))}'.encode() if meta else b""
         operation = operation_json(method, self._calls.bucket, key, members)
         self._planned.append(_Planned(method, to_text(key), operation, stored))
         return self
@@ -116,8 +136,8 @@ class _Operations(Generic[T, D]):
 
     def _entry(self, planned: _Planned, result: Mapping[str, Any]) -> Found[T, Any]:
         values = self._calls.values
-        if planned.method == "PUT":
-            return Present(planned.key, seen_in_item(result, 1), [Body(planned.stored)], values)
+        if planned.stored is not None:
+            return Present(planned.key, seen_in_item(result, 1), [planned.stored], values)
         if result["status"] == 200:
             return listed_entry(result, planned.key, values)
         return Missing(planned.key, seen_in_item(result, 0), [], values)

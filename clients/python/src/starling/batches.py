@@ -52,6 +52,11 @@ class Operation:
             )
         return status not in RETRIED
 
+    @property
+    def is_too_large(self) -> bool:
+        """Whether a node has refused it because of the size of its value."""
+        return self.result.get("status") == 413
+
     def give_up(self, error: Error) -> None:
         """Ends it with the error of its request, which says less of it than its own last result."""
         said, code = self.result.get("detail", str(error)), self.result.get("code", error.code)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import weakref
 from concurrent.futures import wait
@@ -21,9 +22,10 @@ from .wire import FAILURES, origin_of, to_lost, to_request
 T = TypeVar("T")
 
 
-def _close(pool: Pool[httpcore.ConnectionInterface]) -> None:
-    for connection in pool.empty():
-        connection.close()
+def _close(*pools: Pool[httpcore.ConnectionInterface]) -> None:
+    for pool in pools:
+        for connection in pool.empty():
+            connection.close()
 
 
 class Driver:
@@ -40,17 +42,19 @@ class Driver:
         self._slots = threading.Semaphore(MOST_CONNECTIONS)
         opening = httpcore.ConnectionPool(network_backend=Backend(self.now), **self._settings)
         self._pool = Pool(lambda address: opening.create_connection(origin_of(address)))
-        self._closing = weakref.finalize(self, _close, self._pool)
+        self._waits = Pool(lambda address: opening.create_connection(origin_of(address)), most=math.inf)
+        self._closing = weakref.finalize(self, _close, self._pool, self._waits)
 
     def renew(self) -> None:
         """Takes new connections in a child process. Those of the parent are closed on this side alone."""
         self._pool.renew()
+        self._waits.renew()
         self._closing()
         self._open()
 
     def close(self) -> None:
         """Closes all connections. The next call opens new ones."""
-        _close(self._pool)
+        _close(self._pool, self._waits)
 
     def run(self, steps: Steps[T]) -> T:
         """Goes through the steps of a call to its result."""
@@ -75,16 +79,19 @@ class Driver:
         return None
 
     def _try(self, step: Try) -> Outcome:
+        if step.is_wait:
+            return self._exchange(self._waits, step.prepare())
         if not self._slots.acquire(timeout=max(step.until - self.now(), 0)):
             return NoConnection()
         try:
-            outgoing = step.prepare()
-            return NoConnection() if outgoing is None else self._exchange(outgoing)
+            return self._exchange(self._pool, step.prepare())
         finally:
             self._slots.release()
 
-    def _exchange(self, outgoing: Outgoing) -> Outcome:
-        connection, left_over = self._pool.take(outgoing.address)
+    def _exchange(self, pool: Pool[httpcore.ConnectionInterface], outgoing: Outgoing | None) -> Outcome:
+        if outgoing is None:
+            return NoConnection()
+        connection, left_over = pool.take(outgoing.address)
         try:
             for one in left_over:
                 one.close()
@@ -96,6 +103,6 @@ class Driver:
         except FAILURES as error:
             return to_lost(error)
         finally:
-            if not self._pool.give_back(outgoing.address, connection):
+            if not pool.give_back(outgoing.address, connection):
                 connection.close()
         return Answer(response.status, response.headers, body)

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import secrets
 from collections.abc import Mapping
 from typing import Any, Callable, Generic, TypeVar
 
 from .answers import Answer
-from .entry import WHATEVER, Draft, Entry, Found, Missing, Present
+from .attributes import check_attributes
+from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, attributes_of
 from .errors import Conflict, Refused, Unavailable
 from .keys import Key, check_bucket, path_of, to_bytes, to_text
-from .options import OF_READS, OF_WRITES, Options, check_ttl
+from .options import OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
 from .readings import entry_of, seen_in
 from .requests import Deadline, Headers, Request
 from .sending import Sender
@@ -20,9 +20,6 @@ from .turns import LONGEST_SECONDS, Turn
 from .values import Body, Values, is_in
 
 T = TypeVar("T")
-
-# All nodes have to agree on a change of properties.
-_CONFIGURE_SECONDS = 30.0
 
 Condition = tuple[str, str]
 IF_ABSENT: Condition = ("If-None-Match", "*")
@@ -68,19 +65,6 @@ class Calls(Generic[T]):
         """The time of a call that begins now."""
         return Deadline(options.timeout, self.sender.now())
 
-    def configure(self, properties: Mapping[str, Any]) -> Steps[dict[str, Any]]:
-        request = Request(
-            "PATCH",
-            f"/v1/buckets/{self.bucket}",
-            headers=[("Content-Type", "application/json")],
-            body=json.dumps(properties).encode(),
-            write_id=new_write_id(),
-            takes_timeout=False,
-        )
-        deadline = Deadline(max(self.options.timeout, _CONFIGURE_SECONDS), self.sender.now())
-        answer = yield from self.sender.send(request, deadline)
-        return dict(answer.json())
-
     def get(self, key: Key, given: Mapping[str, Any]) -> Steps[Found[T, Any]]:
         options = self.options.having(given, "key", *OF_READS)
         entry = yield from self._read(key, options, self.deadline(options))
@@ -107,25 +91,33 @@ class Calls(Generic[T]):
         replaces: Entry[Any] = WHATEVER,
         context: str | None = None,
     ) -> Steps[Present[T]]:
-        options = self.options.having(given, "key", "value", "replaces", "context", *OF_WRITES)
+        check_names(given, ("key", "value", "replaces", "context", *OF_PUTS))
         headers = bound_to(replaces, key)
         if context is not None:
             headers.append(("Starling-Context", context))
-        return (yield from self._put(key, value, options, headers))
+        return (yield from self._put(key, value, given, headers))
 
     def create(self, key: Key, value: T, given: Mapping[str, Any]) -> Steps[Present[T]]:
-        options = self.options.having(given, "key", "value", *OF_WRITES)
-        return (yield from self._put(key, value, options, [IF_ABSENT]))
+        check_names(given, ("key", "value", *OF_PUTS))
+        return (yield from self._put(key, value, given, [IF_ABSENT]))
 
-    def _put(self, key: Key, value: T, options: Options, headers: Headers) -> Steps[Present[T]]:
-        body = self.values.form.encode(value)
-        answer = yield from self._write("PUT", key, body, headers, options, self.deadline(options))
+    def _put(self, key: Key, value: T, given: Mapping[str, Any], headers: Headers) -> Steps[Present[T]]:
+        others = dict(given)
+        attributes = check_attributes(others.pop("content_type", None), others.pop("meta", None))
+        options = self.options.having(others)
+        body = self.values.form.to_body(value, attributes)
+        try:
+            answer = yield from self._write("PUT", key, body, headers, options, self.deadline(options))
+        except Conflict as conflict:
+            if IF_ABSENT in headers:
+                conflict.args = (f"{to_text(key)!r} exists already, so nothing was written",)
+            raise
         return self._written(key, value, body, answer)
 
     def delete(self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER) -> Steps[None]:
         options = self.options.having(given, "key", "replaces", *OF_READS)._replace(ttl=None)
         headers = bound_to(replaces, key)
-        yield from self._write("DELETE", key, b"", headers, options, self.deadline(options))
+        yield from self._write("DELETE", key, None, headers, options, self.deadline(options))
 
     def touch(
         self, key: Key, ttl: Any, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER
@@ -136,7 +128,7 @@ class Calls(Generic[T]):
         deadline = self.deadline(options)
         while True:
             try:
-                answer = yield from self._write("PATCH", key, b"", bound, options, deadline)
+                answer = yield from self._write("PATCH", key, None, bound, options, deadline)
                 return not answer.is_missing
             except Refused as error:
                 if error.code != "has-siblings":
@@ -145,7 +137,7 @@ class Calls(Generic[T]):
             entry = yield from self._read_to_replace(key, options, deadline)
             if not entry:
                 return False
-            body = self.values.form.encode(entry.value)
+            body = self.values.form.to_body(entry.value, attributes_of(entry))
             try:
                 yield from self._write("PUT", key, body, bound or [unchanged(entry)], options, deadline)
                 return True
@@ -154,14 +146,15 @@ class Calls(Generic[T]):
                     raise
 
     def _write(
-        self, method: str, key: Key, body: bytes, headers: Headers, options: Options, deadline: Deadline
+        self, method: str, key: Key, body: Body | None, headers: Headers, options: Options, deadline: Deadline
     ) -> Steps[Answer]:
         write_id = new_write_id()
         headers = [*headers, ("Idempotency-Key", write_id)]
-        if method == "PUT":
-            headers.append(("Content-Type", self.values.form.content_type))
+        if body is not None:
+            headers += body.attributes.headers()
         query = options.for_writes + (f"&ttl={options.ttl}" if options.ttl else "")
-        request = Request(method, path_of(self.bucket, key), query, headers, body, write_id=write_id)
+        data = b"" if body is None else body.data
+        request = Request(method, path_of(self.bucket, key), query, headers, data, write_id=write_id)
         answer = yield from self.sender.send(request, deadline)
         if answer.status != 204 and not (method == "PATCH" and answer.is_missing):
             why = "which comes from no node: is there a proxy, or another server?"
@@ -173,8 +166,8 @@ class Calls(Generic[T]):
             )
         return answer
 
-    def _written(self, key: Key, value: T, body: bytes, answer: Answer) -> Present[T]:
-        return Present(to_text(key), seen_in(answer, 1), [Body(body)], self.values, value)
+    def _written(self, key: Key, value: T, body: Body, answer: Answer) -> Present[T]:
+        return Present(to_text(key), seen_in(answer, 1), [body], self.values, value)
 
     def update(
         self, key: Key, function: Callable[[Draft[Any]], object], given: Mapping[str, Any]
@@ -232,11 +225,13 @@ class Calls(Generic[T]):
         """Writes what has become of a draft, if the key still holds what was read."""
         headers = [unchanged(draft)]
         if draft.is_deleted:
-            answer = yield from self._write("DELETE", key, b"", headers, options._replace(ttl=None), deadline)
+            answer = yield from self._write(
+                "DELETE", key, None, headers, options._replace(ttl=None), deadline
+            )
             return Missing(draft.key, seen_in(answer, 0), [], self.values)
         # What expires keeps its date, unless the bucket or the call says how long its values live.
         ttl = options.ttl or ("keep" if draft.exists else None)
-        body = self.values.form.encode(draft.value)
+        body = self.values.form.to_body(draft.value, attributes_of(draft))
         answer = yield from self._write("PUT", key, body, headers, options._replace(ttl=ttl), deadline)
         return self._written(key, draft.value, body, answer)
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Generic, Literal, NamedTuple, Union
 
 from typing_extensions import TypeVar
 
+from .attributes import Attributes
 from .errors import InvalidValue, Siblings
 from .values import Body, Values
 
@@ -110,6 +111,16 @@ class Entry(Generic[T_co]):
             raise InvalidValue(said, key=self.key, data=body.data) from error
 
     @property
+    def content_type(self) -> str | None:
+        """The content type of the value, or of the latest sibling. `None` for a missing key."""
+        return attributes_of(self).content_type
+
+    @property
+    def meta(self) -> Mapping[str, str]:
+        """The metadata of the value, or of the latest sibling. Names are in lower case."""
+        return dict(attributes_of(self).meta)
+
+    @property
     def version(self) -> str | None:
         """Names the version, where there is exactly one."""
         return self.seen.version
@@ -127,6 +138,12 @@ class Entry(Generic[T_co]):
 
     def __repr__(self) -> str:
         return f"<Entry {self.key!r} with {len(self._bodies)} values>"
+
+
+def attributes_of(entry: Entry[Any]) -> Attributes:
+    """The attributes that a value keeps when it is updated. Of siblings, the latest one counts."""
+    bodies = sorted(entry._bodies, key=lambda body: body.modified)
+    return bodies[-1].attributes if bodies else Attributes()
 
 
 class Present(Entry[T_co]):

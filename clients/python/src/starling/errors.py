@@ -51,7 +51,7 @@ class Conflict(Error):
 
 
 class Refused(Error):
-    """A node refuses the request as it is. Sending it again does not help."""
+    """A node refuses the request as it is, or no node has a trusted certificate. A retry does not help."""
 
     status: int
     """The HTTP status of the answer."""

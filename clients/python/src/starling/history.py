@@ -21,7 +21,7 @@ class History:
     def __init__(self, request: Request, deadline: Deadline) -> None:
         self._request = request
         self._deadline = deadline
-        self._reasons: dict[str, str] = {}
+        self._refusals: dict[str, Refusal] = {}
         self._last: Refusal | None = None
         self._retry_after: list[float] = []
         self._waits = _waits()
@@ -46,7 +46,7 @@ class History:
 
     def _note(self, node: Node, refusal: Refusal) -> None:
         log.debug("%s at %s has to be repeated: %s", self._request.method, node.name, refusal.reason)
-        self._reasons[node.name] = refusal.reason
+        self._refusals[node.name] = refusal
         self._last = refusal
         if refusal.retry_after is not None:
             self._retry_after.append(refusal.retry_after)
@@ -61,9 +61,22 @@ class History:
         own = next(self._waits)
         return min(said, default=0.0) * random.uniform(1.0, 1.05) or own
 
+    def check_trust(self) -> None:
+        """Raises `Refused` if the certificates of all nodes were rejected. Call it once all were asked."""
+        if not self._request.in_doubt and all(refusal.is_untrusted for refusal in self._refusals.values()):
+            raise Refused(
+                f"no node has a trusted certificate ({self._reasons()}): name the cluster's certificate "
+                "authority with verify=ssl.create_default_context(cafile=...), and use addresses that the "
+                "certificates have",
+                request_id=self._request.write_id,
+            )
+
+    def _reasons(self) -> str:
+        return "; ".join(f"{name}: {refusal.reason}" for name, refusal in self._refusals.items())
+
     def give_up(self, why: str = "time is up") -> Error:
         """The error of a request that no try has settled."""
-        reasons = "; ".join(f"{name}: {reason}" for name, reason in self._reasons.items()) or why
+        reasons = self._reasons() or why
         code = self._last.code if self._last else None
         request_id = (self._last.request_id if self._last else None) or self._request.write_id
         within = f"within {self._deadline.seconds:g} s ({reasons})"

@@ -11,7 +11,7 @@ from .entry import Found, Missing, Page, Seen
 from .errors import Error, Refused, SomeFailed, Unavailable
 from .keys import Key, encode
 from .options import OF_READS, OF_WRITES, Options, Selection, check_names
-from .readings import listed_entry
+from .readings import key_in, listed_entry
 from .requests import Request
 from .steps import Steps
 
@@ -58,8 +58,21 @@ class BucketCalls(Calls[T]):
     def get_many(self, keys: Iterable[Key], given: Mapping[str, Any]) -> Steps[list[Found[T, Any]]]:
         options = self.options.having(given, "keys", *OF_READS)
         gets = (Operation("GET", self.bucket, key) for key in _many(keys))
-        done = yield from self._run(gets, options, options.for_reads, writes=False)
-        return [self._found(operation) for operation in done]
+        return (yield from self._run(gets, options, options.for_reads, writes=False))
+
+    def _collect(self, gets: list[Operation], options: Options) -> Steps[list[Found[T, Any]]]:
+        """The entries that GETs have found. A value that does not fit a batch's response is read alone."""
+        entries = []
+        for operation in gets:
+            if operation.is_too_large:
+                try:
+                    entries.append((yield from self._read(operation.key, options, self.deadline(options))))
+                    operation.error = None
+                except Error as error:
+                    operation.error = error
+            elif not operation.error:
+                entries.append(self._found(operation))
+        return entries
 
     def _found(self, operation: Operation) -> Found[T, Any]:
         if operation.result["status"] == 404:
@@ -68,9 +81,9 @@ class BucketCalls(Calls[T]):
 
     def _run(
         self, operations: Iterable[Operation], options: Options, query: str, *, writes: bool
-    ) -> Steps[list[Operation]]:
-        """Does all operations, and returns them, or raises `SomeFailed`."""
-        done: list[Operation] = []
+    ) -> Steps[list[Found[T, Any]]]:
+        """Does all operations, and returns the entries of reads, or raises `SomeFailed`."""
+        done: list[Found[T, Any]] = []
         failed: dict[str, Error] = {}
         given_up: Error | None = None
         for chunk in in_requests(operations):
@@ -79,15 +92,14 @@ class BucketCalls(Calls[T]):
             else:
                 for operation in chunk:
                     operation.error = given_up
-            failed.update((operation.key, operation.error) for operation in chunk if operation.error)
             if not writes:
-                done += [operation for operation in chunk if not operation.error]
+                done += yield from self._collect(chunk, options)
+            failed.update((operation.key, operation.error) for operation in chunk if operation.error)
         if failed:
             names = ", ".join(map(repr, list(failed)[:_NAMED_KEYS]))
             more = f" and {len(failed) - _NAMED_KEYS} more" if len(failed) > _NAMED_KEYS else ""
             said = f"{len(failed)} keys have failed, all others are done: {names}{more} (the first one: "
-            found = [self._found(operation) for operation in done]
-            raise SomeFailed(f"{said}{next(iter(failed.values()))})", errors=failed, done=found)
+            raise SomeFailed(f"{said}{next(iter(failed.values()))})", errors=failed, done=done)
         return done
 
     def _run_chunk(
@@ -119,17 +131,24 @@ class BucketCalls(Calls[T]):
     def page(
         self, prefix: Key, limit: int, cursor: str | None, selection: Mapping[str, Any]
     ) -> Steps[Page[T]]:
-        return self._page(prefix, limit, cursor, selection, "prefix", "limit", "cursor")
+        check_names(selection, ("prefix", "limit", "cursor", *Selection.__annotations__))
+        page = yield from self._list(prefix, cursor, selection, f"&values=true&limit={limit}")
+        return Page([listed_entry(item, None, self.values) for item in page["keys"]], page["next"])
 
     def page_of_list(self, prefix: Key, cursor: str | None, selection: Mapping[str, Any]) -> Steps[Page[T]]:
-        return self._page(prefix, _MOST_KEYS, cursor, selection, "prefix")
+        check_names(selection, ("prefix", *Selection.__annotations__))
+        return self.page(prefix, _MOST_KEYS, cursor, selection)
 
-    def _page(
-        self, prefix: Key, limit: int, cursor: str | None, selection: Mapping[str, Any], *names: str
-    ) -> Steps[Page[T]]:
-        check_names(selection, (*names, *Selection.__annotations__))
+    def page_of_keys(
+        self, prefix: Key, cursor: str | None, selection: Mapping[str, Any]
+    ) -> Steps[tuple[list[str], str | None]]:
+        """Some keys without their values, and the cursor of the next ones."""
+        check_names(selection, ("prefix", *Selection.__annotations__))
+        page = yield from self._list(prefix, cursor, selection, f"&limit={_MOST_KEYS}")
+        return [key_in(item) for item in page["keys"]], page["next"]
+
+    def _list(self, prefix: Key, cursor: str | None, selection: Mapping[str, Any], query: str) -> Steps[Any]:
         given = dict(selection)
-        query = f"&values=true&limit={limit}"
         for name, text in [
             ("prefix", prefix),
             ("cursor", cursor),
@@ -142,5 +161,4 @@ class BucketCalls(Calls[T]):
         options = self.options.having(given)
         request = Request("GET", f"/v1/keys/{self.bucket}", query + options.for_reads)
         answer = yield from self.sender.send(request, self.deadline(options))
-        page = answer.json()
-        return Page([listed_entry(item, None, self.values) for item in page["keys"]], page["next"])
+        return answer.json()

@@ -35,9 +35,19 @@ class WriteOptions(ReadOptions, total=False):
     """From then on the key reads as deleted."""
 
 
+class PutOptions(WriteOptions, total=False):
+    """The options of `put` and `create`."""
+
+    content_type: str | None
+    """Stored instead of the content type of the bucket's format."""
+    meta: Mapping[str, str] | None
+    """Texts that are stored with the value, by their names."""
+
+
 # The names of what all reads take, and all writes of values.
 OF_READS = tuple(ReadOptions.__annotations__)
 OF_WRITES = tuple(WriteOptions.__annotations__)
+OF_PUTS = tuple(PutOptions.__annotations__)
 
 
 class Selection(ReadOptions, total=False):

@@ -30,8 +30,10 @@ C = TypeVar("C", bound=Connection)
 class Pool(Generic[C]):
     """The open connections of a client. Safe for threads."""
 
-    def __init__(self, create: Callable[[Address], C]) -> None:
+    def __init__(self, create: Callable[[Address], C], most: float = MOST_CONNECTIONS) -> None:
+        """`most` counts busy and idle connections together. No more than 32 are ever idle."""
         self._create = create
+        self._most = most
         self._idle: list[tuple[Address, C]] = []
         """Those that were used last are at the end."""
         self._busy = 0
@@ -48,7 +50,7 @@ class Pool(Generic[C]):
                     if not connection.has_expired():
                         return connection, left_over
                     left_over.append(connection)
-            while self._idle and len(self._idle) + self._busy > MOST_CONNECTIONS:
+            while self._idle and len(self._idle) + self._busy > self._most:
                 left_over.append(self._idle.pop(0)[1])
         return self._create(address), left_over
 
@@ -56,7 +58,7 @@ class Pool(Generic[C]):
         """Keeps a connection for the next request. Returns `False` if it has to be closed."""
         with self._lock:
             self._busy -= 1
-            if not connection.is_available():
+            if not connection.is_available() or len(self._idle) == MOST_CONNECTIONS:
                 return False
             self._idle.append((address, connection))
             return True

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, TypeVar
 
 from .answers import Answer
+from .attributes import attributes_in, attributes_in_item
 from .entry import Found, Missing, Present, Seen
 from .keys import from_base64url, to_text
 from .values import Body, Values
@@ -22,7 +23,8 @@ def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
         return Present(key, seen_in(answer, len(siblings)), _live(siblings), values)
     if answer.is_missing:
         return Missing(key, seen_in(answer, 0), [], values)
-    return Present(key, seen_in(answer, 1), [Body(answer.body, answer.header(b"content-encoding"))], values)
+    body = Body(answer.body, answer.header(b"content-encoding"), attributes_in(answer))
+    return Present(key, seen_in(answer, 1), [body], values)
 
 
 def seen_in(answer: Answer, versions: int) -> Seen:
@@ -64,7 +66,12 @@ def listed_entry(item: Mapping[str, Any], key: str | None, values: Values[T]) ->
 def _live(versions: Iterable[Mapping[str, Any]]) -> list[Body]:
     """The values of versions; deleted ones have none."""
     return [
-        Body(base64.b64decode(version["value"]), version.get("content_encoding"))
+        Body(
+            base64.b64decode(version["value"]),
+            version.get("content_encoding"),
+            attributes_in_item(version),
+            version.get("modified") or "",
+        )
         for version in versions
         if version.get("value") is not None
     ]

@@ -36,6 +36,7 @@ class Sender:
             while not deadline.has_passed(self.now()):
                 node = yield from self._next_node(route, deadline)
                 if node is None:
+                    history.check_trust()
                     break
                 answer = history.settle(node, (yield from self._try(node, request, deadline)))
                 if answer is not None:
@@ -75,7 +76,7 @@ class Sender:
             target = request.target(until - waited, waited - began)
             return Outgoing(node.address, request.method, target, headers, request.body, until)
 
-        outcome: Outcome = yield Try(prepare, deadline.end)
+        outcome: Outcome = yield Try(prepare, deadline.end, is_wait=math.isfinite(request.waits_until))
         if isinstance(outcome, Lost):
             self._nodes.lost(node, began, outcome.reason)
         elif isinstance(outcome, Answer):

@@ -37,6 +37,8 @@ class Try(NamedTuple):
     prepare: Callable[[], Outgoing | None]
     until: float
     """How long to wait for a connection."""
+    is_wait: bool = False
+    """Set for `wait` and `changes`. They hold their connections for long, so they have their own."""
 
 
 class Wait(NamedTuple):

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from functools import reduce
 from typing import Any, Callable, Generic, NamedTuple, NoReturn, TypeVar
 
+from .attributes import Attributes
+
 T = TypeVar("T")
 
 
@@ -17,6 +19,9 @@ class Body(NamedTuple):
 
     data: bytes
     encoding: str | None = None
+    attributes: Attributes = Attributes()
+    modified: str = ""
+    """When a sibling was written, in RFC 3339."""
 
 
 class Format(Generic[T]):
@@ -30,13 +35,19 @@ class Format(Generic[T]):
         """Raises `TypeError` or `ValueError` for a value that would not come back exactly."""
         raise NotImplementedError
 
+    def to_body(self, value: T, attributes: Attributes) -> Body:
+        """Encodes a value as a write stores it."""
+        content_type = attributes.content_type or self.content_type
+        return Body(self.encode(value), attributes=attributes._replace(content_type=content_type))
+
     def decode(self, data: bytes) -> T:
         """Raises `ValueError` for bytes that are no such value."""
         raise NotImplementedError
 
-    def in_batch(self, data: bytes) -> bytes:
+    def in_batch(self, data: bytes, content_type: str | None = None) -> bytes:
         """The members of a batch's operation that hold an encoded value."""
-        return b'"value":"%b","content_type":"%b"' % (base64.b64encode(data), self.content_type.encode())
+        named = json.dumps(content_type or self.content_type).encode()
+        return b'"value":"%b","content_type":%b' % (base64.b64encode(data), named)
 
 
 class Json(Format[Any]):
@@ -59,8 +70,9 @@ class Json(Format[Any]):
         except RecursionError as error:
             raise ValueError("its lists and objects are nested too deeply for Python") from error
 
-    def in_batch(self, data: bytes) -> bytes:
-        return b'"json":' + data
+    def in_batch(self, data: bytes, content_type: str | None = None) -> bytes:
+        is_usual = content_type in (None, self.content_type)
+        return b'"json":' + data if is_usual else super().in_batch(data, content_type)
 
 
 class Text(Format[str]):

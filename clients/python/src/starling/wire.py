@@ -67,7 +67,8 @@ def to_request(outgoing: Outgoing) -> httpcore.Request:
     return httpcore.Request(
         method,
         httpcore.URL(scheme=origin.scheme, host=origin.host, port=origin.port, target=address.path + target),
-        headers=headers,
+        # The library takes only ASCII as text, and metadata may have any character.
+        headers=[(name.encode(), text.encode()) for name, text in headers],
         content=body,
         # Points in time: see `streams`.
         extensions={"timeout": {"connect": until, "read": until, "write": until}},
@@ -76,5 +77,7 @@ def to_request(outgoing: Outgoing) -> httpcore.Request:
 
 def to_lost(error: Exception) -> Lost:
     """What a failed exchange means."""
+    if isinstance(error.__cause__, ssl.SSLCertVerificationError):
+        return Lost(f"is not trusted ({error.__cause__.verify_message})", was_sent=False, is_untrusted=True)
     what = "did not answer in time" if isinstance(error, httpcore.TimeoutException) else "gave no answer"
     return Lost(f"{what} ({str(error) or type(error).__name__})", was_sent=not isinstance(error, _UNSENT))

@@ -75,6 +75,7 @@ class Player:
         if "raises" in step:
             assert error is not None, f"raised nothing: {step}"
             self._check(step["raises"], _view_error(error))
+            assert step.get("says", "") in str(error)
             result = getattr(error, "entry", None)
         if "counts" in step:
             assert len(result) == step["counts"], f"{len(result)} entries: {step}"
@@ -113,7 +114,7 @@ class Player:
             options.update((part, step[part]) for part in ("limit", "cursor") if part in step)
         call = getattr(self._bucket, name)
         called = call(*_arguments(step), **options)
-        return self._client.listed(called) if name == "list" else self._client.result(called)
+        return self._client.listed(called) if name in ("list", "keys") else self._client.result(called)
 
     def _atomic(self, operations: list[dict[str, Any]]) -> Any:
         batch = self._bucket.atomic()
@@ -160,7 +161,7 @@ def _view(result: Any) -> Any:
         return [_view(one) for one in result]
     if not isinstance(result, starling.Entry):
         return result
-    names = ("key", "value", "exists", "siblings", "version", "expires", "revision")
+    names = ("key", "value", "exists", "siblings", "version", "expires", "revision", "content_type", "meta")
     view = {name: getattr(result, name) for name in names}
     view["key64"] = base64.b64encode(result.key.encode("utf-8", "surrogateescape")).decode()
     if isinstance(result.value, bytes):

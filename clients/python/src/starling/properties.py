@@ -1,0 +1,70 @@
+"""Changes the properties of a bucket, which the cluster keeps."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from .calls import Calls, new_write_id
+from .errors import Refused
+from .options import check_ttl
+from .requests import Deadline, Request
+from .steps import Steps
+
+# All nodes have to agree on a change.
+_LEAST_SECONDS = 30.0
+
+_UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
+_DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)")
+
+# Nodes may leave these out while they have this value. The defaults of the others are settings of the nodes.
+_DEFAULTS = {"ttl": None, "group_by": None, "exact": False, "changes": False, "declared": False}
+
+
+def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[str, Any]]:
+    """Changes the given properties, and returns all of them. Only a real change needs the right `admin`."""
+    patch = {name: _ttl_text(value) if name == "ttl" else value for name, value in properties.items()}
+    path, headers = f"/v1/buckets/{calls.bucket}", [("Content-Type", "application/json")]
+    body = json.dumps(patch).encode()
+    change = Request("PATCH", path, "", headers, body, write_id=new_write_id(), takes_timeout=False)
+    deadline = Deadline(max(calls.options.timeout, _LEAST_SECONDS), calls.sender.now())
+    try:
+        answer = yield from calls.sender.send(change, deadline)
+    except Refused as refusal:
+        if refusal.code != "forbidden":
+            raise
+        # The read comes second: its node may not know the latest change, and a needed one would be skipped.
+        answer = yield from calls.sender.send(Request("GET", path, takes_timeout=False), deadline)
+        if not _changes_nothing(patch, answer.json()):
+            raise
+    return dict(answer.json())
+
+
+def _ttl_text(ttl: Any) -> str | None:
+    """Takes what `put` takes. Seconds get the largest unit that needs no fraction."""
+    if ttl is None or isinstance(ttl, str):
+        return None if ttl == "none" else ttl
+    ms = int(check_ttl(ttl).removesuffix("ms"))
+    return next(f"{ms // unit_ms}{unit}" for unit, unit_ms in _UNITS_MS.items() if ms % unit_ms == 0)
+
+
+def _changes_nothing(patch: Mapping[str, Any], current: Mapping[str, Any]) -> bool:
+    has = {**_DEFAULTS, **current}
+
+    def is_same(name: str, value: Any) -> bool:
+        if name == "ttl":
+            return _length(value) == _length(has[name])
+        return name in has and has[name] == (_DEFAULTS.get(name) if value is None else value)
+
+    # A drop removes all properties.
+    return current.get("dropping") is None and all(is_same(*each) for each in patch.items())
+
+
+def _length(duration: str | None) -> int | str | None:
+    """The milliseconds of a duration such as `1h30m`. Anything else is returned as it is."""
+    if not duration or _DURATION_PART.sub("", duration):
+        return duration
+    parts = _DURATION_PART.findall(duration)
+    return round(sum(float(number) * _UNITS_MS[unit] for number, unit in parts))
