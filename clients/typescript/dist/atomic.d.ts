@@ -1,3 +1,4 @@
+import { type Attributes } from "./attributes.js";
 import { type Entry } from "./entry.js";
 import type { Key } from "./keys.js";
 import { type CallOptions, type DeleteOptions, type PutOptions } from "./options.js";
@@ -6,9 +7,9 @@ export declare class Atomic<T extends V, V = T> {
     private readonly scope;
     private readonly planned;
     /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
-    put(key: Key, value: T, options?: Pick<PutOptions, "replaces" | "ttl">): this;
+    put(key: Key, value: T, options?: Pick<PutOptions, "replaces" | "ttl"> & Attributes): this;
     /** Stores a value. The batch fails if the key has one. */
-    create(key: Key, value: T, options?: Pick<PutOptions, "ttl">): this;
+    create(key: Key, value: T, options?: Pick<PutOptions, "ttl"> & Attributes): this;
     /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
     delete(key: Key, options?: Pick<DeleteOptions, "replaces">): this;
     /** Reads a key. The read sees the operations before it. */

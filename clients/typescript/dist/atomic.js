@@ -1,4 +1,5 @@
 // Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
+import { toStore } from "./attributes.js";
 import { operation } from "./batches.js";
 import { read } from "./entry.js";
 import { Refused } from "./errors.js";
@@ -17,13 +18,13 @@ export class Atomic {
     }
     /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
     put(key, value, options = {}) {
-        checkOptions("put in an atomic batch", options, ["replaces", "ttl"]);
-        return this.store(key, value, { condition: conditionOf(key, options), ttl: options.ttl });
+        checkOptions("put in an atomic batch", options, ["replaces", "ttl", "contentType", "meta"]);
+        return this.store(key, value, conditionOf(key, options), options);
     }
     /** Stores a value. The batch fails if the key has one. */
     create(key, value, options = {}) {
-        checkOptions("create in an atomic batch", options, ["ttl"]);
-        return this.store(key, value, { condition: { "If-None-Match": "*" }, ttl: options.ttl });
+        checkOptions("create in an atomic batch", options, ["ttl", "contentType", "meta"]);
+        return this.store(key, value, { "If-None-Match": "*" }, options);
     }
     /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
     delete(key, options = {}) {
@@ -72,24 +73,39 @@ export class Atomic {
             const message = `${task.label}: ${results.length} results for ${planned.length} operations; is there a proxy?`;
             throw new Refused(message, { requestId: id, maybeApplied: id !== undefined });
         }
-        return planned.map(({ key, stored }, at) => {
+        return planned.map(({ key, stored, attributes }, at) => {
             const seen = fromListed({ ...results[at], key });
-            return read(kind, stored === undefined ? seen : { ...seen, values: [{ bytes: bytesOf(stored) }] });
+            return read(kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] });
         });
     }
-    store(key, value, { condition, ttl }) {
-        const stored = encode(this.scope.kind, key, value);
-        return this.add("PUT", key, { condition, stored, ttl: ttl ?? this.scope.defaults.ttl });
+    store(key, value, condition, options) {
+        const { kind, defaults } = this.scope;
+        const stored = encode(kind, key, value);
+        const attributes = toStore(options, kind.codec.contentType);
+        return this.add("PUT", key, {
+            condition,
+            stored,
+            attributes,
+            ttl: options.ttl ?? defaults.ttl,
+        });
     }
-    add(method, key, { condition, stored, ttl }) {
+    add(method, key, terms) {
+        const { condition, stored, attributes, ttl } = terms;
         const { bucket, codec } = this.scope.kind;
         const fields = Object.entries({ ...condition, ...(ttl ? { ttl } : {}) }).map(([name, text]) => `"${name.toLowerCase().replaceAll("-", "_")}":${JSON.stringify(text)}`);
         if (stored !== undefined)
             fields.push(codec.field(stored));
+        if (attributes && attributes.contentType !== codec.contentType) {
+            fields.push(`"content_type":${JSON.stringify(attributes.contentType)}`);
+        }
+        if (attributes && Object.keys(attributes.meta).length > 0) {
+            fields.push(`"meta":${JSON.stringify(attributes.meta)}`);
+        }
         this.planned.push({
             ...operation(method, bucket, key, fields),
             isWrite: method !== "GET",
             stored,
+            attributes,
         });
         return this;
     }

@@ -4,7 +4,7 @@ import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type Page } from "./lists.js";
 import { type Each } from "./operations.js";
-import { type CallOptions, type ChangesOptions, type DeleteOptions, type Duration, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
+import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
@@ -17,7 +17,7 @@ export declare class Bucket<T extends V, V = T> {
     /** Stores a value, and replaces whatever is there; with `replaces` only what was read or written before. */
     put(key: Key, value: T, options?: PutOptions): Promise<Entry<V, T>>;
     /** Stores a value if there is none. Throws a `Conflict` if there is one. */
-    create(key: Key, value: T, options?: WriteOptions): Promise<Entry<V, T>>;
+    create(key: Key, value: T, options?: CreateOptions): Promise<Entry<V, T>>;
     /** Deletes a key, if it is there; with `replaces` only if it is as it was read or written before. */
     delete(key: Key, options?: DeleteOptions): Promise<void>;
     /**
@@ -29,6 +29,7 @@ export declare class Bucket<T extends V, V = T> {
      * Reads a key, has the function change `value`, and stores it. If another writer was faster, it begins again: so the
      * function may run several times, and must do nothing else. What it returns is not stored: if it changes
      * nothing, and returns something that is not in the value, such as a sum or a new object, that is a `TypeError`.
+     * The value keeps its content type and its metadata.
      */
     update(key: Key, change: (entry: Draft<V, T>) => unknown, options?: WriteOptions): Promise<Entry<V, T>>;
     /**
@@ -36,6 +37,8 @@ export declare class Bucket<T extends V, V = T> {
      * `list("ada/", { start: "ada/2026-12-08" })`.
      */
     list(prefix?: Key, options?: ListOptions): AsyncGenerator<Entry<T>, void, undefined>;
+    /** The same keys as `list`, without reading their values. */
+    keys(prefix?: Key, options?: ListOptions): AsyncGenerator<string, void, undefined>;
     /** Some of the keys that begin so: for a "more" button. `start` and `end` are whole keys, as those of `list`. */
     page(prefix?: Key, options?: PageOptions): Promise<Page<T>>;
     /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
@@ -53,7 +56,10 @@ export declare class Bucket<T extends V, V = T> {
     wait(entry: Entry<V, T>, time: Duration, options?: CallOptions): Promise<Entry<V, T>>;
     /** Begins a batch whose operations all take effect, or none does. The bucket must be exact. */
     atomic(): Atomic<T, V>;
-    /** Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. */
+    /**
+     * Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. A `ttl` may be a
+     * number of seconds. Only a real change needs the right `admin`.
+     */
     configure(properties: Properties, options?: Patience): Promise<Properties>;
     private begin;
     private store;

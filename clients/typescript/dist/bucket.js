@@ -1,9 +1,11 @@
 // The calls of a bucket.
 import { Atomic } from "./atomic.js";
+import { toStore } from "./attributes.js";
 import { changes, wait } from "./changes.js";
 import { read } from "./entry.js";
+import { Conflict } from "./errors.js";
 import { nameOf } from "./keys.js";
-import { list, page } from "./lists.js";
+import { keys, list, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, found, gets, puts } from "./operations.js";
 import { checkKind, } from "./options.js";
@@ -62,6 +64,7 @@ export class Bucket {
      * Reads a key, has the function change `value`, and stores it. If another writer was faster, it begins again: so the
      * function may run several times, and must do nothing else. What it returns is not stored: if it changes
      * nothing, and returns something that is not in the value, such as a sum or a new object, that is a `TypeError`.
+     * The value keeps its content type and its metadata.
      */
     async update(key, change, options = {}) {
         return update(this.scope, this.begin("update", key, options), { key, change, options });
@@ -72,6 +75,10 @@ export class Bucket {
      */
     list(prefix = "", options = {}) {
         return list(this.scope, prefix, options);
+    }
+    /** The same keys as `list`, without reading their values. */
+    keys(prefix = "", options = {}) {
+        return keys(this.scope, prefix, options);
     }
     /** Some of the keys that begin so: for a "more" button. `start` and `end` are whole keys, as those of `list`. */
     page(prefix = "", options = {}) {
@@ -88,7 +95,7 @@ export class Bucket {
         const { bucket } = this.scope.kind;
         const operations = gets(this.scope, keys);
         const all = await run(this.scope, { call: "getMany", bucket, operations, options });
-        const entries = found(this.scope, all);
+        const entries = await found(this.scope, all, options);
         check(all, entries);
         return entries;
     }
@@ -113,7 +120,10 @@ export class Bucket {
     atomic() {
         return new Atomic(this.scope);
     }
-    /** Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. */
+    /**
+     * Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. A `ttl` may be a
+     * number of seconds. Only a real change needs the right `admin`.
+     */
     configure(properties, options = {}) {
         return configure(this.scope, properties, options);
     }
@@ -122,7 +132,16 @@ export class Bucket {
     }
     async store(task, what) {
         const value = encode(this.scope.kind, what.key, what.value);
-        const answer = await write(this.scope, task, { ...what, method: "PUT", value });
-        return written(what.key, what.value, answer);
+        const attributes = toStore(what.options, this.scope.kind.codec.contentType);
+        try {
+            const answer = await write(this.scope, task, { ...what, method: "PUT", value, attributes });
+            return written(what.key, what.value, attributes, answer);
+        }
+        catch (error) {
+            const creates = what.condition && "If-None-Match" in what.condition;
+            if (!(creates && error instanceof Conflict))
+                throw error;
+            throw new Conflict(`${task.label}: the key exists already, so nothing was written`, error);
+        }
     }
 }

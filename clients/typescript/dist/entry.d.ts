@@ -1,7 +1,8 @@
+import type { Attributes } from "./attributes.js";
 import type { Seen } from "./seen.js";
 import type { Codec } from "./values/codec.js";
 /** What is known of a key beside its value. */
-export interface EntryDetails<T> {
+export interface EntryDetails<T> extends Attributes {
     /** Where a key is no UTF-8, each such byte is a lone surrogate; it can be passed back. */
     readonly key: string;
     /** All values that stand side by side. */

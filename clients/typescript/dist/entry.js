@@ -9,6 +9,7 @@ export function read(kind, seen) {
         version: seen.version,
         expires: seen.expires === undefined ? undefined : new Date(seen.expires),
         etag: seen.etag,
+        ...seen.attributes,
         ...(seen.revision === undefined ? {} : { revision: seen.revision }),
     };
     if (seen.values.length === 0)

@@ -13,6 +13,8 @@ export interface Silence {
     readonly reason: string;
     /** Whether the request may have reached the node all the same. */
     readonly mayHaveArrived: boolean;
+    /** Whether the client has rejected the node's certificate. Browsers don't tell. */
+    readonly isUntrusted: boolean;
 }
 /** Sends a request, and reads the answer to its end. Throws `Cancelled`. */
 export declare function exchange(world: World, url: string, init: Omit<FetchInit, "signal" | "redirect" | "cache">, limit: {

@@ -13,3 +13,5 @@ export interface Page<T> extends Iterable<Entry<T>> {
 export declare function page<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: PageOptions): Promise<Page<T>>;
 /** All keys of a list. Each page has a time of its own. */
 export declare function list<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: ListOptions): AsyncGenerator<Entry<T>, void, undefined>;
+/** All keys of a list, without their values. */
+export declare function keys<T, V>(scope: Scope<T, V>, prefix: Key, options: ListOptions): AsyncGenerator<string, void, undefined>;

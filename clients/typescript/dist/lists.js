@@ -3,10 +3,16 @@ import { read } from "./entry.js";
 import { toBytes } from "./keys.js";
 import { checkOptions, readLevel, TAKEN } from "./options.js";
 import { begin } from "./scope.js";
-import { fromListed, parseJson } from "./seen.js";
+import { fromListed, keyOf, parseJson } from "./seen.js";
 const MOST_KEYS = 1_000;
 /** One page of a list. */
 export async function page(scope, prefix, options) {
+    const { keys, next } = await ask(scope, prefix, options, { values: "true" });
+    // A listed key has a value, so its entry never shows the default.
+    const entries = keys.map((listed) => read(scope.kind, fromListed(listed)));
+    return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
+}
+async function ask(scope, prefix, options, { values }) {
     const { kind, defaults, transport } = scope;
     const task = begin(scope, "page", `list ${kind.bucket}`, options);
     const bytes = (key) => (key === undefined ? undefined : toBytes(key));
@@ -20,16 +26,13 @@ export async function page(scope, prefix, options) {
             end: bytes(options.end),
             reverse: options.reverse ? "true" : undefined,
             limit: options.limit?.toString(),
-            values: "true",
+            values,
             cursor: options.cursor ?? undefined,
             consistency: readLevel(options.consistency ?? defaults.consistency),
             timeout: true,
         },
     };
-    const { keys, next } = parseJson(await transport.send(request, task));
-    // A listed key has a value, so its entry never shows the default.
-    const entries = keys.map((listed) => read(kind, fromListed(listed)));
-    return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
+    return parseJson(await transport.send(request, task));
 }
 /** All keys of a list. Each page has a time of its own. */
 export async function* list(scope, prefix, options) {
@@ -44,5 +47,15 @@ export async function* list(scope, prefix, options) {
         });
         yield* entries;
         cursor = next;
+    } while (cursor !== null);
+}
+/** All keys of a list, without their values. */
+export async function* keys(scope, prefix, options) {
+    checkOptions("keys", options, TAKEN.keys);
+    let cursor = null;
+    do {
+        const sent = await ask(scope, prefix, { ...options, limit: MOST_KEYS, cursor }, {});
+        yield* sent.keys.map(keyOf);
+        cursor = sent.next;
     } while (cursor !== null);
 }

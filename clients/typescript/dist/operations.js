@@ -1,7 +1,10 @@
 // What calls with many keys do with each.
 import { operation } from "./batches.js";
 import { read } from "./entry.js";
-import { encode } from "./scope.js";
+import { StarlingError } from "./errors.js";
+import { nameOf } from "./keys.js";
+import { get } from "./reading.js";
+import { begin, encode } from "./scope.js";
 import { fromListed, nothing } from "./seen.js";
 /** Stores each of these. */
 export async function* puts({ kind, defaults, transport }, items, options) {
@@ -32,11 +35,35 @@ export async function* deletes({ kind, transport }, keys) {
         yield operation("DELETE", kind.bucket, key, [idField(transport.world.id())]);
     }
 }
-/** The entries of those that were read. */
-export function found({ kind }, all) {
-    return all
-        .filter(({ error }) => !error)
-        .map(({ operation: { key }, result }) => read(kind, !result || result.status === 404 ? nothing(key) : { ...fromListed(result), key }));
+/** The entries of the keys that were read. */
+export async function found(scope, all, options) {
+    const seen = [];
+    for (const progress of all) {
+        const { operation, result, error } = progress;
+        const { key } = operation;
+        if (result?.status === 413)
+            seen.push(...(await readAlone(scope, progress, options)));
+        else if (error)
+            continue;
+        else
+            seen.push(!result || result.status === 404 ? nothing(key) : { ...fromListed(result), key });
+    }
+    return seen.map((one) => read(scope.kind, one));
+}
+/** Reads a value that does not fit the response to a batch. If that fails, it notes the error and returns none. */
+async function readAlone(scope, progress, options) {
+    const { key } = progress.operation;
+    const task = begin(scope, "get", `get ${nameOf(scope.kind.bucket, key)}`, options);
+    delete progress.error;
+    try {
+        return [await get(scope, task, { key, options })];
+    }
+    catch (error) {
+        if (!(error instanceof StarlingError))
+            throw error;
+        progress.error = error;
+        return [];
+    }
 }
 function idField(id) {
     return `"idempotency_key":"${id}"`;

@@ -1,3 +1,4 @@
+import type { Attributes } from "./attributes.js";
 import type { Entry } from "./entry.js";
 /** How many replicas have to agree. */
 export type Level = "one" | "two" | "three" | "quorum" | "all" | "any";
@@ -29,8 +30,11 @@ export interface DeleteOptions extends CallOptions {
     /** Only if nothing has changed since this was read. Left out: whatever is there. `undefined` is refused. */
     readonly replaces?: Entry<unknown>;
 }
+/** The options of `create`. */
+export interface CreateOptions extends WriteOptions, Attributes {
+}
 /** What `put` takes. */
-export interface PutOptions extends WriteOptions, DeleteOptions {
+export interface PutOptions extends CreateOptions, DeleteOptions {
 }
 /** What lists take. */
 export interface ListOptions extends CallOptions {
@@ -62,6 +66,7 @@ export declare const TAKEN: {
     readonly delete: readonly [...string[], "replaces"];
     readonly touch: readonly [...string[], "replaces"];
     readonly list: string[];
+    readonly keys: string[];
     readonly page: readonly [...string[], "limit", "cursor"];
     readonly putMany: string[];
     readonly getMany: string[];
@@ -76,6 +81,14 @@ export declare const TAKEN: {
 export declare function checkOptions(call: string, options: object, taken: readonly string[]): void;
 /** Throws a `TypeError` for a value that this option can't have. */
 export declare function checkKind(name: string, value: unknown): void;
+/** From the largest unit to the smallest. */
+export declare const UNITS_MS: {
+    d: number;
+    h: number;
+    m: number;
+    s: number;
+    ms: number;
+};
 /** The milliseconds of a time. */
 export declare function milliseconds(name: string, duration: Duration): number;
 /** The level that a read asks for. No read can ask for `any`. */

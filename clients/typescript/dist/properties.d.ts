@@ -8,5 +8,5 @@ export interface Properties {
     readonly changes?: boolean;
     readonly [other: string]: unknown;
 }
-/** Changes the given properties, and keeps the others. */
+/** Changes the given properties, and keeps the others. Only a real change needs the right `admin`. */
 export declare function configure<T, V>(scope: Scope<T, V>, properties: Properties, options: Patience): Promise<Properties>;

@@ -1,3 +1,4 @@
+import { type Attributes } from "./attributes.js";
 import { type Answer } from "./core/answer.js";
 /** A key as a node shows it. */
 export interface Seen {
@@ -7,6 +8,8 @@ export interface Seen {
     readonly version: string | undefined;
     readonly expires: string | undefined;
     readonly revision?: number | undefined;
+    /** The attributes of the value, or of the latest sibling. */
+    readonly attributes?: Attributes | undefined;
     /** The values that are not deleted, none if the key is missing. */
     readonly values: readonly Stored[];
     /** How many versions there are, with deleted ones. */
@@ -21,6 +24,9 @@ export interface Stored {
 /** One of several versions, in JSON. */
 interface Version {
     readonly deleted: boolean;
+    readonly modified?: string;
+    readonly content_type?: string | null;
+    readonly meta?: Attributes["meta"];
     readonly content_encoding?: string | null;
     readonly value: string | null;
 }
@@ -33,6 +39,8 @@ export interface Listed {
     readonly expires?: string | null;
     readonly revision?: number | null;
     readonly content_encoding?: string | null;
+    readonly content_type?: string | null;
+    readonly meta?: Attributes["meta"];
     readonly value?: string;
     readonly versions?: readonly Version[];
 }
@@ -42,6 +50,8 @@ export declare function nothing(key: string): Seen;
 export declare function fromAnswer(key: string, answer: Answer): Seen;
 /** What a list or a batch shows of a key. */
 export declare function fromListed(listed: Listed): Seen;
+/** The key that a list names. */
+export declare function keyOf(listed: Listed): string;
 /** The JSON of an answer. Servers of pages answer unknown paths with a page, and 200. */
 export declare function parseJson<T>(answer: Answer): T;
 export {};

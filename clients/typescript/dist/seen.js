@@ -1,4 +1,5 @@
 // What an answer shows of a key, before anybody asks what its values mean.
+import { attributesIn } from "./attributes.js";
 import { describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
@@ -20,10 +21,12 @@ export function fromAnswer(key, answer) {
     };
     if (isMissing(answer))
         return { ...seen, values: [], versions: 0 };
-    if (answer.status !== 300)
-        return { ...seen, values: [{ bytes: answer.body }], versions: 1 };
+    if (answer.status !== 300) {
+        const attributes = attributesIn(answer.headers);
+        return { ...seen, attributes, values: [{ bytes: answer.body }], versions: 1 };
+    }
     const { siblings } = parseJson(answer);
-    return { ...seen, values: live(siblings), versions: siblings.length };
+    return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
 /** What a list or a batch shows of a key. */
 export function fromListed(listed) {
@@ -31,17 +34,23 @@ export function fromListed(listed) {
         deleted: false,
         value: listed.value ?? null,
         content_encoding: listed.content_encoding ?? null,
+        content_type: listed.content_type ?? null,
+        meta: listed.meta,
     };
     const versions = listed.versions ?? [only];
     return {
-        key: listed.key ?? keyText(fromBase64(listed.key64 ?? "")),
+        key: keyOf(listed),
         etag: strong(listed.etag),
         version: listed.version ?? undefined,
         expires: listed.expires ?? undefined,
         revision: listed.revision ?? undefined,
-        values: live(versions),
+        ...contentsOf(versions),
         versions: versions.length,
     };
+}
+/** The key that a list names. */
+export function keyOf(listed) {
+    return listed.key ?? keyText(fromBase64(listed.key64 ?? ""));
 }
 /** The JSON of an answer. Servers of pages answer unknown paths with a page, and 200. */
 export function parseJson(answer) {
@@ -53,13 +62,19 @@ export function parseJson(answer) {
         throw new Refused(message, { status: answer.status, cause });
     }
 }
-function live(versions) {
-    return versions
-        .filter(({ deleted, value }) => !deleted && value !== null)
-        .map((version) => ({
+function contentsOf(versions) {
+    const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
+    const values = live.map((version) => ({
         bytes: fromBase64(version.value ?? ""),
         contentEncoding: version.content_encoding,
     }));
+    if (live.length === 0)
+        return { values };
+    const latest = live.reduce((one, other) => (other.modified ?? "") >= (one.modified ?? "") ? other : one);
+    return {
+        values,
+        attributes: { contentType: latest.content_type ?? undefined, meta: latest.meta ?? {} },
+    };
 }
 /** Proxies that compress mark entity tags as weak, which no condition accepts. They name the same versions. */
 function strong(etag) {

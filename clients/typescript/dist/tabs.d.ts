@@ -10,9 +10,9 @@ export declare class SharedConnections {
      * Waits until the tabs leave a connection to this node's host free. Returns what gives it back; `undefined` if time is
      * up. Throws `Cancelled`.
      */
-    take(url: string, ms: number, signal?: AbortSignal): Promise<(() => void) | undefined>;
+    take(url: string, isWait: boolean, ms: number, signal?: AbortSignal): Promise<(() => void) | undefined>;
     private lockOne;
-    /** Waits for all locks of a host, and keeps the first that is free. */
+    /** Waits for these locks of a host, and keeps the first that is free. */
     private lockAny;
     /** Takes one lock, and returns what gives it back; `undefined` if it has to be available, and is not. */
     private lock;

@@ -1,8 +1,9 @@
 // A browser shares its connections to a host among all of its tabs. So each request holds one of as many locks, which
 // all pages of an origin see.
-import { MOST_IN_BROWSERS } from "./core/connections.js";
+import { MOST_IN_BROWSERS, MOST_WAITS_IN_BROWSERS } from "./core/connections.js";
 import { Cancelled, TimeUp, within } from "./world.js";
 const NUMBERS = Array.from({ length: MOST_IN_BROWSERS }, (_, index) => index + 1);
+const NUMBERS_OF_WAITS = NUMBERS.slice(0, MOST_WAITS_IN_BROWSERS);
 /** The connections that a client shares with other tabs. */
 export class SharedConnections {
     world;
@@ -17,10 +18,11 @@ export class SharedConnections {
      * Waits until the tabs leave a connection to this node's host free. Returns what gives it back; `undefined` if time is
      * up. Throws `Cancelled`.
      */
-    async take(url, ms, signal) {
+    async take(url, isWait, ms, signal) {
+        const numbers = isWait ? NUMBERS_OF_WAITS : NUMBERS;
         let giveBack;
         const take = async (ended) => {
-            const taken = await this.lockOne(new URL(url).host, ended);
+            const taken = await this.lockOne(new URL(url).host, numbers, ended);
             // Nobody waits for it any more.
             if (ended.aborted)
                 taken();
@@ -41,16 +43,16 @@ export class SharedConnections {
         }
         return giveBack;
     }
-    async lockOne(host, signal) {
+    async lockOne(host, numbers, signal) {
         const unused = this.unused.get(host) ?? new Set(NUMBERS);
         this.unused.set(host, unused);
-        const [first = 1] = unused;
+        const first = [...unused].find((number) => numbers.includes(number)) ?? 1;
         unused.delete(first);
         // To ask for one lock takes a fraction of the time.
-        return (await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, signal);
+        return ((await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, numbers, signal));
     }
-    /** Waits for all locks of a host, and keeps the first that is free. */
-    lockAny(host, signal) {
+    /** Waits for these locks of a host, and keeps the first that is free. */
+    lockAny(host, numbers, signal) {
         signal.throwIfAborted();
         const waiting = new AbortController();
         signal.addEventListener("abort", () => waiting.abort(), { once: true });
@@ -63,7 +65,7 @@ export class SharedConnections {
             giveBack?.();
             throw new Error("another lock was free as well");
         };
-        return Promise.any(NUMBERS.map(take));
+        return Promise.any(numbers.map(take));
     }
     /** Takes one lock, and returns what gives it back; `undefined` if it has to be available, and is not. */
     lock(host, number, options) {

@@ -1,4 +1,5 @@
 // A new time to live for a value that stays as it is.
+import { toStore } from "./attributes.js";
 import { read } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { get } from "./reading.js";
@@ -32,6 +33,7 @@ async function merge(scope, task, { key, condition, options }) {
         return false;
     const value = encode(scope.kind, key, entry.value);
     const only = condition ?? unchanged(entry);
-    await write(scope, task, { method: "PUT", key, value, condition: only, options });
+    const attributes = toStore(entry, scope.kind.codec.contentType);
+    await write(scope, task, { method: "PUT", key, value, attributes, condition: only, options });
     return true;
 }

@@ -28,7 +28,8 @@ export declare class Transport {
     readonly log: Log;
     readonly world: World;
     private readonly nodes;
-    private readonly connections;
+    private readonly calls;
+    private readonly waits;
     private readonly shared;
     private readonly turns;
     constructor(urls: readonly string[], 

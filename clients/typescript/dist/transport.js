@@ -27,7 +27,8 @@ export class Transport {
     log;
     world;
     nodes;
-    connections;
+    calls;
+    waits;
     shared;
     turns = new Turns();
     constructor(urls, 
@@ -38,7 +39,8 @@ export class Transport {
         this.world = world;
         const nodes = urls.map((url) => new Node(url, log));
         this.nodes = new Nodes(nodes);
-        this.connections = new Connections(nodes, world.browser !== undefined);
+        this.calls = Connections.forCalls(nodes, world.browser !== undefined);
+        this.waits = Connections.forWaits(nodes, world.browser !== undefined);
         this.shared = world.browser?.locks && new SharedConnections(world, world.browser.locks);
     }
     /** Sends a request until it is answered, or the task's time is up. */
@@ -47,6 +49,7 @@ export class Transport {
             request,
             task,
             tries: new Tries(this.nodes.inTurn(this.world.now()), task, request.id),
+            connections: request.waitsUntil === undefined ? this.calls : this.waits,
         };
         try {
             for (;;) {
@@ -102,7 +105,7 @@ export class Transport {
     }
     /** Returns nothing where another try has to follow. */
     async askOneOf(nodes, call) {
-        const node = this.connections.take(nodes) ?? (await this.connect(nodes, call.task));
+        const node = call.connections.take(nodes) ?? (await this.connect(nodes, call));
         if (!node)
             return undefined;
         let giveBack;
@@ -119,24 +122,24 @@ export class Transport {
         }
         finally {
             giveBack?.();
-            this.release(node);
+            this.release(node, call);
         }
     }
-    release(node) {
+    release(node, { connections }) {
         // Browsers hold up the timers of hidden pages, and open no connection too many.
         if (this.world.browser)
-            this.connections.release(node);
+            connections.release(node);
         else
-            this.world.schedule(() => this.connections.release(node), REUSE_MS);
+            this.world.schedule(() => connections.release(node), REUSE_MS);
     }
     /** Waits until other tabs leave a connection free. Returns what gives it back; `undefined` if other nodes go first. */
-    async shareWithTabs(node, others, { task, tries }) {
+    async shareWithTabs(node, others, { task, tries, connections }) {
         if (!this.shared)
             return () => { };
         const now = this.world.now();
         const longestMs = task.remainingMs(now) - task.shareMs(now);
         const ms = others > 0 ? Math.min(longestMs, TABS_MS) : longestMs;
-        const giveBack = await this.shared.take(node.url, ms, task.signal);
+        const giveBack = await this.shared.take(node.url, connections === this.waits, ms, task.signal);
         if (giveBack)
             return giveBack;
         // The last node is asked all the same: a tab that is stopped in a debugger gives nothing back.
@@ -146,11 +149,11 @@ export class Transport {
         return undefined;
     }
     /** Waits for a connection to one of the nodes; `undefined` if time is up before that. */
-    async connect(nodes, task) {
+    async connect(nodes, { task, connections }) {
         let leave = () => { };
         let taken;
         const turn = () => new Promise((resolve) => {
-            leave = this.connections.wait(nodes, (node) => {
+            leave = connections.wait(nodes, (node) => {
                 taken = node;
                 resolve(node);
             });
@@ -162,7 +165,7 @@ export class Transport {
             leave();
             // One signal can end several calls, and one of them may have passed its connection on to this one.
             if (taken)
-                this.connections.release(taken);
+                connections.release(taken);
             if (error instanceof TimeUp)
                 return undefined;
             throw error;
@@ -199,7 +202,7 @@ export class Transport {
         task.isInDoubt ||= request.id !== undefined && outcome.mayHaveArrived;
         if (task.isFairShare(ms))
             node.failed(began, this.world.now(), outcome.reason);
-        this.passOver(node, outcome.reason, call);
+        this.passOver(node, outcome.reason, call, outcome.isUntrusted);
         return undefined;
     }
     /** The general headers and the write's name, without those that a request has by itself, in whatever case. */
@@ -234,11 +237,11 @@ export class Transport {
         return undefined;
     }
     /** Leaves a node to the next round. Throws if there must be no other try. */
-    passOver(node, reason, { request, task, tries }) {
+    passOver(node, reason, { request, task, tries }, isUntrusted = false) {
         if (request.isOnce && task.isInDoubt) {
             throw task.outOfTime(`${node.url}: ${reason}`, { requestId: request.id });
         }
-        tries.passOver(node, reason);
+        tries.passOver(node, reason, isUntrusted);
         this.log.debug?.(`starling: ${task.label} is tried again; ${node.url}: ${reason}`);
     }
     /** Asks a node that has failed whether it is ready. */
@@ -266,7 +269,7 @@ export class Transport {
         }
         else
             node.failed(began, now, reason);
-        this.passOver(node, reason, call);
+        this.passOver(node, reason, call, outcome.kind === "silence" && outcome.isUntrusted);
         return false;
     }
 }

@@ -1,4 +1,5 @@
 // Read, change, write; and again if another writer was faster.
+import { toStore } from "./attributes.js";
 import { read } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { keyText, nameOf } from "./keys.js";
@@ -65,8 +66,9 @@ async function store(scope, task, what) {
     const ttl = what.options.ttl ?? scope.defaults.ttl ?? (entry.exists ? "keep" : undefined);
     const options = { ...what.options, ttl };
     const value = change.encoded;
-    const answer = await write(scope, task, { method: "PUT", key, value, condition, options });
-    return written(key, change.value, answer);
+    const attributes = toStore(entry, scope.kind.codec.contentType);
+    const put = { method: "PUT", key, value, attributes, condition, options };
+    return written(key, change.value, attributes, await write(scope, task, put));
 }
 /** Runs the function, and looks what it has done. */
 async function changeOf({ kind }, { seen, entry }, run) {

@@ -1,3 +1,4 @@
+import { type StoredAttributes } from "./attributes.js";
 import { type Answer } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry } from "./entry.js";
@@ -16,13 +17,15 @@ export interface Write {
     readonly method: "PUT" | "PATCH" | "DELETE";
     readonly key: Key;
     readonly value?: Encoded;
+    /** Set for a PUT. */
+    readonly attributes?: StoredAttributes;
     readonly condition?: Condition | undefined;
     readonly options: WriteOptions;
 }
 /** Writes a key, and tries it again under the same name: so it has no second effect. */
 export declare function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): Promise<Answer>;
 /** The entry of a value that was just written. */
-export declare function written<T>(key: Key, value: T, answer: Answer): ExistingEntry<T>;
+export declare function written<T>(key: Key, value: T, attributes: StoredAttributes, answer: Answer): ExistingEntry<T>;
 /** The condition that nothing has changed since an entry was read or written. */
 export declare function unchanged(entry: Entry<unknown>): Condition;
 /** What `replaces` asks for. */

@@ -1,4 +1,5 @@
 // Writes of one key.
+import { headersOf } from "./attributes.js";
 import { describeForeign, isMissing } from "./core/answer.js";
 import { existing } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
@@ -6,7 +7,7 @@ import { keyPath, keyText } from "./keys.js";
 import { fromAnswer } from "./seen.js";
 /** Writes a key, and tries it again under the same name: so it has no second effect. */
 export async function write(scope, task, what) {
-    const { method, key, value, condition, options } = what;
+    const { method, key, value, attributes, condition, options } = what;
     const id = scope.transport.world.id();
     const answer = await scope.transport.send({
         method,
@@ -18,7 +19,7 @@ export async function write(scope, task, what) {
         },
         headers: {
             "Idempotency-Key": id,
-            ...(method === "PUT" ? { "Content-Type": scope.kind.codec.contentType } : {}),
+            ...(attributes && headersOf(attributes)),
             ...condition,
         },
         body: value,
@@ -30,7 +31,7 @@ export async function write(scope, task, what) {
     throw new Refused(`${task.label}: ${describeForeign(answer)}`, failure);
 }
 /** The entry of a value that was just written. */
-export function written(key, value, answer) {
+export function written(key, value, attributes, answer) {
     const { version, expires, etag, revision } = fromAnswer(keyText(key), answer);
     const details = {
         key: keyText(key),
@@ -38,6 +39,7 @@ export function written(key, value, answer) {
         version,
         expires: expires === undefined ? undefined : new Date(expires),
         etag,
+        ...attributes,
         ...(revision === undefined ? {} : { revision }),
     };
     return existing(details, value);

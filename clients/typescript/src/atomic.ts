@@ -1,5 +1,6 @@
 // Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
 
+import { type Attributes, type StoredAttributes, toStore } from "./attributes.js";
 import { type Operation, operation, type Result } from "./batches.js";
 import type { Answer } from "./core/answer.js";
 import { type Entry, read } from "./entry.js";
@@ -21,12 +22,14 @@ interface Planned extends Operation {
   readonly isWrite: boolean;
   /** The value of a PUT. */
   readonly stored: Encoded | undefined;
+  readonly attributes: StoredAttributes | undefined;
 }
 
 /** What an operation has beside its key. */
 interface Terms {
   readonly condition?: Condition | undefined;
   readonly stored?: Encoded;
+  readonly attributes?: StoredAttributes;
   readonly ttl?: Ttl | undefined;
 }
 
@@ -38,15 +41,15 @@ export class Atomic<T extends V, V = T> {
   constructor(private readonly scope: Scope<T, V>) {}
 
   /** Stores a value. With `replaces`, the batch fails if the key has changed since that entry. */
-  put(key: Key, value: T, options: Pick<PutOptions, "replaces" | "ttl"> = {}): this {
-    checkOptions("put in an atomic batch", options, ["replaces", "ttl"]);
-    return this.store(key, value, { condition: conditionOf(key, options), ttl: options.ttl });
+  put(key: Key, value: T, options: Pick<PutOptions, "replaces" | "ttl"> & Attributes = {}): this {
+    checkOptions("put in an atomic batch", options, ["replaces", "ttl", "contentType", "meta"]);
+    return this.store(key, value, conditionOf(key, options), options);
   }
 
   /** Stores a value. The batch fails if the key has one. */
-  create(key: Key, value: T, options: Pick<PutOptions, "ttl"> = {}): this {
-    checkOptions("create in an atomic batch", options, ["ttl"]);
-    return this.store(key, value, { condition: { "If-None-Match": "*" }, ttl: options.ttl });
+  create(key: Key, value: T, options: Pick<PutOptions, "ttl"> & Attributes = {}): this {
+    checkOptions("create in an atomic batch", options, ["ttl", "contentType", "meta"]);
+    return this.store(key, value, { "If-None-Match": "*" }, options);
   }
 
   /** Deletes a key. With `replaces`, the batch fails if the key has changed since that entry. */
@@ -98,30 +101,45 @@ export class Atomic<T extends V, V = T> {
       const message = `${task.label}: ${results.length} results for ${planned.length} operations; is there a proxy?`;
       throw new Refused(message, { requestId: id, maybeApplied: id !== undefined });
     }
-    return planned.map(({ key, stored }, at) => {
+    return planned.map(({ key, stored, attributes }, at) => {
       const seen = fromListed({ ...results[at], key });
       return read(
         kind,
-        stored === undefined ? seen : { ...seen, values: [{ bytes: bytesOf(stored) }] },
+        stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] },
       );
     });
   }
 
-  private store(key: Key, value: T, { condition, ttl }: Terms): this {
-    const stored = encode(this.scope.kind, key, value);
-    return this.add("PUT", key, { condition, stored, ttl: ttl ?? this.scope.defaults.ttl });
+  private store(key: Key, value: T, condition: Condition | undefined, options: PutOptions): this {
+    const { kind, defaults } = this.scope;
+    const stored = encode(kind, key, value);
+    const attributes = toStore(options, kind.codec.contentType);
+    return this.add("PUT", key, {
+      condition,
+      stored,
+      attributes,
+      ttl: options.ttl ?? defaults.ttl,
+    });
   }
 
-  private add(method: "GET" | "PUT" | "DELETE", key: Key, { condition, stored, ttl }: Terms): this {
+  private add(method: "GET" | "PUT" | "DELETE", key: Key, terms: Terms): this {
+    const { condition, stored, attributes, ttl } = terms;
     const { bucket, codec } = this.scope.kind;
     const fields = Object.entries({ ...condition, ...(ttl ? { ttl } : {}) }).map(
       ([name, text]) => `"${name.toLowerCase().replaceAll("-", "_")}":${JSON.stringify(text)}`,
     );
     if (stored !== undefined) fields.push(codec.field(stored));
+    if (attributes && attributes.contentType !== codec.contentType) {
+      fields.push(`"content_type":${JSON.stringify(attributes.contentType)}`);
+    }
+    if (attributes && Object.keys(attributes.meta).length > 0) {
+      fields.push(`"meta":${JSON.stringify(attributes.meta)}`);
+    }
     this.planned.push({
       ...operation(method, bucket, key, fields),
       isWrite: method !== "GET",
       stored,
+      attributes,
     });
     return this;
   }

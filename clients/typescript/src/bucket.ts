@@ -1,16 +1,19 @@
 // The calls of a bucket.
 
 import { Atomic } from "./atomic.js";
+import { toStore } from "./attributes.js";
 import { type ChangePage, changes, wait } from "./changes.js";
 import type { Task } from "./core/task.js";
 import { type Entry, read } from "./entry.js";
+import { Conflict } from "./errors.js";
 import { type Key, nameOf } from "./keys.js";
-import { list, type Page, page } from "./lists.js";
+import { keys, list, type Page, page } from "./lists.js";
 import { check, run } from "./many.js";
 import { deletes, type Each, found, gets, puts } from "./operations.js";
 import {
   type CallOptions,
   type ChangesOptions,
+  type CreateOptions,
   checkKind,
   type DeleteOptions,
   type Duration,
@@ -53,7 +56,7 @@ export class Bucket<T extends V, V = T> {
   }
 
   /** Stores a value if there is none. Throws a `Conflict` if there is one. */
-  async create(key: Key, value: T, options: WriteOptions = {}): Promise<Entry<V, T>> {
+  async create(key: Key, value: T, options: CreateOptions = {}): Promise<Entry<V, T>> {
     const task = this.begin("create", key, options);
     return this.store(task, { key, value, condition: { "If-None-Match": "*" }, options });
   }
@@ -80,6 +83,7 @@ export class Bucket<T extends V, V = T> {
    * Reads a key, has the function change `value`, and stores it. If another writer was faster, it begins again: so the
    * function may run several times, and must do nothing else. What it returns is not stored: if it changes
    * nothing, and returns something that is not in the value, such as a sum or a new object, that is a `TypeError`.
+   * The value keeps its content type and its metadata.
    */
   async update(
     key: Key,
@@ -95,6 +99,11 @@ export class Bucket<T extends V, V = T> {
    */
   list(prefix: Key = "", options: ListOptions = {}): AsyncGenerator<Entry<T>, void, undefined> {
     return list(this.scope, prefix, options);
+  }
+
+  /** The same keys as `list`, without reading their values. */
+  keys(prefix: Key = "", options: ListOptions = {}): AsyncGenerator<string, void, undefined> {
+    return keys(this.scope, prefix, options);
   }
 
   /** Some of the keys that begin so: for a "more" button. `start` and `end` are whole keys, as those of `list`. */
@@ -114,7 +123,7 @@ export class Bucket<T extends V, V = T> {
     const { bucket } = this.scope.kind;
     const operations = gets(this.scope, keys);
     const all = await run(this.scope, { call: "getMany", bucket, operations, options });
-    const entries = found(this.scope, all);
+    const entries = await found(this.scope, all, options);
     check(all, entries);
     return entries;
   }
@@ -147,7 +156,10 @@ export class Bucket<T extends V, V = T> {
     return new Atomic(this.scope);
   }
 
-  /** Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. */
+  /**
+   * Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. A `ttl` may be a
+   * number of seconds. Only a real change needs the right `admin`.
+   */
   configure(properties: Properties, options: Patience = {}): Promise<Properties> {
     return configure(this.scope, properties, options);
   }
@@ -162,12 +174,20 @@ export class Bucket<T extends V, V = T> {
 
   private async store(task: Task, what: Store<T>): Promise<Entry<V, T>> {
     const value = encode(this.scope.kind, what.key, what.value);
-    const answer = await write(this.scope, task, { ...what, method: "PUT", value });
-    return written(what.key, what.value, answer);
+    const attributes = toStore(what.options, this.scope.kind.codec.contentType);
+    try {
+      const answer = await write(this.scope, task, { ...what, method: "PUT", value, attributes });
+      return written(what.key, what.value, attributes, answer);
+    } catch (error) {
+      const creates = what.condition && "If-None-Match" in what.condition;
+      if (!(creates && error instanceof Conflict)) throw error;
+      throw new Conflict(`${task.label}: the key exists already, so nothing was written`, error);
+    }
   }
 }
 
 /** A value to be stored. */
 interface Store<T> extends Omit<Write, "method" | "value"> {
   readonly value: T;
+  readonly options: CreateOptions;
 }

@@ -1,12 +1,13 @@
 // A value with what was seen beside it.
 
+import type { Attributes } from "./attributes.js";
 import { InvalidValue, Siblings } from "./errors.js";
 import { nameOf } from "./keys.js";
 import type { Seen } from "./seen.js";
 import type { Codec } from "./values/codec.js";
 
 /** What is known of a key beside its value. */
-export interface EntryDetails<T> {
+export interface EntryDetails<T> extends Attributes {
   /** Where a key is no UTF-8, each such byte is a lone surrogate; it can be passed back. */
   readonly key: string;
   /** All values that stand side by side. */
@@ -59,6 +60,7 @@ export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> 
     version: seen.version,
     expires: seen.expires === undefined ? undefined : new Date(seen.expires),
     etag: seen.etag,
+    ...seen.attributes,
     ...(seen.revision === undefined ? {} : { revision: seen.revision }),
   };
   if (seen.values.length === 0) return { ...details, exists: false, value: kind.missing() };

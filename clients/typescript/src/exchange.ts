@@ -18,6 +18,8 @@ export interface Silence {
   readonly reason: string;
   /** Whether the request may have reached the node all the same. */
   readonly mayHaveArrived: boolean;
+  /** Whether the client has rejected the node's certificate. Browsers don't tell. */
+  readonly isUntrusted: boolean;
 }
 
 /** Sends a request, and reads the answer to its end. Throws `Cancelled`. */
@@ -43,21 +45,24 @@ export async function exchange(
   } catch (error) {
     if (error instanceof TimeUp) {
       const reason = `no answer within ${Math.round(limit.ms)} ms`;
-      return { kind: "silence", reason, mayHaveArrived: true };
+      return { kind: "silence", reason, mayHaveArrived: true, isUntrusted: false };
     }
     if (limit.signal?.aborted) throw new Cancelled();
     const reason = reasonOf(error) + hint(world, url);
-    return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error) };
+    const isUntrusted = causes(error).some(({ code }) => UNTRUSTED.test(code));
+    return { kind: "silence", reason, mayHaveArrived: mayHaveArrived(error), isUntrusted };
   }
 }
 
 /** Errors of connections that never were: no request went over them. */
 const UNCONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_|EHOST|ENET|EADDRNOTAVAIL|UND_ERR_CONNECT_)/;
-const UNTRUSTED = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
+const NO_HANDSHAKE = /CERT|^(ERR_TLS|ERR_SSL|SELF_SIGNED|UNABLE_TO)/;
+/** The node's certificate is rejected. Codes with `ERR_SSL` are about the client's certificate. */
+const UNTRUSTED = /^(?!ERR_SSL).*CERT|^UNABLE_TO_VERIFY/;
 
 /** Node names the cause of a failure within the error. Browsers tell nothing, so there it may have arrived. */
 function mayHaveArrived(error: unknown): boolean {
-  return !causes(error).some(({ code }) => UNCONNECTED.test(code) || UNTRUSTED.test(code));
+  return !causes(error).some(({ code }) => UNCONNECTED.test(code) || NO_HANDSHAKE.test(code));
 }
 
 function reasonOf(error: unknown): string {

@@ -1,6 +1,7 @@
 // What users import.
 
 export type { Atomic } from "./atomic.js";
+export type { Attributes } from "./attributes.js";
 export type { Bucket } from "./bucket.js";
 export type { ChangePage } from "./changes.js";
 export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
@@ -22,6 +23,7 @@ export type { Each } from "./operations.js";
 export type {
   CallOptions,
   ChangesOptions,
+  CreateOptions,
   DeleteOptions,
   Duration,
   Level,

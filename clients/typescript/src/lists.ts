@@ -4,7 +4,7 @@ import { type Entry, read } from "./entry.js";
 import { type Key, toBytes } from "./keys.js";
 import { checkOptions, type ListOptions, type PageOptions, readLevel, TAKEN } from "./options.js";
 import { begin, type Scope } from "./scope.js";
-import { fromListed, type Listed, parseJson } from "./seen.js";
+import { fromListed, keyOf, type Listed, parseJson } from "./seen.js";
 
 const MOST_KEYS = 1_000;
 
@@ -16,12 +16,30 @@ export interface Page<T> extends Iterable<Entry<T>> {
   readonly next: string | null;
 }
 
+/** A page as nodes send it. */
+interface SentPage {
+  readonly keys: readonly Listed[];
+  readonly next: string | null;
+}
+
 /** One page of a list. */
 export async function page<T extends V, V>(
   scope: Scope<T, V>,
   prefix: Key,
   options: PageOptions,
 ): Promise<Page<T>> {
+  const { keys, next } = await ask(scope, prefix, options, { values: "true" });
+  // A listed key has a value, so its entry never shows the default.
+  const entries = keys.map((listed) => read(scope.kind, fromListed(listed)) as unknown as Entry<T>);
+  return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
+}
+
+async function ask<T, V>(
+  scope: Scope<T, V>,
+  prefix: Key,
+  options: PageOptions,
+  { values }: { readonly values?: "true" },
+): Promise<SentPage> {
   const { kind, defaults, transport } = scope;
   const task = begin(scope, "page", `list ${kind.bucket}`, options);
   const bytes = (key: Key | undefined) => (key === undefined ? undefined : toBytes(key));
@@ -35,18 +53,13 @@ export async function page<T extends V, V>(
       end: bytes(options.end),
       reverse: options.reverse ? "true" : undefined,
       limit: options.limit?.toString(),
-      values: "true",
+      values,
       cursor: options.cursor ?? undefined,
       consistency: readLevel(options.consistency ?? defaults.consistency),
       timeout: true,
     } as const,
   };
-  const { keys, next } = parseJson<{ keys: readonly Listed[]; next: string | null }>(
-    await transport.send(request, task),
-  );
-  // A listed key has a value, so its entry never shows the default.
-  const entries = keys.map((listed) => read(kind, fromListed(listed)) as unknown as Entry<T>);
-  return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
+  return parseJson<SentPage>(await transport.send(request, task));
 }
 
 /** All keys of a list. Each page has a time of its own. */
@@ -66,5 +79,20 @@ export async function* list<T extends V, V>(
     });
     yield* entries;
     cursor = next;
+  } while (cursor !== null);
+}
+
+/** All keys of a list, without their values. */
+export async function* keys<T, V>(
+  scope: Scope<T, V>,
+  prefix: Key,
+  options: ListOptions,
+): AsyncGenerator<string, void, undefined> {
+  checkOptions("keys", options, TAKEN.keys);
+  let cursor: string | null = null;
+  do {
+    const sent: SentPage = await ask(scope, prefix, { ...options, limit: MOST_KEYS, cursor }, {});
+    yield* sent.keys.map(keyOf);
+    cursor = sent.next;
   } while (cursor !== null);
 }

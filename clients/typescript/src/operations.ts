@@ -2,11 +2,13 @@
 
 import { type Operation, operation } from "./batches.js";
 import { type Entry, read } from "./entry.js";
-import type { Key } from "./keys.js";
+import { StarlingError } from "./errors.js";
+import { type Key, nameOf } from "./keys.js";
 import type { Progress } from "./many.js";
-import type { WriteOptions } from "./options.js";
-import { encode, type Scope } from "./scope.js";
-import { fromListed, nothing } from "./seen.js";
+import type { CallOptions, WriteOptions } from "./options.js";
+import { get } from "./reading.js";
+import { begin, encode, type Scope } from "./scope.js";
+import { fromListed, nothing, type Seen } from "./seen.js";
 
 /** Many of something: a list, a `Map`, a generator, or whatever else `for await` takes. */
 export type Each<T> = Iterable<T> | AsyncIterable<T>;
@@ -52,16 +54,40 @@ export async function* deletes<T, V>(
   }
 }
 
-/** The entries of those that were read. */
-export function found<T extends V, V>(
-  { kind }: Scope<T, V>,
+/** The entries of the keys that were read. */
+export async function found<T extends V, V>(
+  scope: Scope<T, V>,
   all: readonly Progress[],
-): Entry<V, T>[] {
-  return all
-    .filter(({ error }) => !error)
-    .map(({ operation: { key }, result }) =>
-      read(kind, !result || result.status === 404 ? nothing(key) : { ...fromListed(result), key }),
-    );
+  options: CallOptions,
+): Promise<Entry<V, T>[]> {
+  const seen: Seen[] = [];
+  for (const progress of all) {
+    const { operation, result, error } = progress;
+    const { key } = operation;
+    if (result?.status === 413) seen.push(...(await readAlone(scope, progress, options)));
+    else if (error) continue;
+    else
+      seen.push(!result || result.status === 404 ? nothing(key) : { ...fromListed(result), key });
+  }
+  return seen.map((one) => read(scope.kind, one));
+}
+
+/** Reads a value that does not fit the response to a batch. If that fails, it notes the error and returns none. */
+async function readAlone<T, V>(
+  scope: Scope<T, V>,
+  progress: Progress,
+  options: CallOptions,
+): Promise<Seen[]> {
+  const { key } = progress.operation;
+  const task = begin(scope, "get", `get ${nameOf(scope.kind.bucket, key)}`, options);
+  delete progress.error;
+  try {
+    return [await get(scope, task, { key, options })];
+  } catch (error) {
+    if (!(error instanceof StarlingError)) throw error;
+    progress.error = error;
+    return [];
+  }
 }
 
 function idField(id: string): string {

@@ -1,5 +1,6 @@
 // What calls can be told, and how it becomes parameters of a request.
 
+import type { Attributes } from "./attributes.js";
 import type { Entry } from "./entry.js";
 
 /** How many replicas have to agree. */
@@ -40,8 +41,11 @@ export interface DeleteOptions extends CallOptions {
   readonly replaces?: Entry<unknown>;
 }
 
+/** The options of `create`. */
+export interface CreateOptions extends WriteOptions, Attributes {}
+
 /** What `put` takes. */
-export interface PutOptions extends WriteOptions, DeleteOptions {}
+export interface PutOptions extends CreateOptions, DeleteOptions {}
 
 /** What lists take. */
 export interface ListOptions extends CallOptions {
@@ -69,17 +73,19 @@ export interface ChangesOptions extends Patience {
 
 const CALL = ["timeout", "consistency", "signal"];
 const WRITE = [...CALL, "ttl"];
+const CREATE = [...WRITE, "contentType", "meta"];
 const LIST = [...CALL, "start", "end", "reverse"];
 
 /** The options of each call: a misspelt one would be left out in silence. */
 export const TAKEN = {
   get: CALL,
-  put: [...WRITE, "replaces"],
-  create: WRITE,
+  put: [...CREATE, "replaces"],
+  create: CREATE,
   update: WRITE,
   delete: [...CALL, "replaces"],
   touch: [...CALL, "replaces"],
   list: LIST,
+  keys: LIST,
   page: [...LIST, "limit", "cursor"],
   putMany: WRITE,
   getMany: CALL,
@@ -99,6 +105,11 @@ const isText = (value: unknown) => typeof value === "string";
 const KINDS: Readonly<Record<string, Kind>> = {
   ttl: [isText, 'a time such as "30m", or "none"'],
   consistency: [isText, 'a level such as "quorum"'],
+  meta: [
+    // The entries of a `Map` or an array would be lost.
+    (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
+    'an object such as { owner: "ada" }',
+  ],
   cursor: [isText, "the `next` of a page"],
   since: [isText, '"now", "beginning" or the `next` of a page'],
   signal: [
@@ -130,7 +141,8 @@ export function checkKind(name: string, value: unknown): void {
   if (fits?.(value) === false) throw new TypeError(`${name} is ${description}, not ${value}`);
 }
 
-const UNITS_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+/** From the largest unit to the smallest. */
+export const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
 /** The milliseconds of a time. */
 export function milliseconds(name: string, duration: Duration): number {

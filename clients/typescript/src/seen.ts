@@ -1,5 +1,6 @@
 // What an answer shows of a key, before anybody asks what its values mean.
 
+import { type Attributes, attributesIn } from "./attributes.js";
 import { type Answer, describeForeign, isMissing } from "./core/answer.js";
 import { Refused } from "./errors.js";
 import { keyText } from "./keys.js";
@@ -13,6 +14,8 @@ export interface Seen {
   readonly version: string | undefined;
   readonly expires: string | undefined;
   readonly revision?: number | undefined;
+  /** The attributes of the value, or of the latest sibling. */
+  readonly attributes?: Attributes | undefined;
   /** The values that are not deleted, none if the key is missing. */
   readonly values: readonly Stored[];
   /** How many versions there are, with deleted ones. */
@@ -29,6 +32,9 @@ export interface Stored {
 /** One of several versions, in JSON. */
 interface Version {
   readonly deleted: boolean;
+  readonly modified?: string;
+  readonly content_type?: string | null;
+  readonly meta?: Attributes["meta"];
   readonly content_encoding?: string | null;
   readonly value: string | null;
 }
@@ -42,6 +48,8 @@ export interface Listed {
   readonly expires?: string | null;
   readonly revision?: number | null;
   readonly content_encoding?: string | null;
+  readonly content_type?: string | null;
+  readonly meta?: Attributes["meta"];
   readonly value?: string;
   readonly versions?: readonly Version[];
 }
@@ -63,9 +71,12 @@ export function fromAnswer(key: string, answer: Answer): Seen {
     revision: revision === undefined ? undefined : Number(revision),
   };
   if (isMissing(answer)) return { ...seen, values: [], versions: 0 };
-  if (answer.status !== 300) return { ...seen, values: [{ bytes: answer.body }], versions: 1 };
+  if (answer.status !== 300) {
+    const attributes = attributesIn(answer.headers);
+    return { ...seen, attributes, values: [{ bytes: answer.body }], versions: 1 };
+  }
   const { siblings } = parseJson<{ siblings: readonly Version[] }>(answer);
-  return { ...seen, values: live(siblings), versions: siblings.length };
+  return { ...seen, ...contentsOf(siblings), versions: siblings.length };
 }
 
 /** What a list or a batch shows of a key. */
@@ -74,17 +85,24 @@ export function fromListed(listed: Listed): Seen {
     deleted: false,
     value: listed.value ?? null,
     content_encoding: listed.content_encoding ?? null,
+    content_type: listed.content_type ?? null,
+    meta: listed.meta,
   };
   const versions = listed.versions ?? [only];
   return {
-    key: listed.key ?? keyText(fromBase64(listed.key64 ?? "")),
+    key: keyOf(listed),
     etag: strong(listed.etag),
     version: listed.version ?? undefined,
     expires: listed.expires ?? undefined,
     revision: listed.revision ?? undefined,
-    values: live(versions),
+    ...contentsOf(versions),
     versions: versions.length,
   };
+}
+
+/** The key that a list names. */
+export function keyOf(listed: Listed): string {
+  return listed.key ?? keyText(fromBase64(listed.key64 ?? ""));
 }
 
 /** The JSON of an answer. Servers of pages answer unknown paths with a page, and 200. */
@@ -97,13 +115,20 @@ export function parseJson<T>(answer: Answer): T {
   }
 }
 
-function live(versions: readonly Version[]): Stored[] {
-  return versions
-    .filter(({ deleted, value }) => !deleted && value !== null)
-    .map((version) => ({
-      bytes: fromBase64(version.value ?? ""),
-      contentEncoding: version.content_encoding,
-    }));
+function contentsOf(versions: readonly Version[]): Pick<Seen, "values" | "attributes"> {
+  const live = versions.filter(({ deleted, value }) => !deleted && value !== null);
+  const values = live.map((version) => ({
+    bytes: fromBase64(version.value ?? ""),
+    contentEncoding: version.content_encoding,
+  }));
+  if (live.length === 0) return { values };
+  const latest = live.reduce((one, other) =>
+    (other.modified ?? "") >= (one.modified ?? "") ? other : one,
+  );
+  return {
+    values,
+    attributes: { contentType: latest.content_type ?? undefined, meta: latest.meta ?? {} },
+  };
 }
 
 /** Proxies that compress mark entity tags as weak, which no condition accepts. They name the same versions. */

@@ -1,10 +1,11 @@
 // A browser shares its connections to a host among all of its tabs. So each request holds one of as many locks, which
 // all pages of an origin see.
 
-import { MOST_IN_BROWSERS } from "./core/connections.js";
+import { MOST_IN_BROWSERS, MOST_WAITS_IN_BROWSERS } from "./core/connections.js";
 import { Cancelled, type Locks, TimeUp, type World, within } from "./world.js";
 
 const NUMBERS = Array.from({ length: MOST_IN_BROWSERS }, (_, index) => index + 1);
+const NUMBERS_OF_WAITS = NUMBERS.slice(0, MOST_WAITS_IN_BROWSERS);
 
 /** The connections that a client shares with other tabs. */
 export class SharedConnections {
@@ -20,10 +21,16 @@ export class SharedConnections {
    * Waits until the tabs leave a connection to this node's host free. Returns what gives it back; `undefined` if time is
    * up. Throws `Cancelled`.
    */
-  async take(url: string, ms: number, signal?: AbortSignal): Promise<(() => void) | undefined> {
+  async take(
+    url: string,
+    isWait: boolean,
+    ms: number,
+    signal?: AbortSignal,
+  ): Promise<(() => void) | undefined> {
+    const numbers = isWait ? NUMBERS_OF_WAITS : NUMBERS;
     let giveBack: (() => void) | undefined;
     const take = async (ended: AbortSignal) => {
-      const taken = await this.lockOne(new URL(url).host, ended);
+      const taken = await this.lockOne(new URL(url).host, numbers, ended);
       // Nobody waits for it any more.
       if (ended.aborted) taken();
       else giveBack = taken;
@@ -41,17 +48,27 @@ export class SharedConnections {
     return giveBack;
   }
 
-  private async lockOne(host: string, signal: AbortSignal): Promise<() => void> {
+  private async lockOne(
+    host: string,
+    numbers: readonly number[],
+    signal: AbortSignal,
+  ): Promise<() => void> {
     const unused = this.unused.get(host) ?? new Set(NUMBERS);
     this.unused.set(host, unused);
-    const [first = 1] = unused;
+    const first = [...unused].find((number) => numbers.includes(number)) ?? 1;
     unused.delete(first);
     // To ask for one lock takes a fraction of the time.
-    return (await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, signal);
+    return (
+      (await this.lock(host, first, { ifAvailable: true })) ?? this.lockAny(host, numbers, signal)
+    );
   }
 
-  /** Waits for all locks of a host, and keeps the first that is free. */
-  private lockAny(host: string, signal: AbortSignal): Promise<() => void> {
+  /** Waits for these locks of a host, and keeps the first that is free. */
+  private lockAny(
+    host: string,
+    numbers: readonly number[],
+    signal: AbortSignal,
+  ): Promise<() => void> {
     signal.throwIfAborted();
     const waiting = new AbortController();
     signal.addEventListener("abort", () => waiting.abort(), { once: true });
@@ -64,7 +81,7 @@ export class SharedConnections {
       giveBack?.();
       throw new Error("another lock was free as well");
     };
-    return Promise.any(NUMBERS.map(take));
+    return Promise.any(numbers.map(take));
   }
 
   /** Takes one lock, and returns what gives it back; `undefined` if it has to be available, and is not. */

@@ -1,5 +1,6 @@
 // A new time to live for a value that stays as it is.
 
+import { toStore } from "./attributes.js";
 import type { Task } from "./core/task.js";
 import { read } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
@@ -48,6 +49,7 @@ async function merge<T extends V, V>(
   if (!entry.exists) return false;
   const value = encode(scope.kind, key, entry.value);
   const only = condition ?? unchanged(entry);
-  await write(scope, task, { method: "PUT", key, value, condition: only, options });
+  const attributes = toStore(entry, scope.kind.codec.contentType);
+  await write(scope, task, { method: "PUT", key, value, attributes, condition: only, options });
   return true;
 }

@@ -52,12 +52,14 @@ interface Call {
   readonly request: Request;
   readonly task: Task;
   readonly tries: Tries;
+  readonly connections: Connections;
 }
 
 /** The nodes of a client, and its connections to them. */
 export class Transport {
   private readonly nodes: Nodes;
-  private readonly connections: Connections;
+  private readonly calls: Connections;
+  private readonly waits: Connections;
   private readonly shared: SharedConnections | undefined;
   private readonly turns = new Turns();
 
@@ -70,7 +72,8 @@ export class Transport {
   ) {
     const nodes = urls.map((url) => new Node(url, log));
     this.nodes = new Nodes(nodes);
-    this.connections = new Connections(nodes, world.browser !== undefined);
+    this.calls = Connections.forCalls(nodes, world.browser !== undefined);
+    this.waits = Connections.forWaits(nodes, world.browser !== undefined);
     this.shared = world.browser?.locks && new SharedConnections(world, world.browser.locks);
   }
 
@@ -80,6 +83,7 @@ export class Transport {
       request,
       task,
       tries: new Tries(this.nodes.inTurn(this.world.now()), task, request.id),
+      connections: request.waitsUntil === undefined ? this.calls : this.waits,
     };
     try {
       for (;;) {
@@ -133,7 +137,7 @@ export class Transport {
 
   /** Returns nothing where another try has to follow. */
   private async askOneOf(nodes: readonly Node[], call: Call): Promise<Answer | undefined> {
-    const node = this.connections.take(nodes) ?? (await this.connect(nodes, call.task));
+    const node = call.connections.take(nodes) ?? (await this.connect(nodes, call));
     if (!node) return undefined;
     let giveBack: (() => void) | undefined;
     try {
@@ -146,27 +150,27 @@ export class Transport {
       return await this.ask(node, call);
     } finally {
       giveBack?.();
-      this.release(node);
+      this.release(node, call);
     }
   }
 
-  private release(node: Node): void {
+  private release(node: Node, { connections }: Call): void {
     // Browsers hold up the timers of hidden pages, and open no connection too many.
-    if (this.world.browser) this.connections.release(node);
-    else this.world.schedule(() => this.connections.release(node), REUSE_MS);
+    if (this.world.browser) connections.release(node);
+    else this.world.schedule(() => connections.release(node), REUSE_MS);
   }
 
   /** Waits until other tabs leave a connection free. Returns what gives it back; `undefined` if other nodes go first. */
   private async shareWithTabs(
     node: Node,
     others: number,
-    { task, tries }: Call,
+    { task, tries, connections }: Call,
   ): Promise<(() => void) | undefined> {
     if (!this.shared) return () => {};
     const now = this.world.now();
     const longestMs = task.remainingMs(now) - task.shareMs(now);
     const ms = others > 0 ? Math.min(longestMs, TABS_MS) : longestMs;
-    const giveBack = await this.shared.take(node.url, ms, task.signal);
+    const giveBack = await this.shared.take(node.url, connections === this.waits, ms, task.signal);
     if (giveBack) return giveBack;
     // The last node is asked all the same: a tab that is stopped in a debugger gives nothing back.
     if (others === 0) return () => {};
@@ -175,12 +179,15 @@ export class Transport {
   }
 
   /** Waits for a connection to one of the nodes; `undefined` if time is up before that. */
-  private async connect(nodes: readonly Node[], task: Task): Promise<Node | undefined> {
+  private async connect(
+    nodes: readonly Node[],
+    { task, connections }: Call,
+  ): Promise<Node | undefined> {
     let leave = () => {};
     let taken: Node | undefined;
     const turn = () =>
       new Promise<Node>((resolve) => {
-        leave = this.connections.wait(nodes, (node) => {
+        leave = connections.wait(nodes, (node) => {
           taken = node;
           resolve(node);
         });
@@ -190,7 +197,7 @@ export class Transport {
     } catch (error) {
       leave();
       // One signal can end several calls, and one of them may have passed its connection on to this one.
-      if (taken) this.connections.release(taken);
+      if (taken) connections.release(taken);
       if (error instanceof TimeUp) return undefined;
       throw error;
     }
@@ -222,7 +229,7 @@ export class Transport {
     if (outcome.kind === "answer") return this.conclude(node, outcome.answer, call);
     task.isInDoubt ||= request.id !== undefined && outcome.mayHaveArrived;
     if (task.isFairShare(ms)) node.failed(began, this.world.now(), outcome.reason);
-    this.passOver(node, outcome.reason, call);
+    this.passOver(node, outcome.reason, call, outcome.isUntrusted);
     return undefined;
   }
 
@@ -260,11 +267,16 @@ export class Transport {
   }
 
   /** Leaves a node to the next round. Throws if there must be no other try. */
-  private passOver(node: Node, reason: string, { request, task, tries }: Call): void {
+  private passOver(
+    node: Node,
+    reason: string,
+    { request, task, tries }: Call,
+    isUntrusted = false,
+  ): void {
     if (request.isOnce && task.isInDoubt) {
       throw task.outOfTime(`${node.url}: ${reason}`, { requestId: request.id });
     }
-    tries.passOver(node, reason);
+    tries.passOver(node, reason, isUntrusted);
     this.log.debug?.(`starling: ${task.label} is tried again; ${node.url}: ${reason}`);
   }
 
@@ -290,7 +302,7 @@ export class Transport {
     if (outcome.kind === "answer") {
       node.refused(now, retryAfterMs(outcome.answer) ?? BUSY_MS, reason);
     } else node.failed(began, now, reason);
-    this.passOver(node, reason, call);
+    this.passOver(node, reason, call, outcome.kind === "silence" && outcome.isUntrusted);
     return false;
   }
 }

@@ -1,5 +1,6 @@
 // Read, change, write; and again if another writer was faster.
 
+import { toStore } from "./attributes.js";
 import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry, type MissingEntry, read } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
@@ -112,8 +113,9 @@ async function store<T extends V, V>(
   const ttl = what.options.ttl ?? scope.defaults.ttl ?? (entry.exists ? "keep" : undefined);
   const options = { ...what.options, ttl };
   const value = change.encoded;
-  const answer = await write(scope, task, { method: "PUT", key, value, condition, options });
-  return written(key, change.value, answer);
+  const attributes = toStore(entry, scope.kind.codec.contentType);
+  const put = { method: "PUT", key, value, attributes, condition, options } as const;
+  return written(key, change.value, attributes, await write(scope, task, put));
 }
 
 /** Runs the function, and looks what it has done. */

@@ -1,5 +1,6 @@
 // Writes of one key.
 
+import { headersOf, type StoredAttributes } from "./attributes.js";
 import { type Answer, describeForeign, isMissing } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry, existing } from "./entry.js";
@@ -18,13 +19,15 @@ export interface Write {
   readonly method: "PUT" | "PATCH" | "DELETE";
   readonly key: Key;
   readonly value?: Encoded;
+  /** Set for a PUT. */
+  readonly attributes?: StoredAttributes;
   readonly condition?: Condition | undefined;
   readonly options: WriteOptions;
 }
 
 /** Writes a key, and tries it again under the same name: so it has no second effect. */
 export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): Promise<Answer> {
-  const { method, key, value, condition, options } = what;
+  const { method, key, value, attributes, condition, options } = what;
   const id = scope.transport.world.id();
   const answer = await scope.transport.send(
     {
@@ -37,7 +40,7 @@ export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): 
       },
       headers: {
         "Idempotency-Key": id,
-        ...(method === "PUT" ? { "Content-Type": scope.kind.codec.contentType } : {}),
+        ...(attributes && headersOf(attributes)),
         ...condition,
       },
       body: value,
@@ -51,7 +54,12 @@ export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): 
 }
 
 /** The entry of a value that was just written. */
-export function written<T>(key: Key, value: T, answer: Answer): ExistingEntry<T> {
+export function written<T>(
+  key: Key,
+  value: T,
+  attributes: StoredAttributes,
+  answer: Answer,
+): ExistingEntry<T> {
   const { version, expires, etag, revision } = fromAnswer(keyText(key), answer);
   const details = {
     key: keyText(key),
@@ -59,6 +67,7 @@ export function written<T>(key: Key, value: T, answer: Answer): ExistingEntry<T>
     version,
     expires: expires === undefined ? undefined : new Date(expires),
     etag,
+    ...attributes,
     ...(revision === undefined ? {} : { revision }),
   };
   return existing(details, value);

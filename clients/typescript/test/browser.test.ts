@@ -25,7 +25,7 @@ class SharedLocks implements Locks {
   }
 }
 
-/** A browser before a node that needs a second for each request. */
+/** A browser before a node that needs a second for each request, and holds a wait for 15 s. */
 class Browser {
   /** How many requests have reached the node. */
   requests = 0;
@@ -41,7 +41,7 @@ class Browser {
     return { ...this.clock.world(), fetch: this.fetch, browser };
   }
 
-  private readonly fetch: Fetch = (_, { signal }) =>
+  private readonly fetch: Fetch = (url, { signal }) =>
     new Promise((resolve, reject) => {
       const send = () => {
         this.requests += 1;
@@ -50,11 +50,14 @@ class Browser {
           this.busy -= 1;
           this.sendNext();
         };
-        const forget = this.clock.schedule(() => {
-          end();
-          const arrayBuffer = async () => new ArrayBuffer(0);
-          resolve({ status: 204, headers: new Headers(), arrayBuffer });
-        }, 1_000);
+        const forget = this.clock.schedule(
+          () => {
+            end();
+            const arrayBuffer = async () => new ArrayBuffer(0);
+            resolve({ status: 204, headers: new Headers(), arrayBuffer });
+          },
+          url.includes("wait=") ? 15_000 : 1_000,
+        );
         signal.onabort = () => {
           forget();
           end();
@@ -135,3 +138,23 @@ test("a request that a browser refuses to a page of another origin is told with 
   const own = clientIn(world, "http://localhost:3000/db").json("jobs").get("1");
   await assert.rejects(own, { message: /: Failed to fetch$/ });
 });
+
+for (const hasLocks of [false, true]) {
+  test(`waits leave a connection to other calls, ${hasLocks ? "over all tabs" : "without locks"}`, async () => {
+    const clock = new Clock();
+    const browser = new Browser(clock);
+    const open = () =>
+      clientIn(browser.world(hasLocks ? browser.locks : undefined), NODE).json<number>("jobs");
+    const jobs = open();
+    const entry = { ...(await jobs.put("1", 1)), etag: '"e1"' };
+    const ending = new AbortController();
+    const waits = Array.from({ length: 12 }, () =>
+      (hasLocks ? open() : jobs).wait(entry, "1m", { signal: ending.signal }),
+    );
+    await clock.pass(100);
+    await jobs.put("1", 2);
+    assert.ok(clock.now() < 2_200, `${clock.now()} ms`);
+    ending.abort();
+    await Promise.allSettled(waits);
+  });
+}

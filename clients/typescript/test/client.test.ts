@@ -14,7 +14,7 @@ import {
   SomeFailed,
   StarlingError,
 } from "starling-client";
-import type { FetchInit } from "../dist/world.js";
+import type { Fetch, FetchInit } from "../dist/world.js";
 import { collect } from "./support/behaviours.js";
 import { Clock, clientIn, MARK } from "./support/clock.js";
 import { type Received, type Script, type ScriptedAnswer, Servers } from "./support/servers.js";
@@ -76,6 +76,49 @@ for (const nodes of [["up"], ["up", "up", "up"]]) {
     await withServers(() => one, run, { nodes });
   });
 }
+
+test("waits and followers leave the connections to other calls", async () => {
+  let held = 0;
+  const fetch: Fetch = async (url) => {
+    if (!/wait=|changes/.test(url)) return new Response("1", { headers: { etag: '"e1"' } });
+    held += 1;
+    return new Promise<never>(() => {});
+  };
+  const numbers = new Client("http://node.invalid", { fetch, timeout: "1m" }).json("numbers");
+  const entry = await numbers.get("a");
+  const ending = new AbortController();
+  const { signal } = ending;
+  const waiting = Array.from({ length: 40 }).flatMap(() => [
+    numbers.wait(entry, "1m", { signal }),
+    numbers.changes("", { signal }).next(),
+  ]);
+  const ended = Promise.allSettled(waiting);
+  try {
+    assert.equal(await numbers.value("a", { timeout: "10s" }), 1);
+    assert.equal(held, 80);
+  } finally {
+    ending.abort();
+    await ended;
+  }
+});
+
+test("untrusted certificates are a final error, unless another node is trusted", async () => {
+  let asked = 0;
+  const fetch: Fetch = async (url) => {
+    asked += 1;
+    if (url.startsWith("https://good")) return new Response(null, { status: 204 });
+    const cause = { code: "UNABLE_TO_VERIFY_LEAF_SIGNATURE", message: "unable to verify" };
+    throw new TypeError("fetch failed", { cause });
+  };
+  const put = (nodes: string) => new Client(nodes, { fetch, log: {} }).json("b").put("a", 1);
+  await assert.rejects(put("https://a.invalid,https://b.invalid"), {
+    name: "Refused",
+    message: /unable to verify.*NODE_EXTRA_CA_CERTS/,
+    maybeApplied: false,
+  });
+  assert.equal(asked, 2);
+  await put("https://a.invalid,https://good.invalid");
+});
 
 test("reads cost browsers no preflight, and writes are named in the nodes' logs", async () => {
   const run = async ({ client, sent, requests }: Scene) => {
@@ -536,7 +579,7 @@ test("once no key of a request could be written, those that follow are not tried
 test("getMany returns what it could read with the error", async () => {
   const results = [
     { status: 200, key: "a", value: btoa("1"), etag: '"e1"' },
-    { status: 413, code: "value-too-large", detail: "too large", maybe_applied: false },
+    { status: 400, code: "invalid-key", detail: "too long", maybe_applied: false },
   ];
   const run = async ({ client }: Scene) => {
     const read = client.json<number>("numbers").getMany(["a", "b"]);

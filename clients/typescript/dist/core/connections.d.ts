@@ -1,14 +1,20 @@
 import type { Node } from "./nodes.js";
 /** Browsers open so many to a host over HTTP/1.1. Further requests wait in `fetch`, and lose their time. */
 export declare const MOST_IN_BROWSERS = 6;
+/** Requests that wait for changes hold their connections for long. In a browser they leave one for other calls. */
+export declare const MOST_WAITS_IN_BROWSERS: number;
 /** Shares the connections of a client among its calls. */
 export declare class Connections {
-    private readonly hosts;
     /** For each host. */
     private readonly limit;
+    private readonly hosts;
     private readonly busy;
     private readonly waiters;
-    constructor(nodes: readonly Node[], isInBrowser: boolean);
+    private constructor();
+    /** The connections for requests that a node responds to at once. */
+    static forCalls(nodes: readonly Node[], isInBrowser: boolean): Connections;
+    /** The connections for requests that wait for changes. Outside browsers, only the nodes limit their number. */
+    static forWaits(nodes: readonly Node[], isInBrowser: boolean): Connections;
     /** Takes a connection to the first of the nodes that has a free one; `undefined` if all are busy. */
     take(nodes: readonly Node[]): Node | undefined;
     /** Calls `take` with the first of the nodes that has a connection again. Returns what ends the waiting. */

@@ -3,17 +3,29 @@
 const MOST_CONNECTIONS = 32;
 /** Browsers open so many to a host over HTTP/1.1. Further requests wait in `fetch`, and lose their time. */
 export const MOST_IN_BROWSERS = 6;
+/** Requests that wait for changes hold their connections for long. In a browser they leave one for other calls. */
+export const MOST_WAITS_IN_BROWSERS = MOST_IN_BROWSERS - 1;
 /** Shares the connections of a client among its calls. */
 export class Connections {
-    hosts;
-    /** For each host. */
     limit;
+    hosts;
     busy = new Map();
     waiters = new Set();
-    constructor(nodes, isInBrowser) {
+    constructor(nodes, 
+    /** For each host. */
+    limit) {
+        this.limit = limit;
         this.hosts = new Map(nodes.map((node) => [node, new URL(node.url).host]));
-        const share = Math.max(1, Math.floor(MOST_CONNECTIONS / new Set(this.hosts.values()).size));
-        this.limit = isInBrowser ? Math.min(share, MOST_IN_BROWSERS) : share;
+    }
+    /** The connections for requests that a node responds to at once. */
+    static forCalls(nodes, isInBrowser) {
+        const hosts = new Set(nodes.map(({ url }) => new URL(url).host));
+        const share = Math.max(1, Math.floor(MOST_CONNECTIONS / hosts.size));
+        return new Connections(nodes, isInBrowser ? Math.min(share, MOST_IN_BROWSERS) : share);
+    }
+    /** The connections for requests that wait for changes. Outside browsers, only the nodes limit their number. */
+    static forWaits(nodes, isInBrowser) {
+        return new Connections(nodes, isInBrowser ? MOST_WAITS_IN_BROWSERS : Number.POSITIVE_INFINITY);
     }
     /** Takes a connection to the first of the nodes that has a free one; `undefined` if all are busy. */
     take(nodes) {

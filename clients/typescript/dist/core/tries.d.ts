@@ -1,4 +1,4 @@
-import type { StarlingError } from "../errors.js";
+import { type StarlingError } from "../errors.js";
 import type { Refusal } from "./answer.js";
 import { type Node } from "./nodes.js";
 import type { Task } from "./task.js";
@@ -22,6 +22,7 @@ export declare class Tries {
     private retryAfterMs;
     /** What each node has said last, or why it said nothing. */
     private readonly reasons;
+    private readonly untrusted;
     private failure;
     constructor(nodes: readonly Node[], task: Task, requestId: string | undefined);
     /** Decides. `random` is from 0 to 1. */
@@ -31,6 +32,8 @@ export declare class Tries {
     /** A node can't do it now, and says why. */
     refused({ retryAfterMs, failure }: Refusal): void;
     /** Leaves a node out until all others were asked. */
-    passOver(node: Node, reason: string): void;
+    passOver(node: Node, reason: string, isUntrusted?: boolean): void;
+    private distrust;
     private fail;
+    private allReasons;
 }

@@ -1,5 +1,6 @@
 // The tries of one request: which nodes are next, how long to wait when all were asked, and when to give up. Nothing
 // here does I/O, reads a clock or draws a random number.
+import { Refused } from "../errors.js";
 import { best } from "./nodes.js";
 const FIRST_WAIT_MS = 50;
 const LONGEST_WAIT_MS = 1_000;
@@ -12,6 +13,7 @@ export class Tries {
     retryAfterMs;
     /** What each node has said last, or why it said nothing. */
     reasons = new Map();
+    untrusted = new Set();
     failure;
     constructor(nodes, task, requestId) {
         this.nodes = nodes;
@@ -21,6 +23,8 @@ export class Tries {
     }
     /** Decides. `random` is from 0 to 1. */
     next(now, random) {
+        if (this.untrusted.size === this.nodes.length && !this.task.isInDoubt)
+            return this.distrust();
         if (!this.task.hasTimeAfter(0, now))
             return this.fail();
         if (this.unasked.length > 0)
@@ -46,18 +50,28 @@ export class Tries {
         this.failure = { ...failure, requestId: failure.requestId ?? this.failure.requestId };
     }
     /** Leaves a node out until all others were asked. */
-    passOver(node, reason) {
+    passOver(node, reason, isUntrusted = false) {
+        if (isUntrusted)
+            this.untrusted.add(node);
+        else
+            this.untrusted.delete(node);
         this.reasons.set(node, reason);
         this.unasked = this.unasked.filter((other) => other !== node);
     }
+    distrust() {
+        const message = `${this.task.label}: no node has a trusted certificate (${this.allReasons()}). Name the cluster's certificate authority in NODE_EXTRA_CA_CERTS, and use addresses that the certificates have`;
+        return { kind: "fail", error: new Refused(message, { requestId: this.failure.requestId }) };
+    }
     fail() {
+        const reason = this.allReasons() || "All connections were busy";
+        return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
+    }
+    allReasons() {
         // Often all nodes have the same reason.
         const nodes = new Map();
         for (const [{ url }, reason] of this.reasons) {
             nodes.set(reason, [...(nodes.get(reason) ?? []), url]);
         }
-        const reasons = Array.from(nodes, ([reason, urls]) => `${urls.join(", ")}: ${reason}`);
-        const reason = reasons.join("; ") || "All connections were busy";
-        return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
+        return Array.from(nodes, ([reason, urls]) => `${urls.join(", ")}: ${reason}`).join("; ");
     }
 }

@@ -6,6 +6,8 @@ import type { Node } from "./nodes.js";
 const MOST_CONNECTIONS = 32;
 /** Browsers open so many to a host over HTTP/1.1. Further requests wait in `fetch`, and lose their time. */
 export const MOST_IN_BROWSERS = 6;
+/** Requests that wait for changes hold their connections for long. In a browser they leave one for other calls. */
+export const MOST_WAITS_IN_BROWSERS = MOST_IN_BROWSERS - 1;
 
 interface Waiter {
   readonly nodes: readonly Node[];
@@ -15,15 +17,27 @@ interface Waiter {
 /** Shares the connections of a client among its calls. */
 export class Connections {
   private readonly hosts: ReadonlyMap<Node, string>;
-  /** For each host. */
-  private readonly limit: number;
   private readonly busy = new Map<string, number>();
   private readonly waiters = new Set<Waiter>();
 
-  constructor(nodes: readonly Node[], isInBrowser: boolean) {
+  private constructor(
+    nodes: readonly Node[],
+    /** For each host. */
+    private readonly limit: number,
+  ) {
     this.hosts = new Map(nodes.map((node) => [node, new URL(node.url).host]));
-    const share = Math.max(1, Math.floor(MOST_CONNECTIONS / new Set(this.hosts.values()).size));
-    this.limit = isInBrowser ? Math.min(share, MOST_IN_BROWSERS) : share;
+  }
+
+  /** The connections for requests that a node responds to at once. */
+  static forCalls(nodes: readonly Node[], isInBrowser: boolean): Connections {
+    const hosts = new Set(nodes.map(({ url }) => new URL(url).host));
+    const share = Math.max(1, Math.floor(MOST_CONNECTIONS / hosts.size));
+    return new Connections(nodes, isInBrowser ? Math.min(share, MOST_IN_BROWSERS) : share);
+  }
+
+  /** The connections for requests that wait for changes. Outside browsers, only the nodes limit their number. */
+  static forWaits(nodes: readonly Node[], isInBrowser: boolean): Connections {
+    return new Connections(nodes, isInBrowser ? MOST_WAITS_IN_BROWSERS : Number.POSITIVE_INFINITY);
   }
 
   /** Takes a connection to the first of the nodes that has a free one; `undefined` if all are busy. */

@@ -1,7 +1,7 @@
 // The tries of one request: which nodes are next, how long to wait when all were asked, and when to give up. Nothing
 // here does I/O, reads a clock or draws a random number.
 
-import type { Failure, StarlingError } from "../errors.js";
+import { type Failure, Refused, type StarlingError } from "../errors.js";
 import type { Refusal } from "./answer.js";
 import { best, type Node } from "./nodes.js";
 import type { Task } from "./task.js";
@@ -22,6 +22,7 @@ export class Tries {
   private retryAfterMs: number | undefined;
   /** What each node has said last, or why it said nothing. */
   private readonly reasons = new Map<Node, string>();
+  private readonly untrusted = new Set<Node>();
   private failure: Failure;
 
   constructor(
@@ -35,6 +36,7 @@ export class Tries {
 
   /** Decides. `random` is from 0 to 1. */
   next(now: number, random: number): Step {
+    if (this.untrusted.size === this.nodes.length && !this.task.isInDoubt) return this.distrust();
     if (!this.task.hasTimeAfter(0, now)) return this.fail();
     if (this.unasked.length > 0) return { kind: "ask", nodes: best(this.unasked, now) };
     const waitMs = Math.min(FIRST_WAIT_MS * 2 ** this.rounds, LONGEST_WAIT_MS);
@@ -60,19 +62,29 @@ export class Tries {
   }
 
   /** Leaves a node out until all others were asked. */
-  passOver(node: Node, reason: string): void {
+  passOver(node: Node, reason: string, isUntrusted = false): void {
+    if (isUntrusted) this.untrusted.add(node);
+    else this.untrusted.delete(node);
     this.reasons.set(node, reason);
     this.unasked = this.unasked.filter((other) => other !== node);
   }
 
+  private distrust(): Step {
+    const message = `${this.task.label}: no node has a trusted certificate (${this.allReasons()}). Name the cluster's certificate authority in NODE_EXTRA_CA_CERTS, and use addresses that the certificates have`;
+    return { kind: "fail", error: new Refused(message, { requestId: this.failure.requestId }) };
+  }
+
   private fail(): Step {
+    const reason = this.allReasons() || "All connections were busy";
+    return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
+  }
+
+  private allReasons(): string {
     // Often all nodes have the same reason.
     const nodes = new Map<string, string[]>();
     for (const [{ url }, reason] of this.reasons) {
       nodes.set(reason, [...(nodes.get(reason) ?? []), url]);
     }
-    const reasons = Array.from(nodes, ([reason, urls]) => `${urls.join(", ")}: ${reason}`);
-    const reason = reasons.join("; ") || "All connections were busy";
-    return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
+    return Array.from(nodes, ([reason, urls]) => `${urls.join(", ")}: ${reason}`).join("; ");
   }
 }

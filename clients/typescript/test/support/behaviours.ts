@@ -53,6 +53,8 @@ export interface Step {
   /** How many results come. */
   readonly counts?: number;
   readonly raises?: Record<string, unknown>;
+  /** A part of the error's text. */
+  readonly says?: string;
   readonly within?: number;
   readonly at_least?: number;
   readonly pause?: number;
@@ -91,9 +93,10 @@ export function behavioursIn(folder: string): Behaviour[] {
 
 /** Options as this library takes them. */
 export function optionsOf(settings: Settings = {}): Record<string, never> {
-  const { timeout, merge, holds: _, name: __, ...rest } = settings;
+  const { timeout, merge, content_type, holds: _, name: __, ...rest } = settings;
   const options: Record<string, unknown> = rest;
   if (timeout !== undefined) options.timeout = `${timeout * 1_000}ms`;
+  if (content_type !== undefined) options.contentType = content_type;
   if (merge !== undefined) {
     assert.equal(merge, "greatest");
     options.merge = greatest;
@@ -167,6 +170,7 @@ export class Play {
     if (step.raises) {
       assert.ok("error" in outcome, `${step.call} did not fail`);
       this.match(step.raises, viewOfError(outcome.error), "the error");
+      assert.ok(String(outcome.error).includes(step.says ?? ""), String(outcome.error));
       if (step.as && outcome.error instanceof Siblings)
         this.entries.set(step.as, outcome.error.entry);
       return;
@@ -229,6 +233,7 @@ export class Play {
       get_many: () => bucket.getMany(step.keys ?? [], options),
       delete_many: () => bucket.deleteMany(step.keys ?? [], options),
       list: () => collect(bucket.list(step.prefix, options)),
+      keys: () => collect(bucket.keys(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),
       wait: () =>
         bucket.wait(this.entries.get(step.entry ?? "") as never, `${step.seconds ?? 0}s`, options),
@@ -271,9 +276,15 @@ function viewOf(result: unknown): unknown {
   if (typeof result !== "object" || result === null) return result;
   if ("entries" in result) return { ...result, entries: viewOf(result.entries) };
   if (!("exists" in result && "value" in result)) return result;
-  const { key, value, expires } = result as Entry<unknown>;
+  const { key, value, expires, contentType } = result as Entry<unknown>;
   const value64 = value instanceof Uint8Array ? viewOf(value) : undefined;
-  return { ...result, key64: viewOf(keyBytes(key)), value64, expires: expires?.toISOString() };
+  return {
+    ...result,
+    key64: viewOf(keyBytes(key)),
+    value64,
+    content_type: contentType,
+    expires: expires?.toISOString(),
+  };
 }
 
 function viewOfError(error: unknown): Record<string, unknown> {
