@@ -11,8 +11,8 @@ use crate::calls::scope::Scope;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{
-    Atomic, Changes, Delete, Entry, Error, Format, Get, GetMany, Key, List, PageOf, Put, Request,
-    Touch, Ttl, Update, Wait, WriteMany,
+    Atomic, Changes, Delete, Entry, Error, Format, Get, GetMany, Key, Keys, List, PageOf, Put,
+    Request, Touch, Ttl, Update, Wait, WriteMany,
 };
 
 /// All nodes have to agree on a change of properties, so it has at least this much time.
@@ -61,7 +61,7 @@ impl<F: Format> Bucket<F> {
     ///
     /// `None` stands for a missing key, and deletes the key if the function leaves it there. If the function changes
     /// nothing, nothing is written. Change the value in place. If the function returns a new value instead, the call fails
-    /// with [`Error::Invalid`].
+    /// with [`Error::Invalid`]. The value keeps its content type and its metadata.
     pub fn update<'a, R: 'static>(
         &self,
         key: impl Into<Key>,
@@ -133,16 +133,20 @@ impl<F: Format> Bucket<F> {
     }
 
     /// Changes properties of the bucket in the cluster, such as `json!({"exact": true})`, and keeps the others. The
-    /// response has all of them.
+    /// response has all of them. A `ttl` may be a number of seconds. Only a real change needs the right `admin`.
     pub fn configure(&self, properties: &impl Serialize) -> Request {
-        let path = format!("/v1/buckets/{}", self.scope.bucket);
-        let request = Request::new(self.scope.clone(), "PATCH", path).in_bucket().json(properties);
+        let request = Request::configure(self.scope.clone(), properties);
         request.timeout(self.scope.options.timeout.max(CONFIGURE_TIMEOUT))
     }
 
     /// Goes through all keys that begin with `prefix`, by [`List::next`]. In a bucket with `group_by` they are sorted.
     pub fn list(&self, prefix: impl Into<Key>) -> List<F> {
         List::new(self.page(prefix))
+    }
+
+    /// Goes through the same keys as [`Bucket::list`], by [`Keys::next`], without reading their values.
+    pub fn keys(&self, prefix: impl Into<Key>) -> Keys<F> {
+        Keys::new(self.page(prefix))
     }
 
     /// Reads some keys that begin with `prefix`. [`Page::next`](crate::Page::next) is the cursor of the next ones.

@@ -12,7 +12,6 @@ use serde::de::DeserializeOwned;
 use crate::calls::scope::Scope;
 use crate::network::address::Address;
 use crate::network::connector::{Connector, Open, open_tcp};
-use crate::network::pool::Pool;
 #[cfg(feature = "tls")]
 use crate::network::tls::Trust;
 use crate::options::Options;
@@ -20,8 +19,8 @@ use crate::sending::Sender;
 use crate::sending::nodes::Nodes;
 use crate::{Bucket, Bytes, Error, Format, Json, Level, Request, Stream, Text};
 
-/// Knows the nodes of a cluster. One for the whole program is best; clones share its connections, of which there are 32 at
-/// most.
+/// Knows the nodes of a cluster. One for the whole program is best; clones share its connections. It opens at
+/// most 32, and one more for each running `wait` or `changes`.
 #[derive(Clone)]
 pub struct Client {
     sender: Arc<Sender>,
@@ -182,7 +181,7 @@ impl Builder {
             tls: if has_tls { Some(self.trust?.connector()?) } else { None },
         };
         let nodes = Nodes::new(addresses, self.is_in_order);
-        let sender = Sender::new(nodes, Pool::new(connector), headers);
+        let sender = Sender::new(nodes, connector, headers);
         Ok(Client { sender: Arc::new(sender), options: self.options })
     }
 }

@@ -1,15 +1,17 @@
 //! Entries: values, with what was seen beside them.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use http::StatusCode;
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde::{Deserialize, Deserializer};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::content::{Content, META_PREFIX};
 use crate::{Answer, Error, Key};
 
 /// A key's value, with what was seen beside it. Where there is no value, such as after a write, `V` is `()`.
@@ -55,12 +57,34 @@ pub struct Version {
     pub content_type: Option<String>,
     /// How the value is compressed.
     pub content_encoding: Option<String>,
+    /// The metadata of the value. Names are in lower case.
+    #[serde(default, deserialize_with = "null_as_empty")]
+    pub meta: BTreeMap<String, String>,
+    /// When a sibling was written, in RFC 3339.
+    pub(crate) modified: Option<String>,
     /// The bytes; `None`: it is a deletion.
     #[serde(default, deserialize_with = "from_base64")]
     pub value: Option<Bytes>,
 }
 
 impl<V> Entry<V> {
+    /// The content type of the value, or of the latest sibling. `None` for a missing key.
+    #[must_use]
+    pub fn content_type(&self) -> Option<&str> {
+        self.latest()?.content_type.as_deref()
+    }
+
+    /// The metadata of the value, or of the latest sibling. Names are in lower case.
+    #[must_use]
+    pub fn meta(&self) -> &BTreeMap<String, String> {
+        static NONE: BTreeMap<String, String> = BTreeMap::new();
+        self.latest().map_or(&NONE, |version| &version.meta)
+    }
+
+    fn latest(&self) -> Option<&Version> {
+        self.live().max_by_key(|version| version.modified.as_deref())
+    }
+
     /// The same entry with another value.
     pub(crate) fn with<W>(self, value: W) -> Entry<W> {
         let Self { key, value: _, exists, version, expires, revision, seen } = self;
@@ -98,8 +122,10 @@ impl Entry {
             let own = |name| answer.header(name).map(str::to_owned);
             vec![Version {
                 id: own("starling-version"),
-                content_type: own("content-type"),
+                content_type: answer.headers.get("content-type").map(text_of),
                 content_encoding: own("content-encoding"),
+                meta: answer.headers.iter().filter_map(meta_of).collect(),
+                modified: None,
                 value: Some(answer.body.clone()),
             }]
         };
@@ -134,6 +160,8 @@ pub(crate) struct Listed {
     version: Option<String>,
     content_type: Option<String>,
     content_encoding: Option<String>,
+    #[serde(default, deserialize_with = "null_as_empty")]
+    meta: BTreeMap<String, String>,
     #[serde(default, deserialize_with = "from_base64")]
     value: Option<Bytes>,
 }
@@ -147,8 +175,8 @@ impl Listed {
     }
 
     /// The result of a PUT, with the value that the PUT has stored.
-    pub(crate) fn holding(self, value: Bytes, content_type: &str) -> Self {
-        Self { value: Some(value), content_type: Some(content_type.into()), ..self }
+    pub(crate) fn holding(self, content: Content) -> Self {
+        Self { versions: Some(vec![content.into_version(self.version.clone())]), ..self }
     }
 
     /// The entry of that key.
@@ -158,6 +186,8 @@ impl Listed {
             id: self.version.clone(),
             content_type,
             content_encoding,
+            meta: self.meta,
+            modified: None,
             value: Some(value),
         });
         let versions = self.versions.unwrap_or_else(|| only.into_iter().collect());
@@ -171,6 +201,21 @@ impl Listed {
             seen: Seen { versions, etag: self.etag, context: self.context },
         }
     }
+}
+
+/// Nodes store the text of these headers as UTF-8.
+fn text_of(header: &HeaderValue) -> String {
+    String::from_utf8_lossy(header.as_bytes()).into_owned()
+}
+
+fn meta_of((name, text): (&HeaderName, &HeaderValue)) -> Option<(String, String)> {
+    Some((name.as_str().strip_prefix(META_PREFIX)?.to_owned(), text_of(text)))
+}
+
+fn null_as_empty<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 fn parse_date(text: &str) -> Option<SystemTime> {

@@ -13,7 +13,7 @@ pub enum Error {
     /// The key holds something else than the write asks for: another writer was faster.
     #[error("{0}")]
     Conflict(Failure),
-    /// A node refuses the request as it is. Sending it again does not help.
+    /// A node refuses the request as it is, or no node has a trusted certificate. Sending it again does not help.
     #[error("{0}")]
     Refused(Failure),
     /// No node did it in time. A write was surely not done, and can be repeated.
@@ -117,11 +117,26 @@ pub struct Silence {
     pub was_reached: bool,
     /// What the system says, or TLS; `None`: the time was up.
     pub reason: Option<String>,
+    /// Whether the client has rejected the node's certificate.
+    pub is_untrusted: bool,
+}
+
+impl Silence {
+    /// The time was up.
+    pub(crate) fn late(was_reached: bool) -> Self {
+        Self { was_reached, reason: None, is_untrusted: false }
+    }
+
+    /// No connection could be opened.
+    pub(crate) fn unreached(reason: String) -> Self {
+        Self { was_reached: false, reason: Some(reason), is_untrusted: false }
+    }
 }
 
 impl fmt::Display for Silence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.was_reached, &self.reason) {
+            (_, Some(reason)) if self.is_untrusted => write!(f, "is not trusted ({reason})"),
             (false, Some(reason)) => write!(f, "can't be reached ({reason})"),
             (false, None) => f.write_str("can't be reached in time"),
             (true, Some(reason)) => write!(f, "gave no answer ({reason})"),

@@ -4,7 +4,8 @@ use http::{Method, StatusCode};
 
 use super::awaited;
 use super::batch::{Action, operation_json, results_of};
-use super::scope::{Condition, Content, Scope};
+use super::scope::{Condition, Scope};
+use crate::content::Content;
 use crate::entry::Listed;
 use crate::key::check_bucket;
 use crate::options::call_options;
@@ -42,8 +43,7 @@ impl<F: Format> Atomic<F> {
     pub fn put(self, key: impl Into<Key>, value: &F::Given) -> Self {
         let ttl = self.scope.options.ttl;
         self.add(Action::Put, key.into()).amend(|put| {
-            let data = F::encode(value)?.into();
-            (put.content, put.ttl) = (Some(Content { data, content_type: F::CONTENT_TYPE }), ttl);
+            (put.content, put.ttl) = (Some(Content::new::<F>(F::encode(value)?)), ttl);
             Ok(())
         })
     }
@@ -90,6 +90,16 @@ impl<F: Format> Atomic<F> {
         })
     }
 
+    /// The content type of the last operation's value.
+    pub fn content_type(self, content_type: impl Into<String>) -> Self {
+        self.amend(|last| last.content_mut()?.set_type(content_type.into()))
+    }
+
+    /// Stores a text with the last operation's value, under a name.
+    pub fn meta(self, name: &str, text: impl Into<String>) -> Self {
+        self.amend(|last| last.content_mut()?.set_meta(name, text.into()))
+    }
+
     fn add(mut self, action: Action, key: Key) -> Self {
         if let Ok(planned) = &mut self.planned {
             planned.push(Planned { action, key, content: None, ttl: None, condition: None });
@@ -99,8 +109,11 @@ impl<F: Format> Atomic<F> {
 
     fn amend(mut self, change: impl FnOnce(&mut Planned) -> Result<(), Error>) -> Self {
         self.planned = self.planned.and_then(|mut planned| {
-            let misplaced =
-                || Error::Invalid("replaces and ttl have to follow an operation".into());
+            let misplaced = || {
+                Error::Invalid(
+                    "replaces, ttl, content_type and meta have to follow an operation".into(),
+                )
+            };
             change(planned.last_mut().ok_or_else(misplaced)?)?;
             Ok(planned)
         });
@@ -137,6 +150,11 @@ impl<F: Format> Atomic<F> {
 awaited!([F: Format] Atomic<F> => 'static Vec<Entry<Option<F::Value>>>);
 
 impl Planned {
+    fn content_mut(&mut self) -> Result<&mut Content, Error> {
+        let misplaced = "content_type and meta have to follow a put or a create";
+        self.content.as_mut().ok_or_else(|| Error::Invalid(misplaced.into()))
+    }
+
     fn require(&mut self, condition: Condition) -> Result<(), Error> {
         match self.condition.replace(condition) {
             None => Ok(()),
@@ -155,7 +173,7 @@ impl Planned {
 
     fn into_entry(self, result: Listed) -> Entry {
         match self.content {
-            Some(Content { data, content_type }) => result.holding(data, content_type),
+            Some(content) => result.holding(content),
             None => result,
         }
         .into_entry(self.key)

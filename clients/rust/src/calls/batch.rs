@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use http::Method;
+use http::{Method, StatusCode};
 use serde::Deserialize;
 
-use super::scope::Content;
 use crate::answer::is_for_now;
+use crate::content::Content;
 use crate::entry::Listed;
 use crate::sending::request::new_write_id;
 use crate::sending::{Outgoing, Refusal};
@@ -64,6 +64,11 @@ impl Operation {
         !is_open
     }
 
+    /// Whether a node has refused it because of the size of its value.
+    pub(super) fn is_too_large(&self) -> bool {
+        self.result.status == StatusCode::PAYLOAD_TOO_LARGE
+    }
+
     /// Ends it with the error of its request, which says less of it than its own last result.
     pub(super) fn give_up(&mut self, error: &Error) {
         let of_request = match error {
@@ -115,13 +120,17 @@ pub(super) fn operation_json(
         body += &format!(",\"{name}\":{}", serde_json::Value::from(text));
     }
     let mut body = body.into_bytes();
-    if let Some(Content { data, content_type }) = content {
-        if *content_type == JSON {
+    if let Some(Content { data, content_type, is_json, meta }) = content {
+        if !meta.is_empty() {
+            body.extend_from_slice(format!(",\"meta\":{}", serde_json::json!(meta)).as_bytes());
+        }
+        if *is_json {
             body.extend_from_slice(b",\"json\":");
             body.extend_from_slice(data);
         } else {
             let value = STANDARD.encode(data);
-            let value = format!(",\"value\":\"{value}\",\"content_type\":\"{content_type}\"");
+            let content_type = serde_json::Value::from(&**content_type);
+            let value = format!(",\"value\":\"{value}\",\"content_type\":{content_type}");
             body.extend_from_slice(value.as_bytes());
         }
     }

@@ -1,4 +1,4 @@
-//! `list` and `page`.
+//! `list`, `keys` and `page`.
 
 use std::collections::VecDeque;
 
@@ -98,14 +98,18 @@ impl<F: Format> PageOf<F> {
     }
 
     async fn fetch(&self) -> Result<Page<F::Value>, Error> {
-        check_bucket(&self.scope.bucket)?;
-        let path = format!("/v1/keys/{}", self.scope.bucket);
-        let mut request = Outgoing::new(Method::GET, path, self.query());
-        let deadline = self.scope.options.deadline()?;
-        let answer = self.scope.sender.send(&mut request, deadline).await?;
-        let Found { keys, next } = answer.json()?;
+        let Found { keys, next } = self.ask("&values=true").await?;
         let entries = keys.into_iter().filter_map(|listed| self.read(listed).transpose());
         Ok(Page { entries: entries.collect(), next })
+    }
+
+    /// Sends the request, with further parameters.
+    async fn ask(&self, more: &str) -> Result<Found, Error> {
+        check_bucket(&self.scope.bucket)?;
+        let path = format!("/v1/keys/{}", self.scope.bucket);
+        let mut request = Outgoing::new(Method::GET, path, self.query() + more);
+        let deadline = self.scope.options.deadline()?;
+        self.scope.sender.send(&mut request, deadline).await?.json()
     }
 
     /// The entry of a listed key; `None` if it holds nothing any more.
@@ -122,7 +126,7 @@ impl<F: Format> PageOf<F> {
 
     fn query(&self) -> String {
         let Selection { prefix, start, end, is_reverse } = &self.selection;
-        let mut query = format!("&values=true&limit={}", self.limit);
+        let mut query = format!("&limit={}", self.limit);
         let texts = [
             ("prefix", Some(prefix.as_bytes()).filter(|prefix| !prefix.is_empty())),
             ("cursor", self.cursor.as_deref().map(str::as_bytes)),
@@ -177,15 +181,56 @@ impl<F: Format> List<F> {
     }
 }
 
+/// The keys of a list without their values; see [`Bucket::keys`](crate::Bucket::keys).
+#[must_use = "it begins with `next`"]
+pub struct Keys<F: Format> {
+    page: PageOf<F>,
+    listed: VecDeque<Listed>,
+    is_done: bool,
+}
+
+impl<F: Format> Keys<F> {
+    pub(crate) fn new(page: PageOf<F>) -> Self {
+        Self { page: page.limit(MOST_KEYS), listed: VecDeque::new(), is_done: false }
+    }
+
+    /// The next key; `None` after the last one.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], or [`Error::Unavailable`]. The next call requests the same page again.
+    pub async fn next(&mut self) -> Result<Option<Key>, Error> {
+        while self.listed.is_empty() && !self.is_done {
+            let Found { keys, next } = self.page.ask("").await?;
+            self.listed = keys.into();
+            self.is_done = next.is_none();
+            self.page.cursor = next;
+        }
+        self.listed.pop_front().as_ref().map(Listed::key).transpose()
+    }
+}
+
 /// The options of the pages that a list consists of.
 macro_rules! of_pages {
-    ($($(#[$doc:meta])* $name:ident($($argument:ident: $kind:ty)?);)*) => {
-        impl<F: Format> List<F> {
+    ($($options:tt)*) => {
+        page_options!(List, $($options)*);
+        page_options!(Keys, $($options)*);
+    };
+}
+
+macro_rules! page_options {
+    ($list:ident, $($(#[$doc:meta])* $name:ident($($argument:ident: $kind:ty)?);)*) => {
+        impl<F: Format> $list<F> {
             $($(#[$doc])*
             pub fn $name(mut self, $($argument: $kind)?) -> Self {
                 self.page = self.page.$name($($argument)?);
                 self
             })*
+        }
+
+        impl<F: Format> std::fmt::Debug for $list<F> {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_tuple(stringify!($list)).field(&self.page.scope.bucket).finish()
+            }
         }
     };
 }
@@ -201,10 +246,4 @@ of_pages! {
     end(key: impl Into<Key>);
     /// The greatest key first; only where keys are sorted.
     reverse();
-}
-
-impl<F: Format> std::fmt::Debug for List<F> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("List").field(&self.page.scope.bucket).finish()
-    }
 }

@@ -7,7 +7,8 @@ use http::StatusCode;
 
 use super::awaited;
 use super::batch::{Action, Chunks, Operation, request_of, still_open, take_results};
-use super::scope::{Content, Scope};
+use super::scope::Scope;
+use crate::content::Content;
 use crate::key::check_bucket;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
@@ -39,7 +40,14 @@ impl<'a, F: Format> GetMany<'a, F> {
         let (done, mut errors) = run(&self.scope, Action::Get, self.keys).await?;
         let (mut entries, mut raw) = (Vec::new(), Vec::new());
         for operation in done {
-            let entry = operation.result.into_entry(operation.key);
+            let key = operation.key.clone();
+            let entry = match entry_of(&self.scope, operation).await {
+                Ok(entry) => entry,
+                Err(error) => {
+                    errors.insert(key, error);
+                    continue;
+                }
+            };
             match self.values.read(entry.clone()) {
                 Ok(read) => {
                     entries.push(read);
@@ -59,6 +67,14 @@ impl<'a, F: Format> GetMany<'a, F> {
 
 awaited!(['a, F: Format] GetMany<'a, F> => 'a Vec<Entry<Option<F::Value>>>);
 
+/// The entry that a GET has found. A value that does not fit the response to a batch is read alone.
+async fn entry_of(scope: &Scope, operation: Operation) -> Result<Entry, Error> {
+    if operation.is_too_large() {
+        return scope.read(&operation.key, scope.options.deadline()?).await;
+    }
+    Ok(operation.result.into_entry(operation.key))
+}
+
 /// Writes of many keys; see [`Bucket::put_many`](crate::Bucket::put_many) and `delete_many`.
 #[must_use = "it begins with `.await`"]
 pub struct WriteMany<'a> {
@@ -73,9 +89,7 @@ impl<'a> WriteMany<'a> {
         items: impl IntoIterator<Item = (K, V), IntoIter: Send + 'a>,
     ) -> Self {
         let items = items.into_iter().map(|(key, value)| {
-            let data = F::encode(value.borrow());
-            let content =
-                data.map(|data| Content { data: data.into(), content_type: F::CONTENT_TYPE });
+            let content = F::encode(value.borrow()).map(Content::new::<F>);
             (key.into(), content.map(Some))
         });
         Self { scope, action: Action::Put, items: Box::new(items) }
@@ -133,6 +147,9 @@ async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Er
         }
         for operation in ended {
             match operation.error {
+                Some(_) if action == Action::Get && operation.is_too_large() => {
+                    done.push(operation)
+                }
                 Some(error) => {
                     errors.insert(operation.key, error);
                 }

@@ -5,11 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use serde::Serialize;
+use serde_json::Value;
 
 use super::awaited;
 use super::scope::Scope;
 use crate::key::check_bucket;
+use crate::properties::{changes_nothing, to_patch};
 use crate::sending::Outgoing;
+use crate::sending::deadline::Deadline;
 use crate::values::JSON;
 use crate::{Answer, Error};
 
@@ -26,11 +29,25 @@ const OF_KEYS: [&str; 2] = ["/v1/kv/", "/v1/kv64/"];
 pub struct Request {
     scope: Scope,
     request: Result<Outgoing, Error>,
+    /// Set for `configure`, which needs no `admin` if it changes nothing.
+    is_configure: bool,
 }
 
 impl Request {
     pub(crate) fn new(scope: Scope, method: &str, path: String) -> Self {
-        Self { scope, request: outgoing(method, &path) }
+        Self { scope, request: outgoing(method, &path), is_configure: false }
+    }
+
+    /// A change of the properties of the scope's bucket.
+    pub(crate) fn configure(scope: Scope, properties: &impl Serialize) -> Self {
+        let path = format!("/v1/buckets/{}", scope.bucket);
+        // An invalid name could change the path.
+        let patch = check_bucket(&scope.bucket).and_then(|()| to_patch(properties));
+        let request = Self { is_configure: true, ..Self::new(scope, "PATCH", path) };
+        match patch {
+            Ok(patch) => request.json(&patch),
+            Err(error) => request.with(|_| Err(error)),
+        }
     }
 
     fn with(mut self, change: impl FnOnce(&mut Outgoing) -> Result<(), Error>) -> Self {
@@ -39,12 +56,6 @@ impl Request {
             Ok(request)
         });
         self
-    }
-
-    /// Fails unless the name of the bucket is valid: another name could change the path.
-    pub(crate) fn in_bucket(self) -> Self {
-        let checked = check_bucket(&self.scope.bucket);
-        self.with(|_| checked)
     }
 
     /// Sends JSON.
@@ -94,8 +105,27 @@ impl Request {
 
     async fn run(self) -> Result<Answer, Error> {
         let deadline = self.scope.options.deadline()?;
-        self.scope.sender.send(&mut self.request?, deadline).await
+        let mut request = self.request?;
+        match self.scope.sender.send(&mut request, deadline).await {
+            Err(refusal) if self.is_configure && refusal.code() == Some("forbidden") => {
+                unchanged_properties(&self.scope, &request, deadline).await?.ok_or(refusal)
+            }
+            sent => sent,
+        }
     }
+}
+
+/// Reads the properties of a bucket, and returns them if the refused PATCH would have changed nothing.
+///
+/// The read comes second because a node may not know the latest change yet. An administrator's change is never skipped.
+async fn unchanged_properties(
+    scope: &Scope,
+    refused: &Outgoing,
+    deadline: Deadline,
+) -> Result<Option<Answer>, Error> {
+    let Ok(Value::Object(patch)) = serde_json::from_slice(&refused.body) else { return Ok(None) };
+    let answer = scope.sender.send(&mut outgoing("GET", &refused.path)?, deadline).await?;
+    Ok(changes_nothing(&patch, &answer.json()?).then_some(answer))
 }
 
 awaited!([] Request => 'static Answer);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::{Method, StatusCode};
 
+use crate::content::{Content, META_PREFIX};
 use crate::options::Options;
 use crate::sending::deadline::Deadline;
 use crate::sending::{Outgoing, Sender};
-use crate::{Answer, Entry, Error, Failure, Key, Ttl, Version};
+use crate::{Answer, Entry, Error, Failure, Key, Ttl};
 
 /// Where a call goes, and what it asks for.
 #[derive(Clone)]
@@ -16,13 +16,6 @@ pub(crate) struct Scope {
     pub(crate) sender: Arc<Sender>,
     pub(crate) bucket: Arc<str>,
     pub(crate) options: Options,
-}
-
-/// A value that is to be stored.
-#[derive(Clone, Debug)]
-pub(crate) struct Content {
-    pub(crate) data: Bytes,
-    pub(crate) content_type: &'static str,
 }
 
 /// What a write asks for.
@@ -76,8 +69,11 @@ impl Scope {
     ) -> Result<Entry, Error> {
         let method = if change.content.is_some() { Method::PUT } else { Method::DELETE };
         let mut request = self.writing(method, key, &change)?;
-        if let Some(Content { data, content_type }) = &change.content {
+        if let Some(Content { data, content_type, meta, .. }) = &change.content {
             request.set("content-type", content_type)?;
+            for (name, text) in meta {
+                request.set(&format!("{META_PREFIX}{name}"), text)?;
+            }
             request.body = data.clone();
         }
         let answer = self.sender.send(&mut request, deadline).await?;
@@ -134,11 +130,7 @@ fn refuse_stranger(request: &Outgoing, answer: &Answer) -> Result<(), Error> {
 }
 
 fn written(key: &Key, content: Option<Content>, answer: &Answer) -> Entry {
-    let versions = content.map(|Content { data, content_type }| Version {
-        id: answer.header("starling-version").map(str::to_owned),
-        content_type: Some(content_type.into()),
-        content_encoding: None,
-        value: Some(data),
-    });
+    let id = answer.header("starling-version").map(str::to_owned);
+    let versions = content.map(|content| content.into_version(id));
     Entry::new(key.clone(), answer, versions.into_iter().collect())
 }

@@ -5,9 +5,10 @@ use std::borrow::Borrow as _;
 use tokio::time::Instant;
 
 use super::awaited;
-use super::scope::{Change, Condition, Content, Scope};
+use super::scope::{Change, Condition, Scope};
 use super::update::beaten;
 use super::write::condition;
+use crate::content::Content;
 use crate::options::call_options;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key, Ttl};
@@ -45,8 +46,7 @@ impl<F: Format> Touch<F> {
             let Some(value) = entry.value.as_ref().filter(|_| entry.exists) else {
                 return Ok(false);
             };
-            let data = F::encode(value.borrow())?.into();
-            let content = Some(Content { data, content_type: F::CONTENT_TYPE });
+            let content = Some(Content::new::<F>(F::encode(value.borrow())?).replacing(&entry));
             let condition = match &change.condition {
                 Some(condition) => condition.clone(),
                 None => Condition::unchanged(&entry)?,

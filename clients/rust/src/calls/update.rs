@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::awaited;
-use super::scope::{Change, Condition, Content, Scope};
+use super::scope::{Change, Condition, Scope};
+use crate::content::Content;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{Entry, Error, Failure, Format, Key, Ttl};
@@ -94,7 +95,7 @@ fn write_of<F: Format, V>(
     data: Option<Vec<u8>>,
     ttl: Option<Ttl>,
 ) -> Result<Change, Error> {
-    let content = data.map(|data| Content { data: data.into(), content_type: F::CONTENT_TYPE });
+    let content = data.map(|data| Content::new::<F>(data).replacing(entry));
     // What expires keeps its date, unless the bucket or the call says how long its values live.
     let ttl = ttl.or(entry.exists.then_some(Ttl::Keep)).filter(|_| content.is_some());
     Ok(Change { content, ttl, condition: Some(Condition::unchanged(entry)?), context: None })

@@ -1,9 +1,10 @@
 //! `put`, `create` and `delete`.
 
 use super::awaited;
-use super::scope::{Change, Condition, Content, Scope};
+use super::scope::{Change, Condition, Scope};
+use crate::content::Content;
 use crate::options::{call_options, ttl_option};
-use crate::{Entry, Error, Format, Key};
+use crate::{Entry, Error, Failure, Format, Key};
 
 /// The condition of a write.
 macro_rules! condition {
@@ -51,7 +52,7 @@ pub struct Put {
 impl Put {
     pub(crate) fn new<F: Format>(scope: Scope, key: Key, value: &F::Given) -> Self {
         let change = F::encode(value).map(|data| {
-            let content = Content { data: data.into(), content_type: F::CONTENT_TYPE };
+            let content = Content::new::<F>(data);
             Change { content: Some(content), ..Change::default() }
         });
         Self { scope, key, change }
@@ -65,6 +66,24 @@ impl Put {
         self
     }
 
+    /// Stores this content type instead of that of the bucket's format.
+    pub fn content_type(self, content_type: impl Into<String>) -> Self {
+        self.amend(|content| content.set_type(content_type.into()))
+    }
+
+    /// Stores a text with the value, under a name. Call it once for each name.
+    pub fn meta(self, name: &str, text: impl Into<String>) -> Self {
+        self.amend(|content| content.set_meta(name, text.into()))
+    }
+
+    fn amend(mut self, amend: impl FnOnce(&mut Content) -> Result<(), Error>) -> Self {
+        self.change = self.change.and_then(|mut change| {
+            change.content.as_mut().map(amend).transpose()?;
+            Ok(change)
+        });
+        self
+    }
+
     call_options!();
     ttl_option!();
     condition!();
@@ -73,7 +92,14 @@ impl Put {
     async fn run(self) -> Result<Entry, Error> {
         let deadline = self.scope.options.deadline()?;
         let change = Change { ttl: self.scope.options.ttl, ..self.change? };
-        self.scope.write(&self.key, change, deadline).await
+        let creates = matches!(change.condition, Some(Condition::IfAbsent));
+        match self.scope.write(&self.key, change, deadline).await {
+            Err(Error::Conflict(failure)) if creates => {
+                let message = format!("{:?} exists already, so nothing was written", self.key);
+                Err(Error::Conflict(Failure { message, ..failure }))
+            }
+            written => written,
+        }
     }
 }
 

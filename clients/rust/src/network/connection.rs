@@ -33,14 +33,15 @@ pub(crate) struct Broken {
 
 impl Broken {
     fn by(error: &hyper::Error, was_sent: bool) -> Self {
-        Self { silence: Silence { was_reached: true, reason: Some(innermost(error)) }, was_sent }
+        let reason = Some(innermost(error));
+        Self { silence: Silence { was_reached: true, reason, is_untrusted: false }, was_sent }
     }
 }
 
 impl Connection {
-    pub(crate) async fn new(stream: Box<dyn Stream>) -> Result<Self, String> {
+    pub(crate) async fn new(stream: Box<dyn Stream>) -> Result<Self, Silence> {
         let opened = http1::handshake(TokioIo::new(stream)).await;
-        let (requests, driver) = opened.map_err(|error| innermost(&error))?;
+        let (requests, driver) = opened.map_err(|error| Silence::unreached(innermost(&error)))?;
         Ok(Self { requests, driver: Some(driver) })
     }
 

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tower_service::Service as _;
 
 use super::address::Address;
+use crate::Silence;
 
 /// A machine that is down says nothing. Calls with much time go on with the next node after this.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -33,8 +34,9 @@ pub(crate) struct Connector {
 
 impl Connector {
     /// A connection on which requests can be sent. Fails with the reason.
-    pub(crate) async fn connect(&self, to: &Address) -> Result<Box<dyn Stream>, String> {
-        let stream = (self.open)(&to.host, to.port).await.map_err(|error| innermost(&error))?;
+    pub(crate) async fn connect(&self, to: &Address) -> Result<Box<dyn Stream>, Silence> {
+        let stream = (self.open)(&to.host, to.port).await;
+        let stream = stream.map_err(|error| Silence::unreached(innermost(&error)))?;
         #[cfg(feature = "tls")]
         if let Some(tls) = self.tls.as_ref().filter(|_| to.is_tls) {
             return super::tls::connect(tls, &to.host, stream).await;

@@ -1,7 +1,7 @@
 //! The connections of a client: how many there are, and which are kept for the next request.
 
 use std::process;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,7 +31,7 @@ struct Idle {
 
 /// See the module's head.
 pub(crate) struct Pool {
-    connector: Connector,
+    connector: Arc<Connector>,
     slots: Semaphore,
     idle: Mutex<Kept>,
 }
@@ -44,8 +44,18 @@ struct Kept {
 }
 
 impl Pool {
-    pub(crate) fn new(connector: Connector) -> Self {
-        let slots = Semaphore::new(MOST_CONNECTIONS);
+    /// The pool for requests that a node responds to at once.
+    pub(crate) fn for_calls(connector: Arc<Connector>) -> Self {
+        Self::new(connector, MOST_CONNECTIONS)
+    }
+
+    /// The pool for requests that wait for changes. Only the nodes limit their number.
+    pub(crate) fn for_waits(connector: Arc<Connector>) -> Self {
+        Self::new(connector, Semaphore::MAX_PERMITS)
+    }
+
+    fn new(connector: Arc<Connector>, most_busy: usize) -> Self {
+        let slots = Semaphore::new(most_busy);
         let idle = Kept { connections: Vec::new(), process: process::id() };
         Self { connector, slots, idle: Mutex::new(idle) }
     }
@@ -74,14 +84,8 @@ impl Pool {
         }
         self.make_room();
         let opening = async { Connection::new(self.connector.connect(to).await?).await };
-        let opened = match timeout_at(until, opening).await {
-            Ok(opened) => opened.map_err(Some),
-            Err(_) => Err(None),
-        };
-        let connection = opened.map_err(|reason| Broken {
-            silence: Silence { was_reached: false, reason },
-            was_sent: false,
-        })?;
+        let opened = timeout_at(until, opening).await.unwrap_or_else(|_| Err(Silence::late(false)));
+        let connection = opened.map_err(|silence| Broken { silence, was_sent: false })?;
         self.send(connection, to, request, until).await
     }
 
@@ -98,10 +102,7 @@ impl Pool {
                 Ok(answer)
             }
             Ok(Err(broken)) => Err(broken),
-            Err(_) => {
-                let silence = Silence { was_reached: true, reason: None };
-                Err(Broken { silence, was_sent: true })
-            }
+            Err(_) => Err(Broken { silence: Silence::late(true), was_sent: true }),
         }
     }
 
@@ -129,16 +130,18 @@ impl Pool {
     fn keep(&self, connection: Connection, to: &Address) {
         if connection.is_open() {
             let (since, runtime) = (Instant::now(), Handle::current().id());
-            self.idle().connections.push(Idle { connection, to: to.clone(), since, runtime });
+            let idle = &mut self.idle().connections;
+            if idle.len() == MOST_CONNECTIONS {
+                idle.remove(0);
+            }
+            idle.push(Idle { connection, to: to.clone(), since, runtime });
         }
     }
 
     /// Closes the oldest idle connections where there would be too many with a new one.
     fn make_room(&self) {
-        let busy = MOST_CONNECTIONS - self.slots.available_permits();
         let idle = &mut self.idle().connections;
-        let most = MOST_CONNECTIONS - busy;
-        let too_many = idle.len().saturating_sub(most);
+        let too_many = idle.len().saturating_sub(self.slots.available_permits());
         idle.drain(..too_many);
     }
 }

@@ -10,7 +10,7 @@ use rustls::{CipherSuite, ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use super::connector::{Stream, innermost};
-use crate::Error;
+use crate::{Error, Silence};
 
 /// What TLS trusts.
 #[derive(Clone, Debug, Default)]
@@ -92,8 +92,13 @@ pub(crate) async fn connect(
     tls: &TlsConnector,
     host: &str,
     stream: Box<dyn Stream>,
-) -> Result<Box<dyn Stream>, String> {
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let secured = tls.connect(name, stream).await.map_err(|error| innermost(&error))?;
+) -> Result<Box<dyn Stream>, Silence> {
+    let name = ServerName::try_from(host.to_owned());
+    let name = name.map_err(|error| Silence::unreached(error.to_string()))?;
+    let secured = tls.connect(name, stream).await.map_err(|error| {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+        let is_untrusted = matches!(cause, Some(rustls::Error::InvalidCertificate(_)));
+        Silence { is_untrusted, ..Silence::unreached(innermost(&error)) }
+    })?;
     Ok(Box::new(secured))
 }

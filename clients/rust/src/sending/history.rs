@@ -104,10 +104,30 @@ impl History {
         request.goes_once && self.rounds >= most
     }
 
+    /// Fails if the certificates of all nodes were rejected. Call it once all nodes were asked.
+    pub(crate) fn check_trust(&self, request: &Outgoing) -> Result<(), Error> {
+        let is_untrusted = |node: &String| self.silent.get(node).is_some_and(|it| it.is_untrusted);
+        if request.is_in_doubt || self.reasons.is_empty() || !self.reasons.keys().all(is_untrusted)
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "no node has a trusted certificate ({}): name the cluster's certificate authority with \
+             Builder::ca_file, and use addresses that the certificates have",
+            self.all_reasons()
+        );
+        let silent = Arc::new(self.silent.clone());
+        Err(Error::Refused(Failure { message, silent, ..failure_of(request, None) }))
+    }
+
+    fn all_reasons(&self) -> String {
+        let reasons = self.reasons.iter().map(|(node, reason)| format!("{node}: {reason}"));
+        reasons.collect::<Vec<_>>().join("; ")
+    }
+
     /// The error of a request that no try has settled. `why` is for one that no node was asked.
     pub(crate) fn give_up(&self, request: &Outgoing, why: &str) -> Error {
-        let reasons = self.reasons.iter().map(|(node, reason)| format!("{node}: {reason}"));
-        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        let reasons = self.all_reasons();
         let reasons = if reasons.is_empty() { why } else { &reasons };
         let within = match request.goes_once {
             true => format!("({reasons})"),

@@ -1,5 +1,6 @@
 //! Decides for a client which node is asked, and when.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
@@ -11,6 +12,7 @@ use super::nodes::{Node, Nodes, PROBE_TIME, Route, Standing};
 use super::request::Outgoing;
 use super::turns::Turns;
 use crate::network::connection::Broken;
+use crate::network::connector::Connector;
 use crate::network::pool::Pool;
 use crate::{Answer, Error};
 
@@ -35,15 +37,19 @@ type Judge<'a> = &'a mut (dyn FnMut(&Answer, bool) -> Option<Refusal> + Send);
 /// See the module's head.
 pub(crate) struct Sender {
     nodes: Nodes,
-    pool: Pool,
+    calls: Pool,
+    /// A request that waits holds its connection for long, and must not take one from other calls.
+    waits: Pool,
     /// Go with each request.
     headers: HeaderMap,
     pub(crate) turns: Turns,
 }
 
 impl Sender {
-    pub(crate) fn new(nodes: Nodes, pool: Pool, headers: HeaderMap) -> Self {
-        Self { nodes, pool, headers, turns: Turns::default() }
+    pub(crate) fn new(nodes: Nodes, connector: Connector, headers: HeaderMap) -> Self {
+        let connector = Arc::new(connector);
+        let (calls, waits) = (Pool::for_calls(connector.clone()), Pool::for_waits(connector));
+        Self { nodes, calls, waits, headers, turns: Turns::default() }
     }
 
     /// Returns the answer that settles the request: a success, or that the key holds nothing.
@@ -90,6 +96,10 @@ impl Sender {
                 };
                 history.note(node.address.to_string(), refusal, request)?;
             }
+            // If time is up, some nodes may not have been asked.
+            if !deadline.has_passed(Instant::now()) {
+                history.check_trust(request)?;
+            }
             let wait = history.next_wait();
             if history.is_over(request) || deadline.has_passed(Instant::now() + wait) {
                 return Err(history.give_up(request, "time is up"));
@@ -130,8 +140,9 @@ impl Sender {
         deadline: Deadline,
         longest: Duration,
     ) -> Result<Outcome, Error> {
+        let pool = if request.waits_until.is_some() { &self.waits } else { &self.calls };
         // Waiting for a connection is no fault of the node, and takes nothing of its time.
-        let Some(slot) = self.pool.slot(deadline.end).await else {
+        let Some(slot) = pool.slot(deadline.end).await else {
             return Ok(Outcome::NoConnection);
         };
         let began = Instant::now();
@@ -141,7 +152,7 @@ impl Sender {
         let waited = request.waits_until.map_or(began, |until| until.max(began));
         let time = deadline.of_try(waited).saturating_duration_since(waited).min(longest);
         let message = request.to_http(&node.address, &self.headers, waited - began, time)?;
-        let sent = self.pool.exchange(slot, &node.address, message, waited + time).await;
+        let sent = pool.exchange(slot, &node.address, message, waited + time).await;
         let now = Instant::now();
         Ok(match sent {
             Ok(answer) => {

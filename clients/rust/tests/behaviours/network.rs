@@ -14,7 +14,7 @@ use tokio::runtime;
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi";
+const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\netag: \"e\"\r\ncontent-length: 2\r\n\r\nhi";
 
 /// How many connections are open, and how many were at most.
 #[derive(Default)]
@@ -77,6 +77,45 @@ async fn a_client_opens_32_connections_at_most_over_all_nodes() {
     // A node may see the end of a connection a little after that of the next one is opened.
     let most = count.most.load(Ordering::SeqCst);
     assert!((20..=36).contains(&most), "{most} connections at a time");
+}
+
+#[tokio::test]
+async fn waits_and_followers_leave_the_connections_to_other_calls() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (held, mut holding) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(hold_waits(stream, held.clone()));
+        }
+    });
+    let notes = Client::new(url).unwrap().text("notes").timeout(Duration::from_secs(600));
+    let entry = notes.get("a").await.unwrap();
+    for _ in 0..40 {
+        let mut changes = notes.changes("");
+        tokio::spawn(async move { changes.next().await.is_ok() });
+        tokio::spawn(notes.wait(&entry, Duration::from_secs(600)).into_future());
+    }
+    let all_wait = async {
+        for _ in 0..80 {
+            holding.recv().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), all_wait).await.expect("80 requests arrive");
+    assert!(notes.get("a").await.unwrap().exists);
+}
+
+/// Responds to plain reads. Reports a request of `wait` or `changes`, and never responds to it.
+async fn hold_waits(mut stream: impl Stream, held: tokio::sync::mpsc::UnboundedSender<()>) {
+    let mut buffer = [0; 4096];
+    while let Ok(bytes @ 1..) = stream.read(&mut buffer).await {
+        let request = String::from_utf8_lossy(&buffer[..bytes]);
+        if request.contains("wait=") || request.contains("/v1/changes/") {
+            held.send(()).unwrap();
+        } else {
+            stream.write_all(ANSWER).await.unwrap();
+        }
+    }
 }
 
 #[tokio::test]
@@ -167,7 +206,18 @@ async fn tls_trusts_the_authorities_of_a_file_alone() {
     let got = client(&authority).unwrap().text("notes").get("a").await.unwrap();
     assert_eq!(got.value.as_deref(), Some("hi"));
     let refused = client(&other).unwrap().text("notes").put("a", "b").await.unwrap_err();
-    assert!(matches!(refused, Error::Unavailable(_)), "surely not written: {refused:?}");
-    assert!(refused.to_string().contains("certificate"), "{refused}");
+    assert!(matches!(refused, Error::Refused(_)) && !refused.maybe_applied(), "{refused:?}");
+    assert!(refused.to_string().contains("ca_file"), "{refused}");
     assert!(matches!(client("no certificate"), Err(Error::Invalid(_))));
+}
+
+#[tokio::test]
+async fn a_call_goes_on_to_a_node_with_a_trusted_certificate() {
+    let ((untrusted, _), (trusted, authority)) = (tls_node().await, tls_node().await);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("authority.pem");
+    std::fs::write(&file, authority).unwrap();
+    let client = Client::builder(format!("{untrusted},{trusted}")).ca_file(&file);
+    let notes = client.timeout(Duration::from_secs(60)).build().unwrap().text("notes");
+    assert!(notes.get("a").await.unwrap().exists);
 }

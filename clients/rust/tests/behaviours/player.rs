@@ -70,6 +70,20 @@ macro_rules! replacing {
     };
 }
 
+/// The content type and the metadata of a step, for a call that writes a value.
+macro_rules! described {
+    ($call:expr, $step:expr) => {{
+        let (mut call, options) = ($call, &$step["options"]);
+        if let Some(content_type) = options["content_type"].as_str() {
+            call = call.content_type(content_type);
+        }
+        for (name, value) in options["meta"].as_object().into_iter().flatten() {
+            call = call.meta(name, text(value));
+        }
+        call
+    }};
+}
+
 /// What a call gave: entries, or what stands for something else.
 enum Given<V> {
     Entry(Entry<Option<V>>),
@@ -164,6 +178,9 @@ impl<F: Held> Player<F> {
         let seen = match (outcome, step.get("raises")) {
             (Err(error), Some(expected)) => {
                 names.compare(expected, &view_error(&self.bucket, &error), "the error")?;
+                if step["says"].as_str().is_some_and(|part| !error.to_string().contains(part)) {
+                    return Err(format!("it says: {error}"));
+                }
                 match error {
                     Error::Siblings(entry) => Some(Seen::Raw(*entry)),
                     _ => None,
@@ -218,7 +235,7 @@ impl<F: Held> Player<F> {
                 if let Some(context) = step["options"]["context"].as_str() {
                     put = put.context(context);
                 }
-                bucket.read(put.await?)?
+                bucket.read(described!(put, step).await?)?
             }
             "touch" => {
                 let ttl = ttl(&step["ttl"]).expect("a ttl");
@@ -274,6 +291,7 @@ impl<F: Held> Player<F> {
                 }
                 entries.into()
             }
+            "keys" => self.keys(step).await?.into(),
             "page" => {
                 let cursor = step["cursor"].as_str().map(str::to_owned);
                 let mut page = with_options!(bucket.page(prefix).cursor(cursor), step);
@@ -306,6 +324,15 @@ impl<F: Held> Player<F> {
             }
             other => panic!("there is no call {other}"),
         })
+    }
+
+    async fn keys(&self, step: &Value) -> Result<Vec<String>, Error> {
+        let prefix = step["prefix"].as_str().unwrap_or_default();
+        let (mut keys, mut all) = (with_options!(self.bucket.keys(prefix), step), Vec::new());
+        while let Some(key) = keys.next().await? {
+            all.push(key.to_string());
+        }
+        Ok(all)
     }
 
     async fn changes(&self, step: &Value) -> Result<Value, Error> {
@@ -344,7 +371,7 @@ impl<F: Held> Player<F> {
                 ("check", Some(Seen::Read(entry))) => batch.check(&entry),
                 (other, _) => panic!("there is no operation {other}"),
             };
-            batch = replacing!(batch, self.named(&operation["replaces"]));
+            batch = replacing!(described!(batch, operation), self.named(&operation["replaces"]));
             if let Some(ttl) = ttl(&operation["options"]["ttl"]) {
                 batch = batch.ttl(ttl);
             }
@@ -358,6 +385,7 @@ impl<F: Held> Player<F> {
         json!({
             "key": entry.key.to_string(), "key64": STANDARD.encode(&entry.key), "value": value,
             "exists": entry.exists, "version": entry.version,
+            "content_type": entry.content_type(), "meta": entry.meta(),
             "siblings": siblings.iter().map(F::view).collect::<Vec<_>>(),
         })
     }

@@ -1,0 +1,69 @@
+//! A value that is to be stored, with its content type and metadata.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue};
+
+use crate::values::JSON;
+use crate::{Entry, Error, Format, Version};
+
+/// Begins the name of each header that holds metadata.
+pub(crate) const META_PREFIX: &str = "starling-meta-";
+
+/// A value that is to be stored.
+#[derive(Clone, Debug)]
+pub(crate) struct Content {
+    pub(crate) data: Bytes,
+    pub(crate) content_type: Cow<'static, str>,
+    /// Whether a batch can hold the bytes as JSON, which also sets their content type.
+    pub(crate) is_json: bool,
+    pub(crate) meta: BTreeMap<String, String>,
+}
+
+impl Content {
+    /// Takes an encoded value. It has the content type of its format, and no metadata.
+    pub(crate) fn new<F: Format>(data: Vec<u8>) -> Self {
+        let (content_type, is_json) = (F::CONTENT_TYPE.into(), F::CONTENT_TYPE == JSON);
+        Self { data: data.into(), content_type, is_json, meta: BTreeMap::new() }
+    }
+
+    /// Keeps the content type and the metadata of the entry that this value replaces.
+    pub(crate) fn replacing<V>(self, entry: &Entry<V>) -> Self {
+        let content_type =
+            entry.content_type().map_or(self.content_type, |it| it.to_owned().into());
+        Self { data: self.data, content_type, is_json: false, meta: entry.meta().clone() }
+    }
+
+    pub(crate) fn set_type(&mut self, content_type: String) -> Result<(), Error> {
+        self.content_type = header_text("the content type", content_type)?.into();
+        self.is_json &= self.content_type == JSON;
+        Ok(())
+    }
+
+    pub(crate) fn set_meta(&mut self, name: &str, text: String) -> Result<(), Error> {
+        let name = HeaderName::try_from(name).map_err(|_| {
+            Error::Invalid(format!(
+                "{name:?} can't be the name of metadata: use letters, digits and -"
+            ))
+        })?;
+        self.meta.insert(name.to_string(), header_text(name.as_str(), text)?);
+        Ok(())
+    }
+
+    /// The version that a write of it has made.
+    pub(crate) fn into_version(self, id: Option<String>) -> Version {
+        let Self { data, content_type, meta, .. } = self;
+        let content_type = Some(content_type.into_owned());
+        Version { id, content_type, meta, value: Some(data), ..Version::default() }
+    }
+}
+
+/// Refuses a text that a header would not return unchanged.
+fn header_text(name: &str, text: String) -> Result<String, Error> {
+    if HeaderValue::from_str(&text).is_ok() && text.trim_matches([' ', '\t']) == text {
+        return Ok(text);
+    }
+    Err(Error::Invalid(format!("{name} has a control character, or a space at its start or end")))
+}

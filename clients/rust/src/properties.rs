@@ -1,0 +1,64 @@
+//! The properties of a bucket, as `configure` sends and compares them.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::{Error, Ttl};
+
+const LONGEST_TTL: Duration = Duration::from_secs(3_650 * 86_400);
+
+/// Units with their milliseconds. `ms` comes before `m`, which it begins with.
+const UNITS: [(&str, f64); 5] = [("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e6), ("d", 8.64e7)];
+
+/// The body of the request. A `ttl` may be a number of seconds, or `none`.
+pub(crate) fn to_patch(properties: &impl Serialize) -> Result<Value, Error> {
+    let patch = serde_json::to_value(properties);
+    let mut patch = patch.map_err(|error| Error::Invalid(error.to_string()))?;
+    match patch.get_mut("ttl") {
+        Some(ttl) if *ttl == "none" => *ttl = Value::Null,
+        Some(ttl) if ttl.is_number() => {
+            let life = ttl.as_f64().and_then(|seconds| rounded(seconds * 1e3));
+            let life = life.filter(|life| !life.is_zero() && *life <= LONGEST_TTL);
+            let wrong =
+                || Error::Invalid(format!("ttl is {ttl} s: use 1 ms to 3650 days, or null"));
+            *ttl = Ttl::After(life.ok_or_else(wrong)?).to_string().into();
+        }
+        _ => {}
+    }
+    Ok(patch)
+}
+
+/// Whether a bucket with the `current` properties would stay as it is.
+pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, Value>) -> bool {
+    let of = |name: &str| current.get(name).unwrap_or(&Value::Null);
+    let is_same = |(name, wanted): (&String, &Value)| match (name.as_str(), of(name)) {
+        ("ttl", ttl) => ttl == wanted || length(ttl).is_some_and(|it| length(wanted) == Some(it)),
+        ("group_by", separator) => separator == wanted,
+        ("exact" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
+            matches!(wanted, Value::Null | Value::Bool(false))
+        }
+        // The defaults of the others are settings of the nodes, so `null` may be a change.
+        (_, value) => !value.is_null() && value == wanted,
+    };
+    // A drop removes all properties.
+    of("dropping").is_null() && patch.iter().all(is_same)
+}
+
+/// The length of a duration such as `"1h30m"`.
+fn length(duration: &Value) -> Option<Duration> {
+    let (mut rest, mut ms) = (duration.as_str()?, 0.0);
+    while !rest.is_empty() {
+        let (number, behind) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (unit, unit_ms) = UNITS.iter().find(|(unit, _)| behind.starts_with(unit))?;
+        ms += number.parse::<f64>().ok()? * unit_ms;
+        rest = &behind[unit.len()..];
+    }
+    rounded(ms)
+}
+
+/// Rounds to whole milliseconds.
+fn rounded(ms: f64) -> Option<Duration> {
+    Some(Duration::try_from_secs_f64(ms.round()).ok()? / 1_000)
+}
