@@ -187,6 +187,15 @@ pub(super) async fn cluster_of(client: &Client) -> anyhow::Result<Cluster> {
     Ok(serde_json::from_value(json_of(&answer)?)?)
 }
 
+/// The beginning of a text, for a message.
+fn short(text: &str) -> String {
+    let mut short: String = text.chars().take(40).collect();
+    if short.len() < text.len() {
+        short += "…";
+    }
+    short
+}
+
 fn bar(total: Option<u64>) -> ProgressBar {
     let (bar, template) = match total {
         Some(total) => (ProgressBar::new(total), "{bar:24} {percent:>3} %  {msg}"),

@@ -4,17 +4,16 @@ use anyhow::{Context as _, bail};
 use serde_json::value::RawValue;
 
 use super::fields::Fields;
-use super::plain;
+use super::{bare_words, plain};
 use crate::dump::Entry;
 use crate::exit::WrongUsage;
 use crate::import::reading::KEY_SEPARATOR;
+use crate::import::short;
 
 /// The entry of an object.
 pub(super) fn entry(text: &[u8], keys: &[String]) -> anyhow::Result<Entry> {
-    let read =
-        |error: serde_json::Error| error.to_string().replace(" at line 1 column ", " at column ");
     let object: &RawValue = serde_json::from_slice(text)
-        .map_err(|error| anyhow::anyhow!("it is no JSON object: {}", read(error)))?;
+        .map_err(|error| anyhow::anyhow!(bare_words::describe(text, &error)))?;
     let json = plain::json(object)?;
     let fields: Fields<'_> = serde_json::from_str(&json).context("it is no JSON object")?;
     let parts: Vec<String> =
@@ -40,15 +39,6 @@ fn without_key(fields: &Fields<'_>, key: &str) -> WrongUsage {
         told += &format!(". If the objects are in {name}, take them out first: jq -c '.{name}[]'");
     }
     WrongUsage(told)
-}
-
-/// The beginning of a text.
-fn short(text: &str) -> String {
-    let mut short: String = text.chars().take(40).collect();
-    if short.len() < text.len() {
-        short += "…";
-    }
-    short
 }
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use serde::Deserialize;
 
+use super::bare_words;
 use super::fields::Fields;
 use crate::dump::Entry;
 use crate::exit::WrongUsage;
@@ -46,9 +47,8 @@ pub(super) fn entry(text: &[u8]) -> anyhow::Result<Entry> {
     }
     // Each object is read by itself, so that the error calls its first line line 1.
     let why = error.to_string().replace(" at line 1 column ", " at column ");
-    let Ok(fields) = serde_json::from_slice::<Fields<'_>>(text) else {
-        bail!("it is no JSON object: {why}");
-    };
+    let fields = serde_json::from_slice::<Fields<'_>>(text)
+        .map_err(|error| anyhow!(bare_words::describe(text, &error)))?;
     if ["key", "key64", "next"].iter().any(|name| fields.get(name).is_some()) {
         return Err(anyhow!("it is no line of an export: {why}"));
     }

@@ -1,5 +1,6 @@
 //! JSON: what `starling export` writes, and what other programs do.
 
+mod bare_words;
 mod documents;
 mod fields;
 mod keys;

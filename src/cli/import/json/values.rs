@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
+use super::bare_words::{self, LONGEST_BYTES};
 use crate::import::place::Place;
 use crate::import::source::Input;
 
@@ -35,12 +36,18 @@ struct Numbered {
     input: Input,
     /// The number of the line that is being read.
     line: u64,
+    /// The bytes that the parser has read last, to name the cause of an error.
+    last: [u8; LONGEST_BYTES],
 }
 
 impl Read for Numbered {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.input.read(buffer)?;
         self.line += memchr::memchr_iter(b'\n', &buffer[..bytes]).count() as u64;
+        for byte in &buffer[..bytes] {
+            self.last.copy_within(1.., 0);
+            self.last[LONGEST_BYTES - 1] = *byte;
+        }
         Ok(bytes)
     }
 }
@@ -58,6 +65,13 @@ impl Numbered {
         }
     }
 
+    /// Explains the word at which the parser has stopped, if JSON does not have it.
+    fn bare_word(&mut self) -> Option<String> {
+        let mut text = self.last.to_vec();
+        (&mut self.input).take(LONGEST_BYTES as u64).read_to_end(&mut text).ok()?;
+        bare_words::explain(&text, LONGEST_BYTES - 1)
+    }
+
     /// Passes over the byte that comes next.
     fn skip(&mut self, next: u8) {
         self.line += u64::from(next == b'\n');
@@ -67,7 +81,11 @@ impl Numbered {
 
 impl Values {
     pub(in crate::import) fn new(input: Input) -> Self {
-        Self { input: Numbered { input, line: 1 }, form: Form::Unknown, count: 0 }
+        Self {
+            input: Numbered { input, line: 1, last: [0; LONGEST_BYTES] },
+            form: Form::Unknown,
+            count: 0,
+        }
     }
 
     /// The next value as it is written, and where it begins; `None` after the last one.
@@ -150,11 +168,11 @@ impl Values {
     }
 
     /// An error of a value that begins in this line. It counts its lines from there.
-    fn explain(&self, line: u64, error: &serde_json::Error) -> anyhow::Error {
+    fn explain(&mut self, line: u64, error: &serde_json::Error) -> anyhow::Error {
         if error.is_eof() {
             return anyhow!("line {line}: the value that begins here does not end");
         }
-        let told = error.to_string();
+        let told = self.input.bare_word().unwrap_or_else(|| error.to_string());
         let why = told.split(" at line ").next().unwrap_or(&told);
         anyhow!("line {}: {why}", self.input.line)
     }
