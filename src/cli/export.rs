@@ -12,6 +12,7 @@ use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
 use super::client::NodeArgs;
+use super::csv_export::CsvRows;
 use super::dump::Entry;
 use super::exit::{Outcome, WrongUsage};
 use super::level;
@@ -38,6 +39,9 @@ pub(super) struct ExportArgs {
     /// The form of the file
     #[arg(long, value_enum, default_value_t = ExportFormat::Ndjson)]
     format: ExportFormat,
+    /// With `--format csv`: escape no cell. Otherwise, cells that a spreadsheet could run as formulas get a leading apostrophe
+    #[arg(long)]
+    raw: bool,
     /// Start again, even if the file already has a part of the export
     #[arg(long)]
     fresh: bool,
@@ -62,6 +66,11 @@ struct Output {
 }
 
 pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
+    if args.raw && args.format != ExportFormat::Csv {
+        return Err(
+            WrongUsage("--raw is for --format csv; no other format escapes cells".into()).into()
+        );
+    }
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
     let pages = Pages::new(client, &args.bucket, args.consistency)
@@ -72,9 +81,14 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         ProgressStyle::with_template("{spinner} {msg}").expect("a template that was tried"),
     );
     if args.format != ExportFormat::Ndjson {
-        let written = readable::export(pages, args.format, (path, args.fresh), &bar).await;
+        let mut rows = (args.format == ExportFormat::Csv).then(|| CsvRows::new(args.raw));
+        let written = readable::export(pages, rows.as_mut(), (path, args.fresh), &bar).await;
         bar.finish_and_clear();
-        tell!("starling: exported {} keys", HumanCount(written?));
+        let keys = written?;
+        for note in rows.iter().flat_map(CsvRows::notes) {
+            tell!("starling: {note}");
+        }
+        tell!("starling: exported {} keys", HumanCount(keys));
         return Ok(Outcome::Done);
     }
     let (mut output, next) = match path {

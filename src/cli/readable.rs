@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use indicatif::{HumanCount, ProgressBar};
 use serde::de::IgnoredAny;
 
+use super::csv_export::{self, CsvRows};
 use super::dump::Entry;
 use super::exit::WrongUsage;
 use super::pages::{MOST_KEYS, Pages};
@@ -19,23 +20,24 @@ pub(super) enum ExportFormat {
     Ndjson,
     /// A JSON array. Values appear as JSON or text if they are such
     Json,
-    /// A table with a row for each value
+    /// A table with a row for each value, which `import` reads back
     Csv,
 }
 
-/// Writes the keys to a file or to stdout, and returns their number. A file appears only when it is complete.
+/// Writes the keys to a file or to stdout, and returns their number: as CSV with `rows`, otherwise as JSON. A file appears
+/// only when it is complete.
 pub(super) async fn export(
     pages: Pages,
-    format: ExportFormat,
+    rows: Option<&mut CsvRows>,
     (path, may_overwrite): (Option<&Path>, bool),
     bar: &ProgressBar,
 ) -> anyhow::Result<u64> {
-    let Some(path) = path else { return write_all(pages, format, stdout(), bar).await };
+    let Some(path) = path else { return write_all(pages, rows, stdout(), bar).await };
     let failed = || format!("can't write to {}", path.display());
     match path.metadata() {
         Ok(found) if !found.is_file() => {
             let pipe = std::fs::File::options().write(true).open(path).with_context(failed)?;
-            return write_all(pages, format, pipe, bar).await;
+            return write_all(pages, rows, pipe, bar).await;
         }
         Ok(found) if found.len() > 0 && !may_overwrite => {
             let why = format!("{} exists; --fresh overwrites it", path.display());
@@ -45,7 +47,7 @@ pub(super) async fn export(
     }
     let mut file =
         tempfile::NamedTempFile::new_in(path.with_file_name(".")).with_context(failed)?;
-    let keys = write_all(pages, format, &mut file, bar).await?;
+    let keys = write_all(pages, rows, &mut file, bar).await?;
     file.as_file().sync_data().with_context(failed)?;
     file.persist(path).with_context(failed)?;
     Ok(keys)
@@ -53,18 +55,21 @@ pub(super) async fn export(
 
 async fn write_all(
     mut pages: Pages,
-    format: ExportFormat,
+    mut rows: Option<&mut CsvRows>,
     output: impl Write,
     bar: &ProgressBar,
 ) -> anyhow::Result<u64> {
-    let is_csv = format == ExportFormat::Csv;
-    let (head, end) = if is_csv { (CSV_HEAD, "") } else { ("[", "\n]\n") };
+    let (head, end) = if rows.is_some() {
+        (format!("{}\n", csv_export::HEADER), "")
+    } else {
+        ("[".into(), "\n]\n")
+    };
     let (mut output, mut text, mut keys) = (BufWriter::new(output), Vec::from(head), 0);
     while let Some(page) = pages.next(MOST_KEYS).await? {
         for view in page.keys {
             let entry = readable(Entry::try_from(view)?)?;
-            if is_csv {
-                put_rows(&mut text, &entry)?;
+            if let Some(rows) = &mut rows {
+                rows.put(&mut text, &entry)?;
             } else {
                 text.extend_from_slice(if keys == 0 { b"\n" } else { b",\n" });
                 serde_json::to_writer(&mut text, &entry)?;
@@ -94,26 +99,4 @@ fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
         false => entry.text = Some(text),
     }
     Ok(entry)
-}
-
-const CSV_HEAD: &str = "key,value,content_type,modified,expires,base64\n";
-
-/// Appends a row for each value of a key. The last column names the columns that are in base64.
-fn put_rows(text: &mut Vec<u8>, entry: &Entry) -> anyhow::Result<()> {
-    let mut rows = csv::Writer::from_writer(text);
-    for version in entry.all_versions().iter().filter(|version| version.has_value()) {
-        let encoded =
-            [entry.key64.as_ref().map(|_| "key"), version.value.as_ref().map(|_| "value")];
-        let encoded = encoded.into_iter().flatten().collect::<Vec<_>>().join(" ");
-        let cells = [
-            entry.key.as_deref().or(entry.key64.as_deref()),
-            version.text().or(version.value.as_deref()),
-            version.content_type.as_deref(),
-            version.modified.as_deref(),
-            version.expires.as_deref(),
-            Some(&encoded),
-        ];
-        rows.write_record(cells.map(Option::unwrap_or_default))?;
-    }
-    Ok(rows.flush()?)
 }
