@@ -4,6 +4,7 @@ use anyhow::{anyhow, bail};
 use encoding_rs::Encoding;
 
 use super::text::unmarked_utf_16;
+use crate::csv_export;
 
 /// How many bytes are looked at.
 pub(super) const LOOKED_AT_BYTES: u64 = 4 << 10;
@@ -81,6 +82,9 @@ impl Form {
         if first.starts_with(ZIP) || first.starts_with(OLE) {
             return Ok(Self::Workbook);
         }
+        if is_csv_export(first) {
+            return Ok(Self::Text);
+        }
         refuse_others(first)?;
         if is_binary(first) {
             bail!("the file is no text: export it as CSV or JSON");
@@ -97,12 +101,20 @@ impl TextForm {
         if text.is_empty() {
             bail!("the file is empty");
         }
+        if is_csv_export(text) {
+            return Ok(Self::Table);
+        }
         refuse_others(text)?;
         // The name of a column may stand in brackets, too.
         let behind = text.strip_prefix(b"[").map(<[u8]>::trim_ascii_start);
         let is_list = behind.is_some_and(|rest| rest.is_empty() || matches!(rest[0], b'{' | b']'));
         Ok(if is_list || text.starts_with(b"{") { Self::Json } else { Self::Table })
     }
+}
+
+/// The keys and values of an export may look like any other form.
+fn is_csv_export(first: &[u8]) -> bool {
+    first.starts_with(csv_export::HEADER.as_bytes())
 }
 
 /// Whether many bytes mean nothing in a text. Some programs leave a few zeros behind texts.

@@ -42,7 +42,7 @@ use crate::output::tell;
 use starling_api::cluster::LimitsView;
 use starling_types::{Bucket, Level};
 
-/// Writes the keys of a file into a bucket: an export of Starling or Consul, or with `--key` a table (CSV, Excel) or JSON
+/// Writes the keys of a file into a bucket: an export of Starling (in any format) or Consul, or with `--key` a table (CSV, Excel) or JSON
 /// objects, also of MongoDB and DynamoDB. Files may be compressed. What the bucket has under these keys is replaced. An
 /// import that was interrupted continues when it is started again.
 #[derive(Args, Debug)]
@@ -52,12 +52,16 @@ pub(super) struct ImportArgs {
     /// The file; `-` or nothing: stdin
     file: Option<PathBuf>,
     /// The column of a table, or the field of JSON objects, that has the keys. Each row or object becomes a JSON value. If it
-    /// is given several times, the keys are joined with slashes
+    /// is given several times, the keys are joined with slashes. `--key ''` selects a first column without a name
     #[arg(long, value_name = "NAME")]
     key: Vec<String>,
     /// The sheet of a workbook. Needed only if several sheets have the column
     #[arg(long, value_name = "NAME", requires = "key")]
     sheet: Option<String>,
+    /// How many rows at the end of a table are no data, not counting empty rows. Without it, totals and notes are
+    /// recognised and left out; 0 imports all rows
+    #[arg(long, value_name = "N", requires = "key")]
+    skip_footer: Option<usize>,
     /// The encoding of a file that is not UTF-8, such as windows-1250, shift_jis or macintosh
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
@@ -95,7 +99,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let path = args.file.as_deref().filter(|path| *path != Path::new("-"));
     let about = About { keys: &args.key, sheet: args.sheet.as_deref(), encoding: args.encoding };
-    let opened = Opened::open(path, about)?;
+    let opened = Opened::open(path, about, args.skip_footer)?;
     let Cluster { cluster_id, limits } = cluster_of(&client).await?;
     let target = Target { cluster: &cluster_id, bucket: &args.bucket, about };
     let mut progress = Progress::of(path, target, args.fresh);

@@ -11,12 +11,13 @@ use super::form::{Form, LOOKED_AT_BYTES, TextForm};
 use super::json;
 use super::place::Place;
 use super::source::{self, Source, peek};
-use super::table::separated::Table;
+use super::table::separated::{ExportedTable, Table};
 use super::table::workbook::Sheet;
 use super::tally::Tally;
 use super::text::Text;
 use crate::dump::Entry;
 use crate::exit::WrongUsage;
+use crate::output::tell;
 
 /// What stands between the parts of a key that several columns or fields make up.
 pub(super) const KEY_SEPARATOR: &str = "/";
@@ -75,11 +76,15 @@ pub(super) struct FileReading {
 
 impl Opened {
     /// Opens a file; stdin if there is no path. What can be read only once is copied, but for lines of an export: their
-    /// file can be larger than the disk.
+    /// file can be larger than the disk. `footer_rows` says how many of the last rows of a table are no data.
     ///
     /// # Errors
     /// Says what the file is if it can't be imported, and what the user has to say of it.
-    pub(super) fn open(path: Option<&Path>, about: About<'_>) -> anyhow::Result<Self> {
+    pub(super) fn open(
+        path: Option<&Path>,
+        about: About<'_>,
+        footer_rows: Option<usize>,
+    ) -> anyhow::Result<Self> {
         let source = match path.map(Source::open).transpose()?.flatten() {
             Some(source) => source,
             None => {
@@ -92,7 +97,7 @@ impl Opened {
         };
         let (first, _) = peek(source.read()?, LOOKED_AT_BYTES)?;
         if Form::of(&first)? == Form::Workbook {
-            let sheet = Sheet::open(&source, about.sheet, columns(about)?)?;
+            let sheet = Sheet::open(&source, about.sheet, columns(about)?, footer_rows)?;
             return Ok(Self::File(Box::new(move || Ok(sheet.entries()))));
         }
         if about.sheet.is_some() {
@@ -101,14 +106,28 @@ impl Opened {
         let text = Text::of(source, about.encoding)?;
         let (first, _) = peek(text.read()?, LOOKED_AT_BYTES)?;
         Ok(Self::File(match TextForm::of(&first)? {
+            TextForm::Json if footer_rows.is_some() => {
+                return Err(
+                    WrongUsage("--skip-footer is for tables, and the file is JSON".into()).into()
+                );
+            }
             TextForm::Json => {
                 let keys = about.keys.to_vec();
                 Box::new(move || Ok(json::entries(text.read()?, &keys)))
             }
-            TextForm::Table => {
-                let table = Table::open(&text, columns(about)?)?;
-                Box::new(move || table.entries())
-            }
+            TextForm::Table => match ExportedTable::recognise(&text)? {
+                Some(export) if about.keys.is_empty() => Box::new(move || export.entries()),
+                export => {
+                    if export.is_some() {
+                        tell!(
+                            "starling: the file is an export: --key stores each row as a JSON object; without --key, \
+                             the exported values are stored"
+                        );
+                    }
+                    let table = Table::open(&text, columns(about)?, footer_rows)?;
+                    Box::new(move || table.entries())
+                }
+            },
         }))
     }
 

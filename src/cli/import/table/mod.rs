@@ -1,22 +1,23 @@
 //! Tables: the rows of a spreadsheet, each as a JSON object of its cells.
 
+mod exported;
+mod footer;
+mod layout;
 pub(super) mod separated;
 mod separated_cells;
 pub(super) mod workbook;
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use csv::StringRecord;
-use serde_json::{Map, Value};
 
 use super::place::Place;
-use super::reading::{Entries, FoundEntry, KEY_SEPARATOR};
-use crate::dump::Entry;
+use super::short;
 use crate::exit::WrongUsage;
 
-/// How many rows are searched for the names of the columns. Many tables have a title above them.
+/// How many rows are searched for the names of the columns, and for a footer. Many tables have a title above them, or totals
+/// below.
 const MOST_SEARCHED: usize = 20;
 
 /// A row as it is written.
@@ -30,6 +31,25 @@ impl Row {
     /// How many cells are not empty.
     fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
+    }
+
+    /// A cell without the spaces around it. It is empty if the row is too short.
+    fn cell(&self, at: usize) -> &str {
+        self.cells.get(at).map_or("", trim)
+    }
+
+    /// The empty cell right before the first filled cell. In a header, pandas and R leave it for the names of the rows.
+    fn unnamed_first(&self) -> Option<usize> {
+        self.cells.iter().position(|cell| !cell.trim().is_empty())?.checked_sub(1)
+    }
+
+    /// The number of the line or row that follows. In a text, a cell may span lines.
+    fn next_line(&self) -> u64 {
+        let within = match self.place {
+            Place::Line(_) => memchr::memchr_iter(b'\n', self.cells.as_slice().as_bytes()).count(),
+            _ => 0,
+        };
+        line_of(self.place) + 1 + within as u64
     }
 
     fn names(&self) -> String {
@@ -55,8 +75,10 @@ impl Header {
     /// more than one with these names in other letters.
     fn find(first: &[Row], keys: &[String]) -> Option<Self> {
         let find = |is_same: fn(&str, &str) -> bool| {
-            let place =
-                |row: &Row, key: &str| row.cells.iter().position(|name| is_same(name.trim(), key));
+            let place = |row: &Row, key: &str| match key {
+                "" => row.unnamed_first(),
+                _ => row.cells.iter().position(|name| is_same(name.trim(), key)),
+            };
             first.iter().enumerate().find_map(|(at, row)| {
                 let keys_at = keys.iter().map(|key| place(row, key)).collect::<Option<Vec<_>>>()?;
                 // A title is shorter than the table. Otherwise, the name stands in a cell by chance.
@@ -76,6 +98,13 @@ impl Header {
             ensure!(!names[at + 1..].contains(name), "two columns have the name {name:?}");
         }
         Ok(())
+    }
+
+    /// The rows below the header that are not empty, of all rows of the file.
+    fn below(&self, rows: Rows) -> Rows {
+        let is_filled =
+            |row: &anyhow::Result<Row>| row.as_ref().map_or(true, |row| row.filled() > 0);
+        Box::new(rows.skip(self.above.len() + 1).filter(is_filled))
     }
 
     /// What users may want to know.
@@ -100,7 +129,8 @@ fn is_similar(one: &str, other: &str) -> bool {
 
 /// The error for a table without one of the columns. Names those that it has.
 fn without_column(first: &[Row], keys: &[String]) -> WrongUsage {
-    let widest = first.iter().max_by_key(|row| (row.filled(), Reverse(line_of(row.place))));
+    let width = |row: &Row| row.filled() + usize::from(row.unnamed_first().is_some());
+    let widest = first.iter().max_by_key(|row| (width(row), Reverse(line_of(row.place))));
     let has = |key: &str| {
         widest.is_some_and(|row| row.cells.iter().any(|name| is_similar(name.trim(), key)))
     };
@@ -119,39 +149,7 @@ fn line_of(place: Place) -> u64 {
     }
 }
 
-/// The entries of all rows below the header. Empty rows are passed over.
-fn entries(rows: Rows, header: &Arc<Header>) -> Entries {
-    let header = Arc::clone(header);
-    let below = rows.skip(header.above.len() + 1);
-    let is_filled = |row: &anyhow::Result<Row>| row.as_ref().map_or(true, |row| row.filled() > 0);
-    Box::new(below.filter(is_filled).map(move |row| {
-        let row = row?;
-        entry(&header, &row).with_context(|| row.place.to_string())
-    }))
-}
-
 /// A cell without the spaces around it. Some programs fill short texts up with zeros.
 fn trim(cell: &str) -> &str {
     cell.trim_matches(|character: char| character.is_whitespace() || character == '\0')
-}
-
-fn entry(header: &Header, row: &Row) -> anyhow::Result<FoundEntry> {
-    let mut object = Map::new();
-    let mut is_trimmed = false;
-    for (at, cell) in row.cells.iter().enumerate() {
-        let trimmed = trim(cell);
-        is_trimmed |= trimmed != cell;
-        match header.row.cells.get(at).map(str::trim).filter(|name| !name.is_empty()) {
-            Some(name) => drop(object.insert(name.to_owned(), Value::from(trimmed))),
-            None => ensure!(trimmed.is_empty(), "{trimmed:?} stands in a column without a name"),
-        }
-    }
-    let parts = header.keys_at.iter().map(|at| row.cells.get(*at).map(trim));
-    let parts: Option<Vec<&str>> = parts.map(|part| part.filter(|part| !part.is_empty())).collect();
-    let key = Some(parts.context("it has no key")?.join(KEY_SEPARATOR));
-    let json = Value::Object(object).to_string();
-    // Each quote of the JSON gets a backslash.
-    let sent_bytes = 2 * json.len();
-    let entry = Entry { key, json: Some(json), ..Entry::default() };
-    Ok(FoundEntry { entry, place: row.place, sent_bytes, is_trimmed })
 }

@@ -1,15 +1,18 @@
 //! Tables in text files: separated by commas, semicolons, tabs or bars.
 
-use std::io::{self, BufRead, Read};
+use std::io::{BufRead, Read};
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use csv::{ReaderBuilder, StringRecord};
 
+use super::layout::Layout;
 use super::separated_cells::Cells;
-use super::{Header, Row, Rows, entries, first_of, without_column};
+use super::{Header, Row, Rows, exported, first_of, without_column};
+use crate::import::form::LOOKED_AT_BYTES;
 use crate::import::place::Place;
 use crate::import::reading::Entries;
+use crate::import::source::peek;
 use crate::import::text::Text;
 use crate::output::tell;
 
@@ -19,8 +22,11 @@ const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// A table whose separator is known.
 pub(in crate::import) struct Table {
     written: Written,
-    header: Arc<Header>,
+    layout: Arc<Layout>,
 }
+
+/// A table that `export --format csv` has written.
+pub(in crate::import) struct ExportedTable(Written);
 
 /// How a table is written.
 #[derive(Clone, Debug)]
@@ -36,7 +42,11 @@ impl Table {
     ///
     /// # Errors
     /// Names the columns if none has the name, and the line of quotes that don't end.
-    pub(in crate::import) fn open(text: &Text, keys: &[String]) -> anyhow::Result<Self> {
+    pub(in crate::import) fn open(
+        text: &Text,
+        keys: &[String],
+        footer_rows: Option<usize>,
+    ) -> anyhow::Result<Self> {
         let named = named_separator(text)?;
         let separators = named.map_or_else(|| SEPARATORS.to_vec(), |separator| vec![separator]);
         let mut found: Option<(Header, Written)> = None;
@@ -57,18 +67,52 @@ impl Table {
                 widest = first;
             }
         }
-        let (header, written) = found.ok_or_else(|| without_column(&widest, keys))?;
-        io::copy(&mut written.cells()?, &mut io::sink())?;
-        header.check()?;
-        if let Some(note) = header.note() {
+        let Some((header, written)) = found else {
+            if widest.is_empty() && has_spaces_as_separator(text)? {
+                bail!(
+                    "the cells are separated by spaces: save the table with commas, in R with write.csv"
+                );
+            }
+            bail!(without_column(&widest, keys));
+        };
+        let layout = Layout::of(header, written.rows()?, footer_rows)?;
+        for note in layout.notes() {
             tell!("starling: {note}");
         }
-        Ok(Self { written, header: Arc::new(header) })
+        Ok(Self { written, layout: Arc::new(layout) })
     }
 
     pub(in crate::import) fn entries(&self) -> anyhow::Result<Entries> {
-        Ok(entries(self.written.rows()?, &self.header))
+        Ok(self.layout.entries(self.written.rows()?))
     }
+}
+
+impl ExportedTable {
+    /// Recognises an export by its header. A spreadsheet may have saved it with another separator.
+    pub(in crate::import) fn recognise(text: &Text) -> anyhow::Result<Option<Self>> {
+        for separator in SEPARATORS {
+            let written = Written { text: text.clone(), separator, has_separator_line: false };
+            if written
+                .rows()?
+                .next()
+                .is_some_and(|row| row.is_ok_and(|row| exported::is_header(&row)))
+            {
+                return Ok(Some(Self(written)));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(in crate::import) fn entries(&self) -> anyhow::Result<Entries> {
+        Ok(exported::entries(self.0.rows()?))
+    }
+}
+
+/// Recognises the default of R's `write.table`: `"id" "name"`.
+fn has_spaces_as_separator(text: &Text) -> anyhow::Result<bool> {
+    let (first, _) = peek(text.read()?, LOOKED_AT_BYTES)?;
+    let line = first.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    Ok(memchr::memmem::find(line, b"\" \"").is_some())
 }
 
 /// The separator that the first line names.

@@ -1,5 +1,8 @@
 //! Workbooks of Excel and LibreOffice.
 
+mod formatted;
+mod number_format;
+
 use std::io::{Cursor, Read};
 use std::sync::Arc;
 
@@ -9,7 +12,9 @@ use calamine::{
     Data, ExcelDateTime, Range, Reader, SheetVisible, Sheets, open_workbook_auto_from_rs,
 };
 
-use super::{Header, Row, Rows, entries, first_of, without_column};
+use self::formatted::Formatted;
+use super::layout::Layout;
+use super::{Header, Row, Rows, first_of, line_of, without_column};
 use crate::exit::WrongUsage;
 use crate::import::place::Place;
 use crate::import::reading::Entries;
@@ -27,7 +32,7 @@ const SECONDS_OF_DAY: f64 = 86_400.0;
 /// The sheet that is imported.
 pub(in crate::import) struct Sheet {
     cells: Arc<Range<Data>>,
-    header: Arc<Header>,
+    layout: Arc<Layout>,
 }
 
 impl Sheet {
@@ -39,6 +44,7 @@ impl Sheet {
         source: &Source,
         name: Option<&str>,
         keys: &[String],
+        footer_rows: Option<usize>,
     ) -> anyhow::Result<Self> {
         let mut bytes = Vec::new();
         source.read()?.read_to_end(&mut bytes).context("can't read the file")?;
@@ -68,20 +74,41 @@ impl Sheet {
                 "several sheets have such a column: name one with --sheet; there are {names}"
             )));
         }
-        let (name, cells, header) = found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
-        header.check()?;
+        let (name, mut cells, header) =
+            found.pop().ok_or_else(|| without_column(&first_rows, keys))?;
+        let layout = Layout::of(header, rows(&cells), footer_rows)?;
+        let Formatted { codes, notes } = read_formats(&mut workbook, &name, &cells, &layout)?;
+        for (position, code) in codes {
+            Arc::make_mut(&mut cells).set_value(position, Data::String(code));
+        }
         if !others.is_empty() {
             tell!("starling: importing the sheet {name:?}; no other has such a column");
         }
-        if let Some(note) = header.note() {
+        for note in layout.notes().iter().chain(&notes) {
             tell!("starling: {note}");
         }
-        Ok(Self { cells, header: Arc::new(header) })
+        Ok(Self { cells, layout: Arc::new(layout) })
     }
 
     pub(in crate::import) fn entries(&self) -> Entries {
-        entries(rows(&self.cells), &self.header)
+        self.layout.entries(rows(&self.cells))
     }
+}
+
+fn read_formats(
+    workbook: &mut Sheets<Cursor<Bytes>>,
+    name: &str,
+    cells: &Arc<Range<Data>>,
+    layout: &Layout,
+) -> anyhow::Result<Formatted> {
+    let data = layout.data(rows(cells)).map(|row| Ok(u32::try_from(line_of(row?.place) - 1)?));
+    let data = data.collect::<anyhow::Result<Vec<_>>>()?;
+    let numbers = formatted::numbers(cells, &data, layout);
+    let Sheets::Xlsx(workbook) = workbook else { return Ok(Formatted::unknown(numbers)) };
+    let styles = workbook.worksheet_style(name);
+    let styles =
+        styles.with_context(|| format!("the formats of the sheet {name:?} can't be read"))?;
+    Ok(Formatted::of(numbers, &styles))
 }
 
 /// The sheets to look at.

@@ -1,4 +1,4 @@
-use std::io::Cursor;
+use std::io::{self, Cursor};
 
 use super::*;
 use crate::import::source::Source;
@@ -8,7 +8,7 @@ fn read_all(table: &[u8], keys: &[&str]) -> Result<Vec<(u64, String, String)>, S
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     let read = || {
         let source = Source::copy_of(Box::new(Cursor::new(table.to_vec())))?;
-        let table = Table::open(&Text::of(source, None)?, &keys)?;
+        let table = Table::open(&Text::of(source, None)?, &keys, None)?;
         let row = |found: anyhow::Result<crate::import::reading::FoundEntry>| {
             let found = found?;
             let Place::Line(line) = found.place else { panic!("{}", found.place) };
@@ -101,9 +101,12 @@ fn what_can_not_be_stored_is_refused_with_its_line() {
         ("id,a\r\n1,\"b\r\n2,\"c\"\r\n3,d\r\n", &*quotes(2)),
         ("id,a\n1,\"b\" c\n", &*quotes(2)),
         ("name\na\n", "there is no column \"id\"; there are name"),
-        ("id,name\n1,a\n,b\n", "line 3: it has no key"),
+        (
+            "id,name\n1,a\n,b\n",
+            "line 3: it has no key. If the table ends above it, use --skip-footer 1",
+        ),
         ("id,a,a\n1,2,3\n", "two columns have the name \"a\""),
-        ("id,a\n1,2,3\n", "line 2: \"3\" stands in a column without a name"),
+        ("id,a,\n1,2,3\n", "line 2: \"3\" stands in a column without a name"),
     ] {
         assert_eq!(read(table), Err(why.to_owned()), "{table}");
     }

@@ -1,0 +1,195 @@
+//! The number formats of Excel, as far as they show more than the number.
+//!
+//! A format either makes a code of a number (`00501`, `INV-7`) or decorates an amount (`$1,234.50`, `25%`). Only codes
+//! are rendered: the bare number is the right value of an amount.
+
+use super::MOST_EXACT;
+
+/// How a format shows a number.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Shown {
+    /// At most rounded, or with separators or a sign.
+    Number,
+    /// With a unit, a currency or another text.
+    Decorated,
+    Code(String),
+}
+
+/// A parsed format, such as `[<=99999]00000;00000\-0000`.
+#[derive(Debug)]
+pub(super) struct NumberFormat(Vec<Section>);
+
+/// A part of a format between semicolons.
+#[derive(Debug, Default)]
+struct Section {
+    /// The text within the brackets, such as `<=99999`.
+    condition: Option<String>,
+    parts: Vec<FormatPart>,
+    /// It has decimals, thousands, an exponent, a fraction, a percent sign or a currency.
+    is_amount: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FormatPart {
+    /// A digit, which is 0 if the number is too short.
+    Zero,
+    /// A digit, if the number has one.
+    Digit,
+    Literal(char),
+}
+
+impl NumberFormat {
+    pub(super) fn parse(code: &str) -> Self {
+        let (mut sections, mut section) = (Vec::new(), Section::default());
+        let code = code.replace("General", "#").replace("GENERAL", "#");
+        let mut chars = code.chars();
+        while let Some(next) = chars.next() {
+            let mut until = |end| chars.by_ref().take_while(|it| *it != end).collect::<String>();
+            match next {
+                ';' => sections.push(std::mem::take(&mut section)),
+                '"' => section.parts.extend(until('"').chars().map(FormatPart::Literal)),
+                '[' => section.add_bracket(until(']')),
+                '\\' => section.parts.extend(chars.next().map(FormatPart::Literal)),
+                // These align the cell with the character that follows.
+                '_' | '*' => drop(chars.next()),
+                '0' => section.parts.push(FormatPart::Zero),
+                '#' | '?' | '@' => section.parts.push(FormatPart::Digit),
+                '.' | ',' | '/' | 'E' | 'e' => section.is_amount = true,
+                other => section.parts.push(FormatPart::Literal(other)),
+            }
+        }
+        sections.push(section);
+        Self(sections)
+    }
+
+    pub(super) fn show(&self, number: f64) -> Shown {
+        let Some(section) = self.section_of(number) else { return Shown::Number };
+        let is_whole = number.fract() == 0.0 && (0.0..=MOST_EXACT).contains(&number);
+        if is_whole && section.is_code() {
+            let digits = format!("{:.0}", number.abs());
+            let code = section.render(&digits);
+            return if code == digits { Shown::Number } else { Shown::Code(code) };
+        }
+        let has_text = literals(&section.parts).any(|it| !" \u{a0}+-(),.'".contains(it));
+        if has_text { Shown::Decorated } else { Shown::Number }
+    }
+
+    fn section_of(&self, number: f64) -> Option<&Section> {
+        if self.0.iter().any(|section| section.condition.is_some()) {
+            return self.0.iter().find(|section| section.applies_to(number));
+        }
+        let at = if number == 0.0 { 2 } else { usize::from(number < 0.0) };
+        self.0.get(at).or(self.0.first())
+    }
+}
+
+impl Section {
+    /// Brackets hold a condition, a currency with its country, or a colour.
+    fn add_bracket(&mut self, text: String) {
+        if let Some(currency) = text.strip_prefix('$') {
+            let symbol = currency.split('-').next().unwrap_or_default();
+            self.is_amount |= !symbol.is_empty();
+            self.parts.extend(symbol.chars().map(FormatPart::Literal));
+        } else if text.starts_with(['<', '>', '=']) {
+            self.condition = Some(text);
+        }
+    }
+
+    fn applies_to(&self, number: f64) -> bool {
+        let Some(condition) = &self.condition else { return true };
+        let limit = condition.trim_start_matches(['<', '>', '=']);
+        let order = limit.trim().parse().ok().and_then(|limit: f64| number.partial_cmp(&limit));
+        order.is_some_and(|order| {
+            condition.contains(match order {
+                std::cmp::Ordering::Less => '<',
+                std::cmp::Ordering::Equal => '=',
+                std::cmp::Ordering::Greater => '>',
+            })
+        })
+    }
+
+    /// A code has leading zeros, or a prefix such as `INV-`. Other texts may be units or currencies.
+    fn is_code(&self) -> bool {
+        let is_digit = |part: &FormatPart| !matches!(part, FormatPart::Literal(_));
+        let (Some(first), Some(last)) =
+            (self.parts.iter().position(is_digit), self.parts.iter().rposition(is_digit))
+        else {
+            return false;
+        };
+        let prefix: String = literals(&self.parts[..first]).collect();
+        let suffix: String = literals(&self.parts[last..]).collect();
+        let has_unit = (suffix.starts_with(' ') && !suffix.trim().is_empty())
+            || literals(&self.parts).any(|it| "%°$¢£¥".contains(it) || ('₠'..='₿').contains(&it));
+        let has_zeros = self.parts[..last].contains(&FormatPart::Zero) || prefix.ends_with('0');
+        let has_prefix =
+            prefix.contains(char::is_alphanumeric) && prefix.ends_with(['-', '/', '_', '#']);
+        !self.is_amount && !has_unit && (has_zeros || has_prefix)
+    }
+
+    /// Fills in the digits from the right. The first placeholder takes all that remain.
+    fn render(&self, digits: &str) -> String {
+        let first = self.parts.iter().position(|part| !matches!(part, FormatPart::Literal(_)));
+        let (mut digits, mut reversed) = (digits.chars().rev(), Vec::new());
+        for (at, part) in self.parts.iter().enumerate().rev() {
+            match part {
+                FormatPart::Zero => reversed.push(digits.next().unwrap_or('0')),
+                FormatPart::Digit => reversed.extend(digits.next()),
+                FormatPart::Literal(literal) => reversed.push(*literal),
+            }
+            if Some(at) == first {
+                reversed.extend(digits.by_ref());
+            }
+        }
+        reversed.into_iter().rev().collect::<String>().trim().to_owned()
+    }
+}
+
+fn literals(parts: &[FormatPart]) -> impl Iterator<Item = char> {
+    parts.iter().filter_map(|part| match part {
+        FormatPart::Literal(literal) => Some(*literal),
+        FormatPart::Zero | FormatPart::Digit => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes_are_rendered_as_the_cell_shows_them() {
+        for (format, number, code) in [
+            ("00000", 501.0, "00501"),
+            ("00000", 0.0, "00000"),
+            (r"000\-00\-0000", 12_345_678.0, "012-34-5678"),
+            (r"000\.000\-00", 1_234.0, "000.012-34"),
+            (r#""INV-"0"#, 1_234.0, "INV-1234"),
+            (r#""K"000"#, 7.0, "K007"),
+            (r"\0#", 301_234.0, "0301234"),
+            (r###"0#" "##" "##"###, 12_345.0, "01 23 45"),
+            (r"[<=99999]00000;00000\-0000", 501.0, "00501"),
+            (r"[<=99999]00000;00000\-0000", 5_011_234.0, "00501-1234"),
+            ("[Red][$-407]000_)", 7.0, "007"),
+        ] {
+            assert_eq!(
+                NumberFormat::parse(format).show(number),
+                Shown::Code(code.into()),
+                "{format}"
+            );
+        }
+    }
+
+    #[test]
+    fn amounts_stay_numbers() {
+        let plain = r"General|@|0|0.00|000.0|#,##0|#\ ##0|0.00E+00|# ?/?|+0;-0|00|#,##0_);(#,##0)";
+        for format in plain.split('|') {
+            assert_eq!(NumberFormat::parse(format).show(1_234.0), Shown::Number, "{format}");
+        }
+        for number in [-5.0, 1.5, 1e300] {
+            assert_eq!(NumberFormat::parse("00000").show(number), Shown::Number, "{number}");
+        }
+        let decorated = r#"0%|00%|$00|"EUR "0|00" kg"|#,##0.00\ [$€-407]|General" m"|"yes";;"no""#;
+        for format in decorated.split('|') {
+            assert_eq!(NumberFormat::parse(format).show(7.0), Shown::Decorated, "{format}");
+        }
+    }
+}
