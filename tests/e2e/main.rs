@@ -48,6 +48,7 @@ mod secured;
 mod settings;
 mod siblings;
 mod signals;
+mod tables;
 mod tls;
 mod tokens;
 mod top;

@@ -1,0 +1,301 @@
+//! `import` of tables as people save them, and `export --format csv` for spreadsheets.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::process::run;
+
+/// A node, and the number of buckets that were imported into it.
+struct Importer {
+    cluster: Cluster,
+    buckets: usize,
+}
+
+/// The result of an import into a new bucket.
+#[derive(Debug)]
+struct Imported {
+    bucket: String,
+    stderr: String,
+    /// The entries of the bucket's JSON export, by their keys.
+    entries: BTreeMap<String, Value>,
+}
+
+impl Importer {
+    async fn start() -> Self {
+        Self { cluster: Cluster::start(1).await, buckets: 0 }
+    }
+
+    /// Runs a command that has to end with this code. Returns its stdout and its stderr.
+    async fn ends(&self, code: i32, arguments: &[&str]) -> (String, String) {
+        let node = self.cluster.http(0).to_string();
+        let output = run(&[arguments, &["--node", &node]].concat()).await;
+        let [stdout, stderr] =
+            [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("UTF-8"));
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {stderr}");
+        (stdout, stderr)
+    }
+
+    async fn import(&mut self, code: i32, file: impl AsRef<[u8]>, options: &[&str]) -> Imported {
+        self.buckets += 1;
+        let bucket = format!("b{}", self.buckets);
+        let path = self.cluster.folder().join(format!("{bucket}.file"));
+        fs::write(&path, file).expect("written");
+        let import = ["import", &bucket, path.to_str().expect("UTF-8")];
+        let (_, stderr) = self.ends(code, &[&import, options].concat()).await;
+        let (all, _) = self.ends(0, &["export", &bucket, "--format", "json"]).await;
+        let all: Vec<Value> = serde_json::from_str(&all).expect("JSON");
+        let key = |it: &Value| it["key"].as_str().or(it["key64"].as_str()).expect("a key").into();
+        Imported {
+            bucket,
+            stderr,
+            entries: all.into_iter().map(|it| (key(&it), lasting(it))).collect(),
+        }
+    }
+}
+
+/// An entry without the dates that an import changes.
+fn lasting(mut entry: Value) -> Value {
+    let fields = entry.as_object_mut().expect("an object");
+    fields.remove("modified");
+    fields.entry("expires").and_modify(|date| *date = true.into());
+    if let Some(Value::Array(versions)) = fields.get_mut("versions") {
+        *versions = versions.drain(..).map(lasting).collect();
+        versions.sort_by_key(Value::to_string);
+    }
+    entry
+}
+
+impl Imported {
+    fn keys(&self) -> String {
+        self.entries.keys().cloned().collect::<Vec<_>>().join("|")
+    }
+
+    fn row(&self, key: &str) -> &Value {
+        &self.entries[key]["json"]
+    }
+
+    #[track_caller]
+    fn assert_says(&self, text: &str) {
+        assert!(self.stderr.contains(text), "{text:?} is not in {}", self.stderr);
+    }
+}
+
+const BY_ID: &[&str] = &["--key", "id"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unnamed_first_column_is_left_out_only_if_it_numbers_the_rows() {
+    let mut node = Importer::start().await;
+    for table in [
+        ",id,name\n0,7,Ada\n1,8,Bo\n",
+        "\"\",\"id\",\"name\"\n\"1\",7,\"Ada\"\n\"2\",8,\"Bo\"\n",
+        "\"\";\"id\";\"name\"\n\"1\";7;\"Ada\"\n\"2\";8;\"Bo\"\n",
+    ] {
+        let imported = node.import(0, table, BY_ID).await;
+        assert_eq!(imported.row("8"), &json!({"id": "8", "name": "Bo"}), "{table}");
+        imported.assert_says("only numbers the rows: it is left out");
+    }
+    let filtered = node.import(0, ",id\n0,7\n5,8\n", BY_ID).await;
+    assert_eq!(filtered.row("7"), &json!({"": "0", "id": "7"}));
+    filtered.assert_says("it is stored in the field \"\"");
+    let named = node.import(0, ",mpg\nValiant,18.1\n", &["--key", ""]).await;
+    assert_eq!(named.row("Valiant"), &json!({"": "Valiant", "mpg": "18.1"}));
+    assert_eq!(node.import(0, ",mpg\n0,18.1\n", &["--key", ""]).await.keys(), "0");
+    assert_eq!(node.import(0, ",id\n,7\n", BY_ID).await.row("7"), &json!({"id": "7"}));
+    for (code, table, cause) in [
+        (2, ",ident,name\n0,7,Ada\n", "there are ident, name"),
+        (1, ",,id\na,b,7\n", "line 2: \"a\" stands in a column without a name"),
+        (1, "\"id\"\t\"name\"\n\"1\"\t7\t\"Ada\"\n", "col.names = NA"),
+        (1, "\"id\" \"name\"\n\"1\" 7 \"Ada\"\n", "separated by spaces"),
+    ] {
+        let refused = node.import(code, table, BY_ID).await;
+        refused.assert_says(cause);
+        assert_eq!(refused.keys(), "");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn totals_and_notes_below_a_table_are_left_out_with_a_warning() {
+    let mut node = Importer::start().await;
+    let (ids, names) = ("id,name,n\n1,Ada,1.5\n2,Bo,2\n", "id,city,n\nAda,Rome,1.5\nBo,Oslo,2\n");
+    for (table, footer) in [
+        (ids, "Total,,3.5"),
+        (ids, "Summe:,,\n\n* estimated\nSource: the shop"),
+        (ids, ",Total,3.5"),
+        (ids, ",,3.5"),
+        (ids, "(2 rows)"),
+        (ids, "Exported on 2026-12-19,,"),
+        (ids, "\nExported by,Ada"),
+        (names, "Grand total,,$3.50"),
+        ("id;n\nAda;1.000,5\nBo;2\n", "Gesamt;1.002,5"),
+        (names, ",,\nAll amounts in euros,,"),
+    ] {
+        let imported = node.import(0, format!("{table}{footer}\n"), BY_ID).await;
+        assert_eq!(imported.entries.len(), 2, "{footer}: {imported:?}");
+        imported.assert_says("the table ends above line");
+    }
+    let long: String = (0..50).map(|row| format!("{row},k{row},1\n")).collect();
+    let long = node.import(0, format!(",id,n\n{long}Total,,50\n"), BY_ID).await;
+    assert_eq!((long.entries.len(), long.row("k49")), (50, &json!({"id": "k49", "n": "1"})));
+    long.assert_says("line 52 (\"Total, 50\"): left out 1 row");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn last_rows_that_may_be_data_are_kept_and_skip_footer_decides() {
+    let mut node = Importer::start().await;
+    for (table, warns) in [
+        ("id,n\n1,5\n2,6\n3,\n", false),
+        ("id,n\n1,5\n2,6\n\n3,7\n", false),
+        ("id,a,b\n1,5,5\n2,6,6\n\n3,7,\n", false),
+        ("id,n\n1,5\nTotal,5\n3,6\n", false),
+        ("id\nAda\nBo\nMary Ann\n", false),
+        ("id,n\nShell,5\nEni,6\nTotal Energies,11\n", false),
+        ("id,n\nhits,5\nmisses,6\ntotal,11\n", true),
+        ("id,kind\n1,\n2,\n3,Total\n", true),
+        ("id,n\nAda,5\nBo,6\nMary Ann,\n", true),
+    ] {
+        let imported = node.import(0, table, BY_ID).await;
+        assert_eq!(imported.entries.len(), 3, "{table}");
+        assert_eq!(imported.stderr.contains("--skip-footer 1"), warns, "{imported:?}");
+    }
+    let skipping = |rows| ["--key", "id", "--skip-footer", rows];
+    let total = "id,n\n1,5\n2,6\n\nTotal,11\n";
+    assert_eq!(node.import(0, total, &skipping("0")).await.keys(), "1|2|Total");
+    assert_eq!(node.import(0, total, &skipping("2")).await.keys(), "1");
+    node.import(2, total, &skipping("4")).await.assert_says("has only 3 rows");
+    node.import(2, "{\"id\":1}", &skipping("1")).await.assert_says("is for tables");
+    let keyless = "id,name\n1,Ada\n,Bo\n";
+    node.import(1, keyless, BY_ID).await.assert_says("line 3: it has no key. If the table ends");
+    assert_eq!(node.import(0, keyless, &skipping("1")).await.keys(), "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cell_formats_keep_codes_whole_and_leave_amounts_as_numbers() {
+    let mut node = Importer::start().await;
+    let orders = node.import(0, include_bytes!("../fixtures/orders.xlsx"), BY_ID).await;
+    assert_eq!(orders.keys(), "0007|12345");
+    let first = json!({"id": "0007", "zip": "00501", "invoice": "INV-12", "price": "1234.5", "share": "0.25", "count": "1200"});
+    let second = json!({"id": "12345", "zip": "10115", "invoice": "INV-13", "price": "12", "share": "0.125", "count": "3"});
+    assert_eq!((orders.row("0007"), orders.row("12345")), (&first, &second));
+    orders.assert_says("\"zip\" is stored as its cell format shows it: \"00501\" for 501 in row 3");
+    orders.assert_says("\"share\" is stored as plain numbers, without the cell format 0%");
+    assert!(!orders.stderr.contains("\"count\""), "{}", orders.stderr);
+
+    let other = node.import(0, include_bytes!("../fixtures/pandas.ods"), BY_ID).await;
+    assert_eq!(other.row("7"), &json!({"id": "7", "zip": "501"}));
+    other.assert_says("cell formats are read only from .xlsx files");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_error_for_nan_names_it_in_every_form_of_json() {
+    let mut node = Importer::start().await;
+    let good = "{\"key\": \"a\", \"json\": 1}";
+    for word in ["NaN", "Infinity", "-Infinity", "nan", "None"] {
+        let bad = format!("{{\"key\": \"NaN\", \"json\": [1,{word}]}}");
+        for (file, options) in [
+            (format!("\n{bad}\n"), &[][..]),
+            (format!("{good}\n{bad}\n"), &[]),
+            (format!("{good}\n{bad}\n"), &["--key", "key"]),
+            (format!("[{good},\n{bad}]"), &["--key", "key"]),
+        ] {
+            let refused = node.import(1, file, options).await;
+            refused.assert_says("line 2: ");
+            refused.assert_says(&format!(" {word} is not valid JSON: write null"));
+        }
+    }
+}
+
+fn lines_of(texts: &[&str]) -> String {
+    let lines = texts.iter().enumerate().map(|(at, text)| {
+        format!(
+            "{}\n{}\n",
+            json!({"key": format!("k{at}"), "text": text}),
+            json!({"key": text, "text": "v"})
+        )
+    });
+    lines.collect()
+}
+
+fn cells_of(table: &str) -> Vec<String> {
+    let rows = csv::Reader::from_reader(table.as_bytes()).into_records();
+    rows.flat_map(|row| row.expect("a row").iter().map(str::to_owned).collect::<Vec<_>>()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_csv_export_escapes_only_formulas_and_counts_them() {
+    let mut node = Importer::start().await;
+    let formulas = ["=1+1", "-1+2", "@SUM(1,2)", "+A1", "\t=1", "\r=1", "+1-555-0100"];
+    let harmless = ["-5", "+1.5e3", "+49 30 123456", "+1 (555) 123-4567", "-", "'=1", "a;=1"];
+    let bucket = node.import(0, lines_of(&[formulas, harmless].concat()), &[]).await.bucket;
+    let (table, said) = node.ends(0, &["export", &bucket, "--format", "csv"]).await;
+    assert!(said.contains("escaped 14 cells"), "{said}");
+    assert!(table.contains("\"a;=1\""), "{table}");
+    let (raw, said) = node.ends(0, &["export", &bucket, "--format", "csv", "--raw"]).await;
+    assert!(!said.contains("escaped") && !raw.contains("escaped"), "{said}{raw}");
+    let count = |table: &str, cell: &str| cells_of(table).iter().filter(|it| *it == cell).count();
+    for cell in formulas {
+        let counts = [count(&table, cell), count(&table, &format!("'{cell}")), count(&raw, cell)];
+        assert_eq!(counts, [0, 2, 2], "{cell:?}");
+    }
+    for cell in harmless {
+        assert_eq!([count(&table, cell), count(&raw, cell)], [2, 2], "{cell:?}");
+    }
+    node.ends(2, &["export", &bucket, "--raw"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_csv_export_is_imported_with_the_same_values() {
+    let mut node = Importer::start().await;
+    let controls = "\u{1}".repeat(1_000);
+    let texts = [
+        "=1",
+        "'=1",
+        "''=1",
+        "'",
+        " a ",
+        "\t",
+        "\r",
+        "a\r\n\n",
+        " \"a\" ",
+        "\u{feff}ü",
+        "Total",
+        &controls,
+    ];
+    let mut lines = lines_of(&texts);
+    for entry in [
+        json!({"key": "=a", "text": "'=b"}),
+        json!({"key": "'c", "text": "=d", "content_type": "@text"}),
+        json!({"key64": "-_8", "value": STANDARD.encode([0xfb, 0xff, 0])}),
+        json!({"key": "empty", "value": ""}),
+        json!({"key": "json", "text": " {\"n\": 1.50}\n", "content_type": "application/json"}),
+        json!({"key": "expiring", "text": "soon", "expires": "2034-01-01T00:00:00Z"}),
+        json!({"key": "siblings", "versions": [{"text": "=1"}, {"text": "two"}, {"value": "/w=="}]}),
+    ] {
+        lines += &format!("{entry}\n");
+    }
+    let source = node.import(0, lines, &[]).await;
+    for options in [&[][..], &["--raw"]] {
+        let export = [&["export", &source.bucket, "--format", "csv"], options].concat();
+        let (table, _) = node.ends(0, &export).await;
+        let copy = node.import(0, &table, &[]).await;
+        assert_eq!(copy.entries, source.entries, "{options:?}");
+        assert_eq!(copy.stderr.lines().count(), 1, "{}", copy.stderr);
+        let (json, _) = node.ends(0, &["get", &copy.bucket, "json"]).await;
+        assert_eq!(json, " {\"n\": 1.50}\n");
+    }
+
+    let head = "key,value,content_type,modified,expires,base64\n";
+    let saved = format!("\u{feff}{head}a,'=1,,,,escaped\r\n,,,,,\r\n").replace(',', ";");
+    assert_eq!(node.import(0, saved, &[]).await.entries["a"]["text"], "=1");
+    node.import(1, format!("{head}a,cut of"), &[]).await.assert_says("line 2: it has 2 cells");
+    let as_rows = node.import(0, format!("{head}a,b,,,,\n"), &["--key", "key"]).await;
+    assert_eq!(as_rows.row("a")["value"], "b");
+    as_rows.assert_says("without --key");
+    let described = node.import(0, r#"{"key":"a","text":"","meta":{"b":"c"}}"#, &[]).await;
+    let (_, said) = node.ends(0, &["export", &described.bucket, "--format", "csv"]).await;
+    assert!(said.contains("left out the metadata or content encoding of 1 value"), "{said}");
+}
