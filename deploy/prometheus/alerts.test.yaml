@@ -675,3 +675,19 @@ tests:
               summary: Exact buckets keep electing new leaders
               description: Look for a slow disk or a dead link in `starling cluster status`.
               runbook_url: docs/alerts.md#starlingleaderschanging
+
+  - name: Backups stop in one cluster, and another one has never had any
+    interval: 4m
+    input_series:
+      - {series: 'starling_last_backup_timestamp_seconds{job="starling",cluster="shop",instance="node-1:7070"}', values: 3600x600}
+      - {series: 'starling_last_backup_timestamp_seconds{job="starling",cluster="test",instance="test-1:7070"}', values: 0x600}
+    alert_rule_test:
+      - {eval_time: 37h, alertname: StarlingBackupOld, exp_alerts: []}
+      - eval_time: 38h
+        alertname: StarlingBackupOld
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, cluster: shop}
+            exp_annotations:
+              summary: The last complete backup ended 1d 13h 0m 0s ago
+              description: Read the log of the job that runs `starling backup create`.
+              runbook_url: docs/alerts.md#starlingbackupold

@@ -292,6 +292,17 @@ groups:
             `starling token revoke {{ $labels.id }}`.
           runbook_url: docs/alerts.md#starlingtokenexpires
 
+      # The metric is 0 before the first backup.
+      - alert: StarlingBackupOld
+        expr: time() - max by (cluster, job) (starling_last_backup_timestamp_seconds > 0) > 36 * 3600
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The last complete backup ended {{ $value | humanizeDuration }} ago"
+          description: Read the log of the job that runs `starling backup create`.
+          runbook_url: docs/alerts.md#starlingbackupold
+
       # Nodes whose certificates have expired can't reach one another.
       - alert: StarlingCertificateExpires
         expr: starling_certificate_expiry_timestamp_seconds - time() < 30 * 86400

@@ -47,6 +47,7 @@ fn answers_of_later_releases_can_be_read() {
 #[test]
 fn a_change_of_a_bucket_makes_the_round_and_names_only_what_is_set() {
     let change = BucketChange {
+        declared: None,
         n: Some(2),
         r: Some(Level::One),
         w: Level::parse_count("2").ok(),

@@ -381,6 +381,8 @@ impl Service for Script {
             copies: None,
             bucket_copies: Vec::new(),
             limits: None,
+            declared_only: false,
+            last_backup: None,
         })
     }
 
@@ -408,6 +410,8 @@ impl Service for Script {
             group_by: None,
             exact: false,
             group: None,
+            declared: false,
+            dropping: None,
         })
     }
 

@@ -25,7 +25,7 @@ pub(super) struct ClusterBuckets {
     knows_declared: bool,
 }
 
-/// What a restore does to the properties of one bucket.
+/// The change that a restore makes to the properties of one bucket.
 #[derive(Debug, Default)]
 pub(super) struct PropertyChange {
     step: Option<PropertyStep>,

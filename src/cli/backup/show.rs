@@ -34,7 +34,7 @@ pub(crate) struct ShowBackupArgs {
     json: bool,
 }
 
-/// What a backup has of one bucket.
+/// One bucket of a backup.
 #[derive(Debug, Default, Serialize)]
 struct SavedBucket {
     keys: u64,

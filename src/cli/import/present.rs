@@ -15,7 +15,7 @@ use starling_types::{Bucket, Key, Level};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replacing {
     Everything,
-    /// Those that were modified before their entries.
+    /// Values that were modified before their entries.
     Older,
     /// The same as everything, except that the first entries are probably there already, and are read first.
     Differing {

@@ -1,4 +1,4 @@
-//! Drops buckets (correctness, section 13; `protocol/cluster/drops.rs` has the states).
+//! Drops buckets (correctness, section 14; `protocol/cluster/drops.rs` has the states).
 //!
 //! While a drop runs, each node has two tasks. One empties this node, and then confirms. The other asks all nodes for
 //! their confirmations, and the first voter proposes the next state. So a drop ends even if the node dies that began it.

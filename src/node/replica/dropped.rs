@@ -1,4 +1,4 @@
-//! Removes this node's records of dropped buckets, and remembers which drops it has carried out (correctness, section 13).
+//! Removes this node's records of dropped buckets, and remembers which drops it has carried out (correctness, section 14).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Dropped buckets (correctness, section 13).
+//! Dropped buckets (correctness, section 14).
 //!
 //! ```text
 //! open ──begun──▶ closed ──all nodes confirm──▶ open, without keys or properties

@@ -94,7 +94,7 @@ impl BucketJob {
     }
 }
 
-/// What became of the keys of one bucket.
+/// The keys of one bucket, counted by outcome.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct RestoredKeys {
     /// Written by this command.
@@ -107,7 +107,7 @@ struct RestoredKeys {
     refused: u64,
 }
 
-/// What became of all buckets.
+/// The outcome of a restore.
 #[derive(Debug, Default)]
 struct Restored {
     buckets: BTreeMap<Bucket, RestoredKeys>,

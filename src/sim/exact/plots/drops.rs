@@ -21,7 +21,7 @@ const NODES: usize = 5;
 /// The keys that all writers share.
 const SHARED: [&str; 4] = ["a", "b", "c", "d"];
 
-/// What the writers have done.
+/// The writes so far.
 #[derive(Default)]
 struct Written {
     is_over: bool,
