@@ -351,7 +351,7 @@ impl Node {
         self.folder.join("data")
     }
 
-    fn log_file(&self) -> PathBuf {
+    pub fn log_file(&self) -> PathBuf {
         self.folder.join("log")
     }
 

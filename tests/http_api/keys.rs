@@ -98,7 +98,7 @@ async fn other_methods_are_405_with_allow() {
         ("OPTIONS", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
         ("TRACE", "/v1/kv64/b/aw", "GET, HEAD, PUT, DELETE, PATCH"),
         ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("PUT", "/v1/cluster", "GET, HEAD"),
+        ("PUT", "/v1/cluster", "GET, HEAD, PATCH"),
         ("GET", "/v1/cluster/plan", "POST"),
         ("DELETE", "/v1/repair", "GET, HEAD, POST"),
         ("OPTIONS", "/healthz", "GET, HEAD"),

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::catalog::{FILES, UsedFiles, completion_path, manifest_path, node_of_file, plan_path};
 use super::marker::Marker;
-use super::target::{BackupTarget, TargetArgs};
+use super::target::{BackupTarget, TargetArgs, is_half_written};
 use crate::exit::Outcome;
 use crate::output::{self, tell};
 
@@ -201,14 +201,13 @@ impl Sweep<'_> {
     }
 }
 
-/// Deletes the temporary files that a killed `create` has left in a folder. Their names end in `#` and a number, and
-/// no list shows them. If that fails, the next deletion tries again.
+/// Deletes the temporary files that a killed `create` has left in a folder. No list shows them. If that fails, the
+/// next deletion tries again.
 fn remove_half_written(files: &std::path::Path) {
     let entries =
         |folder: &std::path::Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
     for file in entries(files).flat_map(|node| entries(&node.path())) {
-        let name = file.file_name().to_string_lossy().into_owned();
-        if name.rsplit_once('#').is_some_and(|(_, number)| number.parse::<u32>().is_ok()) {
+        if is_half_written(&file.file_name().to_string_lossy()) {
             drop(std::fs::remove_file(file.path()));
         }
     }

@@ -1,7 +1,8 @@
 //! Where backups are stored: a folder, or a bucket of S3.
 
 use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +12,13 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use futures_util::StreamExt;
 use object_store::local::LocalFileSystem;
-use object_store::path::Path as ObjectPath;
+use object_store::path::{Path as ObjectPath, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use walkdir::{DirEntry, WalkDir};
 
+use super::catalog::is_litter;
 use super::s3::{Hanging, S3Call, S3Server};
 use crate::exit::WrongUsage;
 
@@ -103,18 +107,23 @@ impl BackupTarget {
 
     /// All objects below a folder.
     pub(super) async fn list(&self, folder: &str) -> anyhow::Result<Vec<ObjectMeta>> {
-        let listed = self.call(S3Call::Read, async |store, patience| {
-            let (mut objects, mut all) = (store.list(Some(&folder.into())), Vec::new());
-            while let Some(object) = within(patience, objects.next()).await? {
-                match object {
-                    // No backup has a file with such a name. The other files of a folder follow it.
-                    Err(object_store::Error::InvalidPath { .. }) if self.folder().is_some() => {}
-                    object => all.push(object?),
-                }
+        let listed = match self.folder().map(Path::to_owned) {
+            Some(root) => {
+                let folder = root.join(folder);
+                spawn_blocking(move || files_below(&root, &folder)).await?
             }
-            Ok(all)
-        });
-        listed.await.with_context(|| format!("can't list {}", self.name))
+            None => {
+                self.call(S3Call::Read, async |store, patience| {
+                    let (mut objects, mut all) = (store.list(Some(&folder.into())), Vec::new());
+                    while let Some(object) = within(patience, objects.next()).await? {
+                        all.push(object?);
+                    }
+                    Ok(all)
+                })
+                .await
+            }
+        };
+        listed.with_context(|| format!("can't list {}", self.name))
     }
 
     /// The bytes of an object; `None` if it does not exist.
@@ -162,6 +171,41 @@ impl BackupTarget {
     pub(super) fn shown(&self, path: &ObjectPath) -> String {
         format!("{}/{path}", self.name.trim_end_matches('/'))
     }
+}
+
+/// Lists a folder of the target at `root`. The library's list would end at the first name that no object can have, such
+/// as the `Icon\r` of macOS. Blocks.
+fn files_below(root: &Path, folder: &Path) -> anyhow::Result<Vec<ObjectMeta>> {
+    let is_listed = |entry: &DirEntry| {
+        let name = entry.file_name().to_str();
+        name.is_some_and(|name| {
+            PathPart::parse(name).is_ok() && !is_litter(name) && !is_half_written(name)
+        })
+    };
+    let mut all = Vec::new();
+    for entry in WalkDir::new(folder).follow_links(true).into_iter().filter_entry(is_listed) {
+        let (found, entry) = match entry.and_then(|entry| Ok((entry.metadata()?, entry))) {
+            Err(error) if error.io_error().is_some_and(|it| it.kind() == ErrorKind::NotFound) => {
+                continue;
+            }
+            found => found?,
+        };
+        if found.is_file() {
+            all.push(ObjectMeta {
+                location: ObjectPath::parse(entry.path().strip_prefix(root)?.to_string_lossy())?,
+                last_modified: found.modified()?.into(),
+                size: found.len(),
+                e_tag: Some(found.ino().to_string()),
+                version: None,
+            });
+        }
+    }
+    Ok(all)
+}
+
+/// Whether this is the temporary file of an upload into a folder. Its name ends in `#` and a number.
+pub(super) fn is_half_written(name: &str) -> bool {
+    name.rsplit_once('#').is_some_and(|(_, number)| number.parse::<u32>().is_ok())
 }
 
 async fn within<T>(patience: Duration, work: impl Future<Output = T>) -> Result<T, Hanging> {

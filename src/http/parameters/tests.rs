@@ -113,7 +113,7 @@ fn errors_name_what_the_client_wrote() {
     for (query, header, kind, detail) in [
         ("", ("starling-sloppy", "yes"), Kind::Read, "Starling-Sloppy is true or false"),
         ("sloppy=yes", ("starling-r", "1"), Kind::Read, "sloppy is true or false"),
-        ("", ("starling-timeout", "5"), Kind::Read, "Starling-Timeout is a whole number"),
+        ("", ("starling-timeout", "5"), Kind::Read, "Starling-Timeout is a duration"),
         (
             "",
             ("starling-w", "1"),

@@ -374,6 +374,6 @@ async fn the_status_knows_the_last_backup_and_limits_that_differ() {
     sleep(Duration::from_secs(60)).await;
     let view = world.member(2).node.overview().await.expect("it serves");
     assert!(view.last_backup.is_some_and(|last| (60..70).contains(&last.age_seconds)));
-    let also = view.verdict.expect("a verdict").also;
-    assert!(also.iter().any(|it| it.contains("differ in max_value_bytes")), "{also:?}");
+    let verdict = view.verdict.expect("a verdict");
+    assert!(verdict.sentence.contains("differ in max_value_bytes"), "{verdict:?}");
 }

@@ -55,7 +55,7 @@ async fn an_exact_bucket_needs_a_majority_and_is_restored_from_its_latest_log() 
     let revision = wrote.header("starling-revision").and_then(|it| it.parse::<u64>().ok());
     assert!(revision > Some(ahead + 122), "{revision:?}");
     let restore = format!("backup restore {target} --bucket stock --as copy --without node-3");
-    assert!(shell.ends(0, &restore).await.1.contains("stock has no majority"));
+    assert!(shell.ends(1, &restore).await.1.contains("stock has no majority"));
     assert_eq!(contents(&shell, "copy").await, expected);
 }
 

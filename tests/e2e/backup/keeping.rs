@@ -35,8 +35,10 @@ async fn the_cluster_knows_its_last_backup_and_verify_notices_an_old_one() {
     assert!(shell.ends(0, "cluster status").await.0.contains(" s ago, at 20"));
     assert!(metric().await > 1e9);
 
-    for litter in ["files/.DS_Store", "files/node-1/Icon\r", "files/Thumbs.db"] {
-        fs::write(backups.join(litter), "").expect("written");
+    for folder in ["files", "files/node-1", "files/node-2", "backups"] {
+        for litter in [".DS_Store", "Icon\r", "Thumbs.db"] {
+            fs::write(backups.join(folder).join(litter), "").expect("written");
+        }
     }
     shell.ends(0, &format!("backup verify {target} --max-age 1h")).await;
     fs::write(backups.join("files/notes.txt"), "").expect("written");
@@ -68,6 +70,10 @@ async fn a_file_that_was_damaged_before_the_backup_is_not_in_it() {
     shell.ends(0, &format!("backup create {target}")).await;
     shell.ends(0, &format!("backup verify {target}")).await;
     assert_eq!(shell.json(&format!("backup show {target}")).await["buckets"]["bulk"]["keys"], 600);
+    // The node has logged the damage as an internal error, which would fail the test.
+    cluster.kill9(2);
+    assert!(cluster.nodes[2].log().contains("a data file of this node is damaged"));
+    fs::write(cluster.nodes[2].log_file(), "").expect("written");
 }
 
 /// A bucket of S3 in memory, with the ways in which real servers differ.
