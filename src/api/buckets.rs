@@ -89,7 +89,9 @@ pub struct BucketView<Policy = Resolve> {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct DroppingView {
-    /// The nodes that have not removed the bucket yet. Empty while the drop waits for a transition.
+    /// The drop has ended once the cluster's `finished_drops` has reached this number.
+    pub number: u64,
+    /// The nodes that have not removed the bucket yet. Empty while the drop waits for a transition, or for the vote on its end.
     pub waiting_for: Vec<NodeId>,
 }
 

@@ -54,6 +54,9 @@ pub struct ClusterView {
     /// Whether only buckets with properties of their own take writes.
     #[serde(default)]
     pub declared_only: bool,
+    /// How many drops of buckets have ended.
+    #[serde(default)]
+    pub finished_drops: u64,
     /// The last complete backup; null if the cluster knows of none.
     #[serde(default)]
     pub last_backup: Option<LastBackupView>,

@@ -113,7 +113,7 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
     let deleted = bar.position();
     bar.finish_and_clear();
     let keys = counted(deleted, "key", "keys");
-    cleared.with_context(|| format!("deleted only {keys}; start the command again to continue"))?;
+    cleared.with_context(|| format!("deleted only {keys}; remove the cause and start the command again, or use `bucket drop`"))?;
     match args.json {
         true => output::write_json(&json!({"bucket": bucket, "deleted": deleted}))?,
         false => output::write_line(&format!("deleted {keys} of {bucket}"))?,

@@ -4,17 +4,21 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use serde_json::json;
-use tokio::time::sleep;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use super::bucket_contents::describe_keys;
-use super::client::{Client, NodeArgs, json as json_of, read, send};
+use super::client::{Client, NodeArgs, json as json_of, problem, read, send};
 use super::exit::WrongUsage;
 use super::output::{self, tell};
-use starling_api::buckets::{BucketView, DroppingView};
+use super::pages::Pages;
+use starling_api::buckets::{BucketView, BucketsView, DroppingView};
 use starling_types::{Bucket, NodeId};
 
 const ASK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long the command looks for a key before the drop.
+const LOOKING: Duration = Duration::from_secs(1);
 
 /// How often the drop is asked for while the node is not ready, or drops another bucket. Nothing has changed then.
 const ATTEMPTS: u32 = 60;
@@ -36,23 +40,31 @@ pub(super) struct DropArgs {
 pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
     let (client, bucket) = (args.node.client()?, &args.bucket);
     if !args.yes {
-        let keys = describe_keys(&client, bucket).await?;
-        let why =
-            format!("nothing was dropped: say --yes to remove bucket {bucket} and {keys} for good");
+        let before: BucketView<String> =
+            client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+        let why = match &before.dropping {
+            Some(dropping) => format!(
+                "{}. With --yes, this command waits for the end",
+                describe(bucket, dropping)
+            ),
+            None => {
+                let keys = describe_keys(&client, bucket).await?;
+                format!(
+                    "nothing was dropped: say --yes to remove bucket {bucket} and {keys} for good"
+                )
+            }
+        };
         return Err(WrongUsage(why).into());
     }
-    let path = format!("/v1/buckets/{bucket}");
-    let (mut view, mut told) = (begin(&client, bucket).await?, String::new());
-    while let Some(dropping) = &view.dropping {
-        let state = describe(bucket, dropping);
-        if std::mem::replace(&mut told, state) != told {
-            tell!("starling: {told}");
-        }
-        sleep(ASK_EVERY).await;
-        let asked = client.get_patiently(&path).await;
-        view = asked.with_context(|| {
-            format!("the drop goes on; `starling bucket get {bucket}` shows it")
-        })?;
+    let is_unused = is_unused(&client, bucket).await?;
+    if let Some(dropping) = begin(&client, bucket).await?.dropping {
+        let goes_on = || format!("the drop goes on; `starling bucket get {bucket}` shows it");
+        wait(&client, bucket, dropping).await.with_context(goes_on)?;
+    }
+    if is_unused {
+        tell!(
+            "starling: warning: {bucket} had no values and no properties; `starling bucket list --all` shows the names"
+        );
     }
     match args.json {
         true => output::write_json(&json!({"bucket": bucket, "dropped": true}))?,
@@ -61,16 +73,59 @@ pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether a name has neither values nor properties, as a mistyped one has. False if that is not known soon.
+async fn is_unused(client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
+    let named: BucketsView<String> = client.get_patiently("/v1/buckets").await?;
+    let has_keys = timeout(LOOKING, Pages::new(client.clone(), bucket, None).may_have_keys());
+    Ok(!named.buckets.contains_key(bucket) && matches!(has_keys.await, Ok(Ok(false))))
+}
+
+/// Waits for the end of a drop. A node that has not heard of the drop shows no `dropping` either, so the number decides.
+async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyhow::Result<()> {
+    let (number, mut running, mut told) = (dropping.number, Some(dropping), String::new());
+    loop {
+        match running.filter(|it| it.number == number).map(|it| describe(bucket, &it)) {
+            Some(state) if state == told => {}
+            Some(state) => {
+                tell!("starling: {state}");
+                told = state;
+            }
+            None => {
+                if finished_drops(client).await? >= number {
+                    return Ok(());
+                }
+            }
+        }
+        sleep(ASK_EVERY).await;
+        let view: BucketView<String> =
+            client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+        running = view.dropping;
+    }
+}
+
+/// How many drops have ended, as far as the node knows that responds.
+pub(super) async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
+    let cluster: Value = client.get_patiently("/v1/cluster").await?;
+    Ok(cluster["finished_drops"].as_u64().unwrap_or_default())
+}
+
 /// Begins the drop. A request whose outcome is unknown is not sent again: it might drop keys that were written since.
 async fn begin(client: &Client, bucket: &Bucket) -> anyhow::Result<BucketView<String>> {
     let (path, mut attempts) = (format!("/v1/buckets/{bucket}/drop"), 1);
     loop {
         let answer = send(client.request("POST", &path)).await?;
+        if serde_json::from_slice::<Value>(&answer.body).is_ok_and(|it| it["maybe_applied"] == true)
+        {
+            return Err(problem(&answer).context(format!(
+                "the drop may still begin, and would remove later writes too. Keep the clients of {bucket} stopped, and \
+                 run this command again when all nodes are up"
+            )));
+        }
         if answer.header("starling-error") != Some("not-ready") || attempts == ATTEMPTS {
             return read(&json_of(&answer)?);
         }
         if attempts == 1 {
-            tell!("starling: waiting: {}", super::client::problem(&answer));
+            tell!("starling: waiting: {}", problem(&answer));
         }
         attempts += 1;
         sleep(ASK_EVERY).await;
@@ -80,6 +135,6 @@ async fn begin(client: &Client, bucket: &Bucket) -> anyhow::Result<BucketView<St
 /// Says what a drop waits for.
 pub(super) fn describe(bucket: &Bucket, dropping: &DroppingView) -> String {
     let nodes: Vec<&str> = dropping.waiting_for.iter().map(NodeId::as_str).collect();
-    let what = if nodes.is_empty() { "the end of a transition".into() } else { nodes.join(", ") };
+    let what = if nodes.is_empty() { "the next cluster state".into() } else { nodes.join(", ") };
     format!("{bucket} is being dropped; waiting for {what}")
 }

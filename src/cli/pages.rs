@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use starling_client::{Answer, Request};
 
 use super::client::{Client, LONGEST, json, problem, read, send};
+use super::exit::Unanswered;
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_api::keys::KeysView;
 use starling_types::{Bucket, Level};
@@ -77,6 +78,18 @@ impl Pages {
         self.cursor.clone_from(&page.next);
         self.is_done = page.next.is_none();
         Ok(Some(page))
+    }
+
+    /// Whether the list has a key. True if that is not known. Fails only if no node responds.
+    pub(super) async fn may_have_keys(mut self) -> anyhow::Result<bool> {
+        loop {
+            match self.next(1).await {
+                Ok(Some(page)) if page.keys.is_empty() => {}
+                Ok(page) => return Ok(page.is_some()),
+                Err(error) if error.is::<Unanswered>() => return Err(error),
+                Err(_) => return Ok(true),
+            }
+        }
     }
 }
 

@@ -199,8 +199,9 @@ impl Node {
         let features = &layout.state.features;
         let waiting_for =
             features.is_dropping(bucket).then(|| self.cluster.drops.waiting_for(layout));
+        let number = features.drops().finished() + 1;
         BucketView {
-            dropping: waiting_for.map(|waiting_for| DroppingView { waiting_for }),
+            dropping: waiting_for.map(|waiting_for| DroppingView { number, waiting_for }),
             ..view_of(n, self.layout.bucket_settings(layout, bucket), features, bucket)
         }
     }

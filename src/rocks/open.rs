@@ -120,6 +120,12 @@ impl Database {
         })
     }
 
+    pub(super) fn has_snapshots(&self) -> bool {
+        self.with_dependent(|_, it| {
+            !it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        })
+    }
+
     pub(super) fn release_snapshot(&self, number: u64) {
         self.with_dependent(|_, it| {
             it.snapshots.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);

@@ -140,6 +140,10 @@ impl Looks {
         if are_more || self.cleared_ranges == Some(ranges) {
             return;
         }
+        // Deleted data may still be in the memtables, and so in the log.
+        if ranges > 0 && !compactions::are_held(&self.database) {
+            flush_all(&self.database, true);
+        }
         match dropped::clear(&self.database, &mut self.cramped, &self.stop) {
             Ok(()) => self.cleared_ranges = Some(ranges),
             Err(error) => tracing::warn!(%error, "the space of dropped data can't be freed yet"),
@@ -161,13 +165,17 @@ fn give_back(database: &Database, before: u64) -> u64 {
     if !are_many || deletions != before {
         return deletions;
     }
+    flush_all(database, false);
+    0
+}
+
+fn flush_all(database: &Database, waits: bool) {
     let mut options = FlushOptions::default();
-    options.set_wait(false);
+    options.set_wait(waits);
     let families = database.families();
     if let Err(error) = database.db().flush_cfs_opt(&families, &options) {
         tracing::warn!(%error, "the space of deleted data can't be given back yet");
     }
-    0
 }
 
 /// Deletes the files that compactions have replaced, if as many bytes of them were there `before`. Returns how

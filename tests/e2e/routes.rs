@@ -15,7 +15,7 @@ async fn wrong_paths_methods_and_types_say_what_is_right() {
         ("POST", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
         ("TRACE", "/v1/kv64/b/aw", "GET, HEAD, PUT, DELETE, PATCH"),
         ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("PUT", "/v1/cluster", "GET, HEAD"),
+        ("PUT", "/v1/cluster", "GET, HEAD, PATCH"),
         ("GET", "/v1/cluster/plan", "POST"),
         ("DELETE", "/healthz", "GET, HEAD"),
         ("POST", "/metrics", "GET, HEAD"),

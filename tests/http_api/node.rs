@@ -382,6 +382,7 @@ impl Service for Script {
             bucket_copies: Vec::new(),
             limits: None,
             declared_only: false,
+            finished_drops: 0,
             last_backup: None,
         })
     }

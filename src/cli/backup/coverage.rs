@@ -10,7 +10,7 @@ const NAMED: usize = 20;
 
 /// Describes the partitions and exact buckets with too few copies in the backup. Empty if there are none.
 pub(super) fn gaps(plan: &BackupPlan) -> Vec<String> {
-    [of_partitions(plan, |_| true), of_exact_buckets(plan)].concat()
+    [of_partitions(plan, |n| !plan.is_dropped_n(n)), of_exact_buckets(plan)].concat()
 }
 
 /// Whether the backup has too few copies of one bucket.

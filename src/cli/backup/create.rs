@@ -263,6 +263,7 @@ fn report(args: &CreateBackupArgs, created: &Created, took: Duration) -> anyhow:
     if !plan.absent.is_empty() {
         tell!("starling: these nodes took no part: {}", describe_absent(&plan.absent));
     }
+    plan.tell_dropping();
     for gap in coverage::gaps(plan) {
         tell!("starling: the backup is partial: {gap}");
     }

@@ -60,6 +60,9 @@ pub(super) async fn older_than_latest(
     keep: usize,
 ) -> anyhow::Result<Vec<String>> {
     let (history, files) = (target.history().await?, target.files().await?);
+    if history.is_empty() {
+        tell!("starling: warning: {} has no backups", target.name);
+    }
     let mut kept: BTreeMap<&str, usize> =
         history.iter().filter_map(|backup| Some((backup.cluster()?, 0))).collect();
     let mut older = Vec::new();

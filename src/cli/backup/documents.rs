@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::output::tell;
 use starling_api::checkpoints::{SavedGroup, SavedMember, SavedTable};
 use starling_types::{BackupId, Bucket, NodeId};
 
@@ -75,6 +76,20 @@ impl BackupPlan {
     /// Whether a bucket was being dropped. The checkpoints may have some of its records, which don't count.
     pub(super) fn was_dropping(&self, bucket: &Bucket) -> bool {
         !self.properties(bucket)["dropping"].is_null()
+    }
+
+    /// Names the bucket that was being dropped, if there was one.
+    pub(super) fn tell_dropping(&self) {
+        for bucket in self.buckets.keys().filter(|bucket| self.was_dropping(bucket)) {
+            tell!("starling: the backup lacks bucket {bucket}, which was being dropped");
+        }
+    }
+
+    /// Whether only a bucket that was being dropped had this `n`.
+    pub(super) fn is_dropped_n(&self, n: u8) -> bool {
+        let mut users =
+            self.buckets.keys().filter(|bucket| self.n_of(bucket) == Some(n)).peekable();
+        self.defaults["n"] != n && users.peek().is_some() && users.all(|it| self.was_dropping(it))
     }
 
     /// A name that no bucket had, so it has the defaults.

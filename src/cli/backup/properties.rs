@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use starling_client::Request;
 use tokio::time::sleep;
 
+use super::documents::BackupPlan;
 use crate::client::{Client, json as json_of, read};
 use crate::output::tell;
 use crate::pages::send_again;
 use starling_api::buckets::BucketPatch;
-use starling_api::cluster::ClusterView;
+use starling_api::cluster::{ClusterView, NodeState};
 use starling_types::{Bucket, DROPS_SINCE};
 
 /// The properties of the buckets of the cluster that is restored into.
@@ -23,6 +24,7 @@ pub(super) struct ClusterBuckets {
     defaults: Value,
     is_declared_only: bool,
     knows_declared: bool,
+    pub finished_drops: u64,
 }
 
 /// The change that a restore makes to the properties of one bucket.
@@ -55,24 +57,34 @@ impl ClusterBuckets {
             own: read(&listed["buckets"])?,
             defaults: client.get_patiently(&format!("/v1/buckets/{unused}")).await?,
             is_declared_only: cluster["declared_only"] == true,
+            finished_drops: cluster["finished_drops"].as_u64().unwrap_or_default(),
             knows_declared: cluster["feature_level"].as_u64() >= Some(DROPS_SINCE.get().into()),
         })
     }
 
-    /// The change that gives a bucket the saved properties; `None` stands for the defaults.
-    pub(super) fn change_to(&self, bucket: &Bucket, saved: Option<&Value>) -> PropertyChange {
-        let present = self.own.get(bucket);
+    /// The change that gives `bucket` the properties that `source` has in a backup.
+    pub(super) fn change_to(
+        &self,
+        bucket: &Bucket,
+        plan: &BackupPlan,
+        source: &Bucket,
+    ) -> PropertyChange {
+        let (present, saved) = (self.own.get(bucket), plan.buckets.get(source));
         let mut wanted = saved.unwrap_or(&self.defaults).clone();
+        // A backup does not tell whether this `n` was chosen. The default of a small cluster must not follow its buckets.
+        if wanted["n"] == plan.defaults["n"] && wanted["n"].as_u64() < self.defaults["n"].as_u64() {
+            wanted["n"] = self.defaults["n"].clone();
+        }
         if self.is_declared_only || !self.knows_declared {
             wanted["declared"] = present.unwrap_or(&self.defaults)["declared"].clone();
         }
-        let changes = difference(present.unwrap_or(&self.defaults), &wanted);
-        if changes.is_empty() {
+        if difference(present.unwrap_or(&self.defaults), &wanted).is_empty() {
             return self.keep(bucket);
         }
         if self.is_declared_only {
             wanted["declared"] = true.into();
         }
+        let changes = difference(present.unwrap_or(&self.defaults), &wanted);
         let step = match saved {
             Some(_) => PropertyStep::Set(wanted),
             None => PropertyStep::Reset { declares: self.is_declared_only },
@@ -82,15 +94,20 @@ impl ClusterBuckets {
 
     /// The change that leaves the properties alone, and only lets the bucket take writes.
     pub(super) fn keep(&self, bucket: &Bucket) -> PropertyChange {
-        let is_undeclared = self.is_declared_only && !self.own.contains_key(bucket);
-        PropertyChange {
-            step: is_undeclared.then_some(PropertyStep::Declare),
-            ..PropertyChange::default()
+        if !self.is_declared_only || self.own.contains_key(bucket) {
+            return PropertyChange::default();
         }
+        let changes = Map::from_iter([("declared".into(), true.into())]);
+        PropertyChange { step: Some(PropertyStep::Declare), changes, replaces_own: false }
     }
 }
 
 impl PropertyChange {
+    /// Whether only an empty bucket can take this change.
+    pub(super) fn needs_empty_bucket(&self) -> bool {
+        ["exact", "group_by"].iter().any(|name| self.changes.contains_key(*name))
+    }
+
     /// Changes the properties, and waits until the bucket's data has moved.
     pub(super) async fn apply(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
@@ -142,12 +159,14 @@ async fn change(
             "it differs from the backup in exact or group_by, and it has been written to. Stop its clients, run \
              `starling bucket drop {bucket} --yes`, and restore again. Or restore it under another name with --as"
         );
-        json_of(&answer)
+        let wanted = json_of(&answer)
             .context("its properties can't be set (--keep-properties restores only its keys)")?;
-        if answer.status != StatusCode::ACCEPTED {
-            return Ok(());
+        if answer.status == StatusCode::ACCEPTED {
+            wait_for_transition(client, bucket).await?;
+            let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+            ensure!(present["n"] == wanted["n"], "the transition to its n was aborted");
         }
-        wait_for_transition(client, bucket).await?;
+        return Ok(());
     }
 }
 
@@ -200,8 +219,19 @@ async fn wait_for_transition(client: &Client, bucket: &Bucket) -> anyhow::Result
     );
     loop {
         sleep(Duration::from_millis(500)).await;
-        if client.get_patiently::<ClusterView>("/v1/cluster").await?.transition.is_none() {
-            return Ok(());
+        let cluster: ClusterView = client.get_patiently("/v1/cluster").await?;
+        let Some(transition) = cluster.transition else { return Ok(()) };
+        let words = transition.waiting_for.iter().flat_map(|it| it.split([' ', ':', ',']));
+        let awaited: Vec<&str> = words.collect();
+        if let Some(node) = cluster
+            .nodes
+            .iter()
+            .find(|it| it.state == NodeState::Down && awaited.contains(&it.id.as_str()))
+        {
+            bail!(
+                "its properties wait for a transition, and that waits for {}, which is down",
+                node.id
+            );
         }
     }
 }

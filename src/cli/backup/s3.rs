@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as S3Setting, Checksum};
-use object_store::client::{HttpClient, HttpConnector, HttpError, ReqwestConnector};
+use object_store::client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, ReqwestConnector};
 use object_store::prefix::PrefixStore;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 use tokio::time::{Instant, sleep};
@@ -85,10 +85,17 @@ impl S3Server {
         if needs_plain.load(Ordering::Relaxed) {
             return self.repeat(&*self.plain, &request).await;
         }
-        let is_unknown = |error: &anyhow::Error| matches!(status_of(error), Some(400 | 405 | 501));
+        let is_unknown = |error: &anyhow::Error| match kind {
+            S3Call::Read => false,
+            S3Call::Write => matches!(status_of(error), Some(400 | 405 | 501)),
+            S3Call::Delete => matches!(status_of(error), Some(400..=405 | 501)),
+        };
         match self.repeat(&*self.full, &request).await {
-            Err(refusal) if kind != S3Call::Read && is_unknown(&refusal) => {
-                let done = self.repeat(&*self.plain, &request).await.map_err(|_| refusal)?;
+            Err(refusal) if is_unknown(&refusal) => {
+                let plain = self.repeat(&*self.plain, &request).await;
+                // The 404 of a bulk delete must not pass for a file that is gone already.
+                let done =
+                    plain.map_err(|error| if kind == S3Call::Delete { error } else { refusal })?;
                 needs_plain.store(true, Ordering::Relaxed);
                 Ok(done)
             }
@@ -130,11 +137,13 @@ impl S3Server {
     fn may_pass(&self, error: &anyhow::Error) -> bool {
         let text = in_one_line(error);
         let has_code = |code| text.contains(&format!("<Code>{code}</Code>"));
-        let is_of_network = error.chain().any(|cause| cause.is::<HttpError>());
+        let network = error.chain().find_map(|cause| cause.downcast_ref::<HttpError>());
         error.is::<Hanging>()
             || matches!(status_of(error), Some(408 | 429 | 500 | 502..=504))
             || ["SlowDown", "InternalError", "RequestTimeout"].into_iter().any(has_code)
-            || (is_of_network && self.is_reached.load(Ordering::Relaxed))
+            || network.is_some_and(|it| {
+                it.kind() != HttpErrorKind::Connect || self.is_reached.load(Ordering::Relaxed)
+            })
     }
 }
 
@@ -144,9 +153,16 @@ fn status_of(error: &anyhow::Error) -> Option<u16> {
 }
 
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
-    match in_one_line(&error).contains("UnknownIssuer") {
-        true => error.context("name the server's certificate authority in AWS_CA_BUNDLE"),
-        false => error,
+    let (text, keys) = (in_one_line(&error), "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+    let known = [
+        ("UnknownIssuer", "name the server's certificate authority in AWS_CA_BUNDLE"),
+        ("NoSuchBucket", "the bucket does not exist in S3"),
+        ("InvalidAccessKeyId", keys),
+        ("SignatureDoesNotMatch", keys),
+    ];
+    match known.into_iter().find(|(cause, _)| text.contains(cause)) {
+        Some((_, advice)) => error.context(advice),
+        None => error,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Where backups are stored: a folder, or a bucket of S3.
 
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -118,7 +119,7 @@ impl BackupTarget {
                     while let Some(object) = within(patience, objects.next()).await? {
                         all.push(object?);
                     }
-                    Ok(all)
+                    Ok(without_folders(all, folder))
                 })
                 .await
             }
@@ -159,18 +160,31 @@ impl BackupTarget {
     /// Deletes an object, if it exists.
     pub(super) async fn remove(&self, path: &ObjectPath) -> anyhow::Result<()> {
         let removed = self.call(S3Call::Delete, async |store, patience| {
-            match within(patience, store.delete(path)).await? {
-                Err(object_store::Error::NotFound { .. }) => Ok(()),
-                removed => Ok(removed?),
-            }
+            Ok(within(patience, store.delete(path)).await??)
         });
-        removed.await.with_context(|| format!("can't delete {}", self.shown(path)))
+        match removed.await {
+            Err(error)
+                if matches!(error.downcast_ref(), Some(object_store::Error::NotFound { .. })) =>
+            {
+                Ok(())
+            }
+            removed => removed.with_context(|| format!("can't delete {}", self.shown(path))),
+        }
     }
 
     /// An object's path as users know it.
     pub(super) fn shown(&self, path: &ObjectPath) -> String {
         format!("{}/{path}", self.name.trim_end_matches('/'))
     }
+}
+
+/// Leaves out the empty objects with which some tools mark a folder in S3.
+fn without_folders(mut objects: Vec<ObjectMeta>, listed: &str) -> Vec<ObjectMeta> {
+    let parent = |it: &ObjectMeta| Some(it.location.as_ref().rsplit_once('/')?.0.to_owned());
+    let folders: BTreeSet<String> =
+        objects.iter().filter_map(parent).chain([listed.into()]).collect();
+    objects.retain(|it| it.size > 0 || !folders.contains(it.location.as_ref()));
+    objects
 }
 
 /// Lists a folder of the target at `root`. The library's list would end at the first name that no object can have, such

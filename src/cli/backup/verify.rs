@@ -35,7 +35,7 @@ pub(crate) struct VerifyArgs {
     target: TargetArgs,
     /// The backup, as `starling backup list` names it [default: the latest]
     backup: Option<String>,
-    /// Fail if the backup began longer ago than this, such as 26h
+    /// Fail if the backup is partial, or began longer ago than this, such as 26h
     #[arg(long, value_name = "TIME")]
     max_age: Option<Ttl>,
     /// Name foreign files, and exit with 0 all the same
@@ -99,6 +99,10 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<Outcome> {
 }
 
 fn check_age(name: &str, plan: &BackupPlan, most: Ttl) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        coverage::gaps(plan).is_empty(),
+        "backup {name} is partial, and --max-age needs a complete one"
+    );
     let future = || {
         format!(
             "the age of backup {name} is not known: its date is in the future, so a clock is wrong"

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use futures_util::{TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,6 +24,9 @@ const FOLDER_PREFIX: &str = "starling-restore-";
 
 const PROGRESS: &str = "progress";
 
+/// The file with a [`BegunRestore`].
+const BEGUN: &str = "begun";
+
 /// After so long, a restore counts as given up.
 const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
 
@@ -31,6 +35,15 @@ const KEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// How many files are fetched at once.
 const AT_ONCE: usize = 4;
+
+/// A restore that has begun to change a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BegunRestore {
+    pub backup: String,
+    pub cluster_id: String,
+    /// The only bucket that it writes to.
+    pub destination: Option<Bucket>,
+}
 
 /// See the module's head.
 pub(super) struct Workspace {
@@ -91,6 +104,32 @@ impl Workspace {
         fetched.await.map(|()| folders)
     }
 
+    /// Notes that the restore begins to change the cluster.
+    pub(super) fn begin(&self, restore: &BegunRestore) -> anyhow::Result<()> {
+        let stored = fs::write(self.folder.join(BEGUN), serde_json::to_vec(restore)?);
+        stored.with_context(|| format!("can't write in {}; see --work-dir", self.folder.display()))
+    }
+
+    /// The other restores that have begun and not ended, each with its folder.
+    pub(super) fn others(&self) -> Vec<(BegunRestore, PathBuf)> {
+        let begun = |folder: PathBuf| {
+            Some((serde_json::from_slice(&fs::read(folder.join(BEGUN)).ok()?).ok()?, folder))
+        };
+        let all = self.folder.parent().into_iter().flat_map(folders_in);
+        all.filter(|folder| *folder != self.folder).filter_map(begun).collect()
+    }
+
+    /// Deletes the folders of unfinished restores whose keys this one has replaced.
+    pub(super) fn remove_replaced(&self, own: &BegunRestore) {
+        for (other, folder) in self.others() {
+            if other.cluster_id == own.cluster_id
+                && (own.destination.is_none() || own.destination == other.destination)
+            {
+                remove_unless_locked(&folder);
+            }
+        }
+    }
+
     pub(super) fn has_progress(&self) -> bool {
         !self.progress.is_empty()
     }
@@ -120,12 +159,15 @@ impl Workspace {
         drop(fs::write(&new, progress).and_then(|()| fs::rename(new, path)));
     }
 
-    /// Leaves the folder to the next command, if it has progress or downloaded files.
+    /// Leaves the folder to the next command, if the restore has begun or has downloaded files.
     pub(super) fn leave(self) -> anyhow::Result<()> {
-        if !self.has_progress() && !self.has_downloads.get() {
+        if !self.folder.join(BEGUN).exists() && !self.has_downloads.get() {
             return self.remove();
         }
-        tell!("starling: a restore that is started again continues with {}", self.folder.display());
+        tell!(
+            "starling: {} stays, so that a restore of this backup can continue",
+            self.folder.display()
+        );
         Ok(())
     }
 
@@ -164,7 +206,7 @@ async fn fetch_file(
     stored.with_context(|| format!("can't write {}; see --work-dir", local.display()))?;
     ensure!(
         is_sound().await,
-        "{} is missing or damaged; --without {node} restores from the other nodes",
+        "{} is missing or damaged; --without {node} uses the other nodes",
         target.shown(&path)
     );
     Ok(())
@@ -172,13 +214,24 @@ async fn fetch_file(
 
 /// Deletes the folders that no restore has used for [`LONGEST_BREAK`]. One that can't be deleted stays.
 fn remove_abandoned(parent: &Path) {
-    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
-        let changed = entry.metadata().and_then(|found| found.modified());
-        if entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX)
-            && changed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > LONGEST_BREAK))
-            && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok())
-        {
-            drop(fs::remove_dir_all(entry.path()));
+    for folder in folders_in(parent) {
+        let changed = folder.symlink_metadata().and_then(|found| found.modified());
+        if changed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > LONGEST_BREAK)) {
+            remove_unless_locked(&folder);
         }
+    }
+}
+
+/// The folders of all restores.
+fn folders_in(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    entries
+        .filter(|it| it.file_name().to_string_lossy().starts_with(FOLDER_PREFIX))
+        .map(|it| it.path())
+}
+
+fn remove_unless_locked(folder: &Path) {
+    if File::open(folder).is_ok_and(|folder| folder.try_lock().is_ok()) {
+        drop(fs::remove_dir_all(folder));
     }
 }

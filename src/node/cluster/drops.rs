@@ -1,7 +1,7 @@
 //! Drops buckets (correctness, section 14; `protocol/cluster/drops.rs` has the states).
 //!
 //! While a drop runs, each node has two tasks. One empties this node, and then confirms. The other asks all nodes for
-//! their confirmations, and the first voter proposes the next state. So a drop ends even if the node dies that began it.
+//! their confirmations, and proposes the next state. So a drop ends even if the node dies that began it, or a link is dead.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -39,6 +39,9 @@ const ANSWER_WAITS: Duration = Duration::from_millis(500);
 /// The pause between the rounds of both tasks, and after a round that has failed.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// How long other nodes leave the next state to the first voter, so that proposals seldom collide.
+const FIRST_VOTERS_TURN: Duration = Duration::from_secs(2);
 
 /// More writes than the log of an exact bucket can hold without having applied them.
 const UNAPPLIED_WRITES: u64 = 1 << 24;
@@ -85,7 +88,7 @@ impl BucketDrops {
     /// Carries out drops until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.below.runtime.run(Emptying { drops: Arc::clone(self), pause: Duration::ZERO });
-        self.below.runtime.run(DropRounds(Arc::clone(self)));
+        self.below.runtime.run(DropRounds { drops: Arc::clone(self), ready: None });
     }
 
     /// Drops a bucket, or joins its running drop. Returns when the drop has finished, or after [`REQUEST_WAITS`].
@@ -235,7 +238,12 @@ impl BucketDrops {
     }
 
     /// Asks all nodes for their confirmations, and proposes the next state once it has them all.
-    async fn go_on(&self, layout: &Layout, bucket: &Bucket) -> Stand {
+    async fn go_on(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        ready: &mut Option<(StateStamp, Instant)>,
+    ) -> Stand {
         let answers = self.ask_all(layout).await;
         let revisions = || answers.iter().filter_map(|(node, it)| Some((node, it.flatten()?)));
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -251,8 +259,10 @@ impl BucketDrops {
             return Stand::Waiting(format!("{} to remove bucket {bucket}", nodes.join(", ")));
         }
         let revision = revisions().map(|(_, revision)| revision).max().unwrap_or_default();
+        ready.take_if(|(stamp, _)| *stamp != layout.stamp);
+        let (_, since) = *ready.get_or_insert((layout.stamp, Instant::now()));
         let next = match confirmed(&layout.state, revision) {
-            Ok(next) if is_first_voter(layout) => next,
+            Ok(next) if is_first_voter(layout) || since.elapsed() >= FIRST_VOTERS_TURN => next,
             Ok(_) => return Stand::Waiting(format!("the end of the drop of bucket {bucket}")),
             Err(error) => return Stand::Waiting(format!("bucket {bucket}: {error}")),
         };
@@ -356,21 +366,25 @@ impl Recurring for Emptying {
 }
 
 /// Brings the running drop to its end.
-struct DropRounds(Arc<BucketDrops>);
+struct DropRounds {
+    drops: Arc<BucketDrops>,
+    /// The last state in which all nodes had confirmed, and since when this node has known that.
+    ready: Option<(StateStamp, Instant)>,
+}
 
 impl Recurring for DropRounds {
     const NAME: &'static str = "drops";
     const GIVES_WAY: bool = false;
 
     async fn due(&mut self) {
-        self.0.until_running().await;
+        self.drops.until_running().await;
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let current = &self.0.below.layout;
+        let current = &self.drops.below.layout;
         let layout = current.get().expect("only a serving node drops");
         let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
-        let stand = self.0.go_on(&layout, bucket).await;
+        let stand = self.drops.go_on(&layout, bucket, &mut self.ready).await;
         let changed = current.present.wait_for(|present| *present != Some(layout.stamp));
         drop(timeout(ANSWER_WAITS, changed).await);
         let runs = current.get().is_some_and(|it| it.state.features.drops().running().is_some());

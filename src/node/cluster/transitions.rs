@@ -287,12 +287,15 @@ impl Transitions {
             is_holder && !change.replace.contains_key(&peer.id)
         };
         // After a start, peers count as up until they had the time to be heard of.
-        let is_there =
-            |peer: &&Arc<Peer>| peer.is_up() && self.peers.membership.told(&peer.id).is_some();
-        if let Some(silent) = layout.others().filter(holds).find(|peer| !is_there(peer)) {
+        // Gossip needs seconds to notice that a second node has lost its disk too.
+        let silent = async |peer: &Arc<Peer>| {
+            let is_up = peer.is_up() && self.peers.membership.told(&peer.id).is_some();
+            (!is_up || !self.responds(peer).await).then(|| peer.id.clone())
+        };
+        let silent = join_all(layout.others().filter(holds).map(silent)).await;
+        if let Some(silent) = silent.into_iter().flatten().next() {
             return Ok(Answer::Applied(Err(format!(
-                "{} does not answer, and would hold up the change: `starling cluster status` says what to do",
-                silent.id
+                "{silent} does not answer, and would hold up the change: `starling cluster status` says what to do"
             ))));
         }
         let applied = match self.check_change(&change).await {
@@ -327,24 +330,23 @@ impl Transitions {
         let replaced = change.replace.iter().filter(|(old, new)| **old == new.id);
         for id in change.dead.iter().chain(replaced.map(|(old, _)| old)) {
             let Some(peer) = layout.peer(id) else { continue };
-            if Arc::ptr_eq(peer, layout.this()) {
-                return Err(Unfit::Alive(id.clone()));
-            }
-            let hello = Request::Hello(self.peers.hello());
-            // Each has all of the time: one that is not asked would count as dead.
-            let deadline = Instant::now() + ASK_TIMEOUT;
-            let outgoing =
-                Outgoing { to: Some(peer.incarnation), ..Outgoing::control(hello, deadline) };
-            let is_alive = match self.peers.call_address(&peer.address(), outgoing).await {
-                Ok(Answer::Hello(answer)) => answer.incarnation == peer.incarnation,
-                Ok(_) => false,
-                Err(failure) => failure.is_for_version(),
-            };
-            if is_alive {
+            if Arc::ptr_eq(peer, layout.this()) || self.responds(peer).await {
                 return Err(Unfit::Alive(id.clone()));
             }
         }
         self.refuse_loss(&layout, change).await
+    }
+
+    /// Whether a peer responds now, with the data directory that the layout names.
+    async fn responds(&self, peer: &Peer) -> bool {
+        let (hello, deadline) = (Request::Hello(self.peers.hello()), Instant::now() + ASK_TIMEOUT);
+        let outgoing =
+            Outgoing { to: Some(peer.incarnation), ..Outgoing::control(hello, deadline) };
+        match self.peers.call_address(&peer.address(), outgoing).await {
+            Ok(Answer::Hello(answer)) => answer.incarnation == peer.incarnation,
+            Ok(_) => false,
+            Err(failure) => failure.is_for_version(),
+        }
     }
 
     /// Refuses a change that gives nodes up while too few of the other replicas are whole. The state does not

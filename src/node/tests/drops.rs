@@ -377,3 +377,15 @@ async fn the_status_knows_the_last_backup_and_limits_that_differ() {
     let verdict = view.verdict.expect("a verdict");
     assert!(verdict.sentence.contains("differ in max_value_bytes"), "{verdict:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_ends_although_a_link_of_the_first_voter_is_dead() {
+    let world = started(World::new(3), None).await;
+    write_all(&world, 1, &keys(5), "old").await;
+    world.network.cut(&address(1), &address(3));
+    world.network.cut(&address(3), &address(1));
+    let view = world.member(2).node.drop_bucket(bucket()).await.expect("it begins");
+    assert!(view.dropping.is_none_or(|it| it.number == 1));
+    let has_ended = |world: &World, i| world.state(i).features.drops().finished() == 1;
+    world.within(20, "the drop ends", |world| (1..=3).all(|i| has_ended(world, i))).await;
+}

@@ -431,3 +431,22 @@ async fn a_former_holder_keeps_what_it_can_not_read_until_it_can() {
     assert_read_everywhere(&world, &[1, 2, 3, 4], &keys, "v").await;
     assert_converged(&world, &keys, 3);
 }
+
+/// Neither could be filled without the other, so a transition for one of them would never end.
+#[tokio::test(start_paused = true)]
+async fn two_nodes_that_lose_their_disks_together_begin_no_transition() {
+    let mut world = World::new(5).started().await;
+    world.settle().await;
+    for i in [4, 5] {
+        world.crash(i);
+        world.wipe(i);
+    }
+    for i in [4, 5] {
+        world.start_candidate(i, true).await;
+    }
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert!(world.state(1).transition.is_none());
+    for i in [4, 5] {
+        assert!(world.why_not(i).contains("would hold up the change"), "{}", world.why_not(i));
+    }
+}

@@ -171,7 +171,7 @@ impl World {
     /// Starts a node that joins later, or that waits to be applied for another reason. It need not
     /// come to serve.
     pub(super) async fn start_candidate(&mut self, i: usize, applies: bool) {
-        if i > self.size {
+        if i > self.size || applies {
             self.joiners.insert(i, applies);
         }
         self.launch(i).await;

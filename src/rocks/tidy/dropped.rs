@@ -1,4 +1,4 @@
-//! Gives back the space of vnodes that were dropped.
+//! Gives back the space of vnodes that were dropped. Here the copy of an exact bucket counts as a vnode.
 //!
 //! A vnode is dropped by range deletions. RocksDB frees its data when it compacts the data with them, and a few range
 //! deletions are no reason for RocksDB to compact anything. So this looks for ranges between vnodes that hold no key:
@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use rocksdb::{LiveFile, Range};
 
-use starling_storage::schema::begin_with_vnode;
+use starling_storage::schema::{CopyKeys, begin_with_vnode};
 use starling_storage::{KeyRange, Space};
 
 use super::super::open::Database;
@@ -17,10 +17,13 @@ use super::cramped::Cramped;
 use super::{Stop, compactions};
 
 /// The spaces that hold much of a vnode.
-const SPACES: [Space; 3] = [Space::Records, Space::Trees, Space::Deletes];
+const SPACES: [Space; 5] = [Space::Records, Space::Trees, Space::Deletes, Space::Exact, Space::Log];
+
+/// The spaces whose keys begin with a copy of an exact bucket.
+const OF_EXACT_BUCKETS: [Space; 2] = [Space::Exact, Space::Log];
 
 /// Lies behind the keys of all vnodes.
-const END: &[u8] = &[0xff];
+const END: &[u8] = &[0xff; 16];
 
 /// Gaps are compacted if they hold at least one in so many bytes of the data files.
 const BYTES_FOR_EACH_DROPPED: u64 = 50;
@@ -102,7 +105,10 @@ fn gaps(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Err
     loop {
         keys.seek(&from);
         keys.status()?;
-        let vnode = keys.key().map(|key| Bytes::copy_from_slice(begin_with_vnode(key)));
+        let vnode = keys.key().map(|key| match CopyKeys::of(key) {
+            Some(copy) if OF_EXACT_BUCKETS.contains(&space) => copy.key(&[]),
+            _ => Bytes::copy_from_slice(begin_with_vnode(key)),
+        });
         let to = vnode.clone().unwrap_or(Bytes::from_static(END));
         if from < to {
             gaps.push(KeyRange::new(from, to));
@@ -118,6 +124,10 @@ fn parts_to_delete(database: &Database, space: Space) -> Result<Vec<Part>, rocks
     let mut files = database.db().live_files()?;
     files.retain(|file| file.column_family_name == space.name());
     let gaps = gaps(database, space)?;
+    // Another node may still read a deleted copy from a snapshot, and a snapshot does not protect whole files.
+    if OF_EXACT_BUCKETS.contains(&space) && database.has_snapshots() {
+        return Ok(Vec::new());
+    }
     Ok(gaps.iter().filter_map(|gap| part_to_delete(gap, &files)).collect())
 }
 

@@ -83,6 +83,8 @@ struct FakeS3 {
     needs_checksums: bool,
     refuses_checksums: bool,
     is_full: bool,
+    /// The status of a bulk delete.
+    for_bulk_deletes: u16,
     /// So many of the next uploads get `503 SlowDown`.
     slow_downs: u32,
 }
@@ -113,7 +115,7 @@ impl FakeS3 {
                 (self.objects.insert(key, body).map_or(200, |_| 200), Bytes::new())
             }
             (&Method::DELETE, _) => (self.objects.remove(&key).map_or(404, |_| 204), Bytes::new()),
-            _ => (501, Bytes::new()),
+            _ => (self.for_bulk_deletes, Bytes::new()),
         }
     }
 
@@ -147,8 +149,12 @@ async fn serve(s3: &Arc<Mutex<FakeS3>>, shell: Shell) -> Shell {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backups_outlast_throttling_suit_each_server_and_are_deleted_from_a_full_one() {
     let cluster = Cluster::start(1).await;
-    let s3 =
-        Arc::new(Mutex::new(FakeS3 { needs_checksums: true, slow_downs: 8, ..FakeS3::default() }));
+    let s3 = Arc::new(Mutex::new(FakeS3 {
+        needs_checksums: true,
+        slow_downs: 8,
+        for_bulk_deletes: 404,
+        ..FakeS3::default()
+    }));
     let shell = serve(&s3, Shell::new(cluster.folder()).at(&cluster, 0)).await;
     let change = |change: fn(&mut FakeS3)| change(&mut s3.lock().expect("not poisoned"));
     let create = async || {
@@ -160,10 +166,16 @@ async fn backups_outlast_throttling_suit_each_server_and_are_deleted_from_a_full
     let (second, third) = (create().await, create().await);
     assert_eq!(
         shell.json("backup delete s3://shop/db --keep 2").await["deleted"],
-        Value::from([first])
+        Value::from([first.clone()])
     );
 
-    change(|s3| s3.is_full = true);
+    let names = |key: &String| key.contains(first.as_str().expect("a name"));
+    assert!(!s3.lock().expect("not poisoned").objects.keys().any(names));
+
+    change(|s3| {
+        (s3.is_full, s3.for_bulk_deletes) = (true, 501);
+        s3.objects.extend(["db/files/", "db/files/node-1/"].map(|it| (it.into(), Bytes::new())));
+    });
     let before = s3.lock().expect("not poisoned").objects.clone();
     let latest = format!("backup delete s3://shop/db {}", third.as_str().expect("a name"));
     assert!(shell.ends(1, &latest).await.1.contains("nothing was deleted"));

@@ -1,9 +1,14 @@
 //! Restores off the straight path: after mistakes, into clusters that are in use, and in a terminal.
 
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use axum::Router;
+use axum::http::Uri;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 
 use super::{Shell, contents, fill, filling, with_json, write_all_kinds};
 use crate::cluster::Cluster;
@@ -106,8 +111,12 @@ async fn after_a_mistake_only_the_wanted_keys_come_back() {
     assert_eq!(shell.ends(0, &format!("backup restore {good} --yes")).await.1, "");
 }
 
-/// Runs a command in a terminal, and types an answer. Returns whether it has succeeded, and what it has shown.
-async fn in_terminal(shell: &Shell, line: &str, answer: &str) -> (bool, String) {
+/// Runs a command in a terminal. If it asks, `answer` is typed. Returns whether it has succeeded, and what it has shown.
+async fn in_terminal(
+    shell: &Shell,
+    line: &str,
+    answer: impl AsyncFnOnce() -> &'static str,
+) -> (bool, String) {
     let inner = shell.command(line);
     let inner = inner.as_std();
     let mut script = tokio::process::Command::new("script");
@@ -115,10 +124,16 @@ async fn in_terminal(shell: &Shell, line: &str, answer: &str) -> (bool, String) 
     script.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let spawned = script.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
     let mut running = spawned.expect("`script` of util-linux is installed");
-    let mut keyboard = running.stdin.take().expect("it is piped");
-    keyboard.write_all(answer.as_bytes()).await.expect("it is typed");
-    let output = running.wait_with_output().await.expect("it ends");
-    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+    let (mut keyboard, mut screen) =
+        running.stdin.take().zip(running.stdout.take()).expect("piped");
+    let (mut shown, mut answer) = (Vec::new(), Some(answer));
+    while screen.read_buf(&mut shown).await.expect("it is read") > 0 {
+        if let Some(answer) = answer.take_if(|_| String::from_utf8_lossy(&shown).contains("[y/N]"))
+        {
+            keyboard.write_all(answer().await.as_bytes()).await.expect("it is typed");
+        }
+    }
+    (running.wait().await.expect("it ends").success(), String::from_utf8_lossy(&shown).into_owned())
 }
 
 #[cfg(target_os = "linux")]
@@ -129,17 +144,105 @@ async fn in_a_terminal_it_asks_before_it_replaces_values() {
     shell.ends(0, &format!("backup create {target}")).await;
     cluster.ask(0, Request::put("/v1/kv/orders/1", "newer")).await.expect(204);
     let restore = format!("backup restore {target}");
-    let (is_done, shown) = in_terminal(&shell, &restore, "\n").await;
+    let (is_done, shown) = in_terminal(&shell, &restore, async || "\n").await;
     let parts =
         [" s old, of cluster", "(this cluster)", "has keys", "[y/N]", "nothing was restored"];
     assert!(!is_done && parts.iter().all(|part| shown.contains(part)), "{shown}");
     assert_eq!(value(&cluster, "orders/1").await, "newer");
     for harmless in ["--bucket orders --as copy", "--only-missing"] {
-        let (is_done, shown) = in_terminal(&shell, &format!("{restore} {harmless}"), "").await;
+        let (is_done, shown) =
+            in_terminal(&shell, &format!("{restore} {harmless}"), async || "\n").await;
         assert!(is_done && !shown.contains("[y/N]"), "{shown}");
     }
-    assert!(in_terminal(&shell, &restore, "y\n").await.0);
+    assert!(in_terminal(&shell, &restore, async || "y\n").await.0);
     assert_eq!(value(&cluster, "orders/1").await, filling(1));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_that_is_dropped_during_the_restore_gets_its_properties_again() {
+    let (cluster, shell, target) = start().await;
+    shell.ends(0, "bucket set stock --exact true").await;
+    fill(&cluster, "stock", 3, "quorum").await;
+    shell.ends(0, &format!("backup create {target}")).await;
+    let drop_first = async || {
+        shell.ends(0, "bucket drop stock --yes").await;
+        "y\n"
+    };
+    assert!(in_terminal(&shell, &format!("backup restore {target}"), drop_first).await.0);
+    assert_eq!(shell.json("bucket get stock").await["exact"], true);
+    assert_eq!(contents(&shell, "stock").await.len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_restore_does_not_switch_to_a_backup_of_the_damage() {
+    let (cluster, shell, target) = start().await;
+    shell.ends(0, "bucket set stock --exact true").await;
+    fill(&cluster, "stock", 3, "quorum").await;
+    let good = shell.json(&format!("backup create {target}")).await;
+    let (good, restore) =
+        (good["name"].as_str().expect("a name"), format!("backup restore {target}"));
+    assert_eq!(shell.ends(0, "bucket drop stock --yes").await.1, "");
+    assert!(shell.ends(0, "bucket drop stokc --yes").await.1.contains("had no values"));
+    let (_, why) = shell.ends(1, &format!("{restore} --only-missing")).await;
+    assert!(why.contains("lacks the backup's exact") && contents(&shell, "stock").await.is_empty());
+
+    cluster.ask(0, Request::put("/v1/kv/stock/stray", "v")).await.expect(204);
+    assert!(shell.ends(1, &restore).await.1.contains(&format!("restore the backup {good} again")));
+    shell.ends(0, &format!("backup create {target}")).await;
+    shell.ends(0, "bucket drop stock --yes").await;
+    assert!(shell.ends(2, &restore).await.1.contains(&format!("{good} is unfinished")));
+    assert_eq!(shell.json(&format!("{restore} {good}")).await["keys"], 3);
+    shell.ends(0, &format!("{restore} --bucket stock --as copy")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_default_n_stays_behind_and_a_stuck_transition_fails_only_its_bucket() {
+    let mut old = Cluster::with(2, "replication_factor = 1\n").await;
+    let (at_old, target) = (Shell::new(old.folder()).at(&old, 0), old.folder().join("b"));
+    let target = target.display();
+    at_old.ends(0, "bucket set sessions --ttl 1h").await;
+    at_old.ends(0, "bucket set pairs --n 2").await;
+    old.wait_settled(0).await;
+    fill(&old, "sessions", 40, "quorum").await;
+    at_old.ends(0, &format!("backup create {target}")).await;
+
+    let mut new = Cluster::start(3).await;
+    let shell = at_old.at(&new, 0);
+    shell.ends(0, &format!("backup restore {target} --bucket sessions")).await;
+    assert_eq!(shell.json("bucket get sessions").await["n"], 3);
+    new.kill9(2);
+    new.wait_state(0, 2, "down").await;
+    let (result, told) = shell.ends(1, &format!("backup restore {target}")).await;
+    assert!(
+        told.contains("node-3, which is down") && result.contains("sessions: 40 keys"),
+        "{told}"
+    );
+
+    old.kill9(1);
+    at_old.ends(0, &format!("backup create {target} --partial")).await;
+    let (_, why) = at_old.ends(1, &format!("backup verify {target} --max-age 1h")).await;
+    assert!(why.contains("needs a complete one"), "{why}");
+}
+
+#[tokio::test]
+async fn a_drop_has_not_ended_because_a_stale_node_shows_none() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let shell = Shell::default().with("STARLING_NODE", listener.local_addr().expect("bound"));
+    let asked = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&asked);
+    let node = move |uri: Uri| {
+        let mut body = json!({"n": 3, "r": 1, "w": 1, "resolve": "lww", "sloppy": false, "buckets": {}, "keys": []});
+        if uri.path().ends_with("/drop") {
+            body["dropping"] = json!({"number": 3, "waiting_for": ["node-2"]});
+        } else if uri.path() == "/v1/cluster" {
+            body["finished_drops"] = counter.fetch_add(1, Ordering::Relaxed).into();
+        }
+        std::future::ready(([("content-type", "application/json")], body.to_string()))
+    };
+    tokio::spawn(axum::serve(listener, Router::new().fallback(node)).into_future());
+    shell.ends(0, "bucket drop b --yes").await;
+    assert_eq!(asked.load(Ordering::Relaxed), 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -177,9 +280,11 @@ async fn a_backup_leaves_out_a_bucket_that_is_being_dropped() {
     cluster.ask(0, Request::put(&hold, "")).await.expect(200);
     let begun =
         cluster.ask(0, Request::new("POST", "/v1/buckets/gone/drop")).await.expect(202).json();
-    assert_eq!(begun["dropping"], json!({"waiting_for": ["node-1"]}));
+    assert_eq!(begun["dropping"], json!({"number": 1, "waiting_for": ["node-1"]}));
     cluster.ask(0, Request::get("/v1/kv/gone/1")).await.expect_problem(503, "not-ready");
-    shell.ends(0, &format!("backup create {target}")).await;
+    assert!(
+        shell.ends(0, &format!("backup create {target}")).await.1.contains("lacks bucket gone")
+    );
     cluster.ask(0, Request::delete(&hold)).await.expect(204);
     shell.ends(0, "bucket drop gone --yes").await;
     let restored = shell.json(&format!("backup restore {target}")).await;

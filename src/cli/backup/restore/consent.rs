@@ -11,6 +11,7 @@ use crate::backup::history::StoredBackup;
 use crate::backup::list::{introduce, state};
 use crate::backup::properties;
 use crate::backup::target::BackupTarget;
+use crate::backup::workspace::{BegunRestore, Workspace};
 use crate::exit::WrongUsage;
 use crate::output::tell;
 use crate::table::{Align, Table};
@@ -46,6 +47,30 @@ pub(super) async fn choose(
         return Err(WrongUsage(why).into());
     }
     Ok(latest)
+}
+
+/// Fails if the restore of another backup into the same buckets is unfinished. A backup that was made since then has the
+/// half-restored buckets.
+pub(super) async fn refuse_other_backup(
+    target: &BackupTarget,
+    workspace: &Workspace,
+    own: &BegunRestore,
+) -> anyhow::Result<()> {
+    for (other, _) in workspace.others() {
+        let only = own.destination.as_ref().zip(other.destination.as_ref());
+        if other.cluster_id == own.cluster_id
+            && other.backup != own.backup
+            && only.is_none_or(|(own, other)| own == other)
+            && target.backups().await?.contains_key(&other.backup)
+        {
+            let why = format!(
+                "the restore of backup {} is unfinished, and the latest backup is now {}. Name the one to restore",
+                other.backup, own.backup
+            );
+            return Err(WrongUsage(why).into());
+        }
+    }
+    Ok(())
 }
 
 /// In a terminal, shows what the restore does, and asks before it replaces anything. Otherwise it warns.

@@ -4,11 +4,12 @@ mod consent;
 mod keys;
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::Args;
-use indicatif::{HumanCount, ProgressBar};
+use indicatif::ProgressBar;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -18,11 +19,11 @@ use tokio::time::Instant;
 use self::keys::BucketReading;
 use super::contents::{BackupContents, BackupDocuments, PartArgs};
 use super::coverage;
-use super::documents::BackupPlan;
 use super::list::introduce;
 use super::properties::{self, ClusterBuckets, PropertyChange};
 use super::target::TargetArgs;
-use super::workspace::Workspace;
+use super::workspace::{BegunRestore, Workspace};
+use crate::bucket_drop::finished_drops;
 use crate::client::{Client, NodeArgs};
 use crate::exit::{Outcome, Unanswered, in_one_line};
 use crate::import::{self, Destination, Limits, Replacing, counted};
@@ -33,6 +34,9 @@ use starling_types::{Bucket, Level};
 
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
+
+/// How often a bucket is restored while drops keep ending.
+const MOST_PASSES: usize = 5;
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -70,6 +74,13 @@ pub(crate) struct RestoreArgs {
     node: NodeArgs,
 }
 
+impl RestoreArgs {
+    /// Whether it puts back only some keys of its buckets.
+    const fn is_selective(&self) -> bool {
+        self.only_missing || self.part.prefix.is_some()
+    }
+}
+
 /// A restore whose files are ready.
 struct Restoring<'a> {
     args: &'a RestoreArgs,
@@ -86,6 +97,10 @@ struct BucketJob {
     holds_keys: bool,
     replaces_values: bool,
     properties: PropertyChange,
+    /// The keys would go into an empty bucket that lacks the backup's `exact` or `group_by`, and could no longer get it.
+    would_block_properties: bool,
+    /// How many drops had ended when the job was planned.
+    finished_drops: u64,
 }
 
 impl BucketJob {
@@ -120,6 +135,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let backup = consent::choose(&target, args.backup.as_deref()).await?;
     let documents = BackupDocuments::read(&target, &backup, &args.part.without).await?;
     let (began, plan) = (Instant::now(), documents.plan.clone());
+    plan.tell_dropping();
     for gap in coverage::gaps(&plan) {
         tell!("starling: acknowledged writes may be missing: {gap}");
     }
@@ -127,7 +143,15 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let identity =
         json!([plan.id.to_string(), cluster.cluster_id, args.part.bucket, args.new_name]);
     let mut workspace = Workspace::open(args.part.work_dir.as_deref(), &identity.to_string())?;
+    let own = BegunRestore {
+        backup: backup.name.clone(),
+        cluster_id: cluster.cluster_id.clone(),
+        destination: args.new_name.clone().or_else(|| args.part.bucket.clone()),
+    };
     let prepared = async {
+        if args.backup.is_none() && !args.fresh {
+            consent::refuse_other_backup(&target, &workspace, &own).await?;
+        }
         let contents = Arc::new(documents.open(&target, &workspace, &args.part).await?);
         let restoring =
             Restoring { args: &args, client, contents, limits: Limits::new(cluster.limits) };
@@ -138,6 +162,7 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
             let introduction = format!("{} ({whose} cluster)", introduce(&backup.name, &plan));
             consent::obtain(&introduction, &jobs).await?;
         }
+        workspace.begin(&own)?;
         anyhow::Ok((restoring, jobs, asked.elapsed()))
     };
     let (restoring, jobs, waited) = match prepared.await {
@@ -145,8 +170,11 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
         Err(error) => return workspace.leave().and(Err(error)),
     };
     let restored = restoring.restore_all(&jobs, &mut workspace).await;
-    let lacking = backup.plan.as_ref().map_or_else(Vec::new, |whole| restoring.left_out(whole));
+    let lacking = if args.part.without.is_empty() { Vec::new() } else { restoring.lacking() };
     drop(restoring);
+    if restored.failed.is_empty() && !args.is_selective() {
+        workspace.remove_replaced(&own);
+    }
     if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() }?;
     report(&args, &backup.name, &restored, began.elapsed().saturating_sub(waited).as_secs_f64())?;
     ensure!(
@@ -160,45 +188,48 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
 impl Restoring<'_> {
     /// Finds out what the restore changes in each bucket.
     async fn prepare(&self) -> anyhow::Result<Vec<BucketJob>> {
-        let cluster = ClusterBuckets::ask(&self.client, &self.contents.plan.unused_name()).await?;
-        let RestoreArgs { part, new_name, only_missing, keep_properties, .. } = self.args;
-        let is_selective = *only_missing || part.prefix.is_some();
-        let mut jobs = Vec::new();
+        let (cluster, mut jobs) = (self.cluster_buckets().await?, Vec::new());
         for source in self.contents.buckets.keys() {
-            let destination = new_name.as_ref().unwrap_or(source).clone();
-            let saved = self.contents.plan.buckets.get(source);
-            let whole = cluster.change_to(&destination, saved);
-            if is_selective && !keep_properties && !whole.changes.is_empty() {
-                let changes = properties::describe(&whole.changes);
-                tell!(
-                    "starling: {destination} keeps its properties; in the backup it has {changes}"
-                );
-            }
-            // A destination with another name may have been set up for these keys.
-            let keeps =
-                is_selective || *keep_properties || (saved.is_none() && destination != *source);
-            jobs.push(BucketJob {
-                source: source.clone(),
-                holds_keys: !self.args.yes && self.holds_keys(&destination).await?,
-                replaces_values: !only_missing,
-                properties: if keeps { cluster.keep(&destination) } else { whole },
-                destination,
-            });
+            jobs.push(self.job(&cluster, source).await?);
         }
         Ok(jobs)
     }
 
-    async fn holds_keys(&self, bucket: &Bucket) -> anyhow::Result<bool> {
-        let pages = Pages::new(self.client.clone(), bucket, None);
-        let mut pages = pages.with("prefix", self.args.part.prefix.as_deref());
-        loop {
-            match pages.next(1).await {
-                Ok(Some(page)) if page.keys.is_empty() => {}
-                Ok(page) => return Ok(page.is_some()),
-                Err(error) if error.is::<Unanswered>() => return Err(error),
-                Err(_) => return Ok(true),
-            }
+    async fn cluster_buckets(&self) -> anyhow::Result<ClusterBuckets> {
+        ClusterBuckets::ask(&self.client, &self.contents.plan.unused_name()).await
+    }
+
+    async fn job(&self, cluster: &ClusterBuckets, source: &Bucket) -> anyhow::Result<BucketJob> {
+        let RestoreArgs { part, new_name, only_missing, keep_properties, yes, .. } = self.args;
+        let (plan, is_selective) = (&self.contents.plan, self.args.is_selective());
+        let destination = new_name.as_ref().unwrap_or(source).clone();
+        let whole = cluster.change_to(&destination, plan, source);
+        let differs =
+            is_selective && !keep_properties && whole.changes.keys().any(|name| name != "declared");
+        let would_block_properties = differs
+            && destination == *source
+            && whole.needs_empty_bucket()
+            && !self.holds_keys(&destination, None).await?;
+        if differs && !would_block_properties {
+            let changes = properties::describe(&whole.changes);
+            tell!("starling: {destination} does not get these properties of the backup: {changes}");
         }
+        // A destination with another name may have been set up for these keys.
+        let is_set_up = destination != *source && !plan.buckets.contains_key(source);
+        let keeps = is_selective || *keep_properties || is_set_up;
+        Ok(BucketJob {
+            source: source.clone(),
+            holds_keys: !yes && self.holds_keys(&destination, part.prefix.as_deref()).await?,
+            replaces_values: !only_missing,
+            properties: if keeps { cluster.keep(&destination) } else { whole },
+            would_block_properties,
+            finished_drops: cluster.finished_drops,
+            destination,
+        })
+    }
+
+    async fn holds_keys(&self, bucket: &Bucket, prefix: Option<&OsStr>) -> anyhow::Result<bool> {
+        Pages::new(self.client.clone(), bucket, None).with("prefix", prefix).may_have_keys().await
     }
 
     /// Restores one bucket after the other. One that fails does not stop the others.
@@ -219,7 +250,7 @@ impl Restoring<'_> {
                 all.failed.insert(bucket, "it was not tried, because no node responds".into());
                 continue;
             }
-            if let Err(error) = self.restore_bucket(job, &mut counts, workspace, &bar).await {
+            if let Err(error) = self.outlast_drops(job, &mut counts, workspace, &bar).await {
                 is_away = error.is::<Unanswered>();
                 bar.suspend(|| tell!("starling: can't restore {bucket}: {}", in_one_line(&error)));
                 all.failed.insert(bucket.clone(), in_one_line(&error));
@@ -230,6 +261,29 @@ impl Restoring<'_> {
         all
     }
 
+    /// Restores a bucket, and does so again if a drop has ended meanwhile: that may have been a drop of this bucket.
+    async fn outlast_drops(
+        &self,
+        first: &BucketJob,
+        counts: &mut RestoredKeys,
+        workspace: &mut Workspace,
+        bar: &ProgressBar,
+    ) -> anyhow::Result<()> {
+        let (mut again, mut is_written) = (None, false);
+        for _ in 0..MOST_PASSES {
+            let job = again.as_ref().unwrap_or(first);
+            if finished_drops(&self.client).await? > job.finished_drops {
+                again = Some(self.job(&self.cluster_buckets().await?, &job.source).await?);
+            } else if is_written {
+                return Ok(());
+            }
+            *counts = RestoredKeys::default();
+            self.restore_bucket(again.as_ref().unwrap_or(first), counts, workspace, bar).await?;
+            is_written = true;
+        }
+        bail!("buckets keep being dropped meanwhile, so its keys may be gone again")
+    }
+
     async fn restore_bucket(
         &self,
         job: &BucketJob,
@@ -238,6 +292,11 @@ impl Restoring<'_> {
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
         let (client, BucketJob { source, destination, .. }) = (&self.client, job);
+        ensure!(
+            !job.would_block_properties,
+            "it is empty, and lacks the backup's exact or group_by, which can't be set once it has keys. Restore it \
+             without --only-missing and --prefix, or add --keep-properties"
+        );
         job.properties.apply(client, destination).await?;
         if let Some(revision) = self.contents.merged.revisions().get(source) {
             properties::raise_revisions(client, destination, *revision).await?;
@@ -267,18 +326,17 @@ impl Restoring<'_> {
             (counts.expired, counts.present) =
                 (counts.expired + batch.expired, counts.present + batch.left_alone);
             workspace.advance(source, read);
-            bar.set_message(format!("{destination}: {} keys", HumanCount(read)));
+            bar.set_message(format!("{destination}: {}", counted(read, "key", "keys")));
         });
         let written = written.await;
         counts.refused = refused.await?;
         written.map_err(|stopped| stopped.error)
     }
 
-    /// The buckets of which the whole backup has enough replicas, and the nodes that are read don't.
-    fn left_out(&self, whole: &BackupPlan) -> Vec<String> {
+    /// The buckets of which the nodes that are read have too few replicas.
+    fn lacking(&self) -> Vec<String> {
         let (read, only) = (&self.contents.plan, self.args.part.bucket.as_ref());
-        let is_lacking =
-            |bucket: &Bucket| coverage::lacks(read, bucket) && !coverage::lacks(whole, bucket);
+        let is_lacking = |bucket: &Bucket| coverage::lacks(read, bucket);
         let named = self.contents.buckets.keys().filter(|bucket| is_lacking(bucket));
         let mut lacking: Vec<String> = named.map(Bucket::to_string).collect();
         // A bucket without properties may have had all its keys on those nodes.
@@ -314,20 +372,26 @@ fn report(args: &RestoreArgs, name: &str, restored: &Restored, seconds: f64) -> 
             counted(keys, "key", "keys")
         );
         line.extend((present > 0).then(|| format!("; {present} were there already")));
-        line.extend((expired > 0).then(|| format!("; {expired} have expired since")));
+        line.extend((expired > 0).then(|| format!("; {expired} expired since")));
         output::write_line(&line)?;
     }
     let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
     ensure!(
         failed.is_empty(),
-        "the restore is incomplete: {} failed, as said above. Remove the cause, and start the same command again",
+        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the backup {name} again",
         names.join(", ")
     );
     ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
     if keys == 0 && (present == 0 || args.only_missing) {
+        let why = match (present, expired, &args.part.prefix) {
+            (1.., ..) => "All its keys have a value in the cluster",
+            (0, 1.., _) => "All its keys have expired",
+            (0, 0, Some(_)) => "It has no key with this prefix",
+            (0, 0, None) => "It has no keys",
+        };
         tell!(
-            "starling: warning: NO KEY WAS RESTORED. The backup {name} may have been made after the loss. `starling backup \
-             list` shows the others, and `starling backup show` what each holds"
+            "starling: warning: NO KEY WAS RESTORED from backup {name}. {why}. If keys are missing, it may have been made \
+             after their loss: `starling backup list` shows the other backups, and `starling backup show` what each holds"
         );
     }
     Ok(())

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use super::super::super::open::open;
 use super::super::super::options::{RocksOptions, SharedOptions};
 use super::*;
+use starling_types::GroupId;
 
 fn file(level: i32, first: u8, last: u8) -> LiveFile {
     LiveFile {
@@ -155,4 +156,31 @@ fn whole_files_are_deleted_without_a_compaction() {
     database.db().put_cf(database.family(Space::Records), key(2, 7), "new").expect("stored");
     delete_files(&database, &Stop::default()).expect("it succeeds");
     assert_eq!(count(&database, 2), 1);
+}
+
+#[test]
+fn the_space_of_a_dropped_exact_bucket_is_free_unless_a_snapshot_reads_it() {
+    let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());
+    let shared = SharedOptions::new(&options);
+    let (database, _) = open(dir.path(), &options, &shared, BTreeSet::new()).expect("it opens");
+    let copies = [1, u64::MAX].map(|group| CopyKeys { group: GroupId::new(group), copy: 0 });
+    database.add(Space::Exact, &shared).expect("it is added");
+    let (db, family) = (database.db(), database.family(Space::Exact));
+    for copy in copies {
+        for number in 0..VALUES {
+            let value: Vec<u8> = (0..500).map(|i| (number * 7 + i * i) as u8).collect();
+            db.put_cf(family, copy.key(&[&number.to_be_bytes()]), value).expect("it is stored");
+        }
+        db.compact_range_cf(family, Some(copy.all().start), copy.all().end);
+    }
+    let (before, snapshot) = (data_bytes(&database), database.take_snapshot());
+    let KeyRange { start, end } = copies[1].all();
+    db.delete_range_cf(family, start, end.expect("it has one")).expect("it is deleted");
+    delete_files(&database, &Stop::default()).expect("it succeeds");
+    assert_eq!(data_bytes(&database), before);
+
+    database.release_snapshot(snapshot);
+    clear(&database, &mut Cramped::new(0), &Stop::default()).expect("it succeeds");
+    assert!(data_bytes(&database) < before * 6 / 10, "{} of {before}", data_bytes(&database));
+    assert_eq!(db.iterator_cf(family, rocksdb::IteratorMode::Start).count(), VALUES as usize);
 }
