@@ -65,14 +65,20 @@ impl Disposal {
         true
     }
 
-    /// Drops one record of a bucket that went to another table.
+    /// Drops one record, whose index entries may be wrong.
     pub async fn drop_one(&self, layout: &Arc<Layout>, place: &Place) -> anyhow::Result<()> {
-        self.drop_some(layout, std::slice::from_ref(place)).await
+        let terms = ChangeTerms { verify: true, ..ChangeTerms::at(layout.stamp) };
+        self.drop_by(terms, std::slice::from_ref(place)).await
     }
 
-    /// Drops some records of a bucket that went to another table, in one batch.
+    /// Drops records in one batch. It does not look their digests up, which would sort a memtable for each key.
     pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
-        let terms = ChangeTerms { verify: true, ..ChangeTerms::at(layout.stamp) };
+        let keys = places.iter().map(|place| place.key().clone()).collect();
+        self.replica.disk.store.warm(Space::Records, keys).await;
+        self.drop_by(ChangeTerms::at(layout.stamp), places).await
+    }
+
+    async fn drop_by(&self, terms: ChangeTerms, places: &[Place]) -> anyhow::Result<()> {
         let replica = Arc::clone(&self.replica);
         let edits: Vec<(Place, Drop)> = places.iter().map(|place| (place.clone(), Drop)).collect();
         let dropping = async move {
