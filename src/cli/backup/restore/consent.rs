@@ -6,7 +6,7 @@ use std::io::{IsTerminal, Write, stderr, stdin};
 use anyhow::bail;
 use tokio::task::spawn_blocking;
 
-use super::BucketJob;
+use super::jobs::BucketJob;
 use crate::backup::history::StoredBackup;
 use crate::backup::list::{introduce, state};
 use crate::backup::properties;

@@ -1,26 +1,27 @@
 //! `starling backup restore`.
 
 mod consent;
+mod jobs;
 mod keys;
+mod outcome;
 
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
-use serde::Serialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use self::jobs::BucketJob;
 use self::keys::BucketReading;
+use self::outcome::{Restored, RestoredKeys, report};
 use super::contents::{BackupContents, BackupDocuments, PartArgs};
 use super::coverage;
 use super::list::introduce;
-use super::properties::{self, ClusterBuckets, PropertyChange};
+use super::properties;
 use super::target::TargetArgs;
 use super::workspace::{BegunRestore, Workspace};
 use crate::bucket_drop::finished_drops;
@@ -28,8 +29,7 @@ use crate::client::{Client, NodeArgs};
 use crate::exit::{Outcome, Unanswered, in_one_line};
 use crate::import::{self, Destination, Limits, Replacing, counted};
 use crate::level;
-use crate::output::{self, tell};
-use crate::pages::Pages;
+use crate::output::tell;
 use starling_types::{Bucket, Level};
 
 /// How many keys are read ahead.
@@ -89,47 +89,6 @@ struct Restoring<'a> {
     limits: Limits,
 }
 
-/// The restore of one bucket, before it begins.
-struct BucketJob {
-    source: Bucket,
-    destination: Bucket,
-    /// The destination has keys among those that are restored, or may have.
-    holds_keys: bool,
-    replaces_values: bool,
-    properties: PropertyChange,
-    /// The keys would go into an empty bucket that lacks the backup's `exact` or `group_by`, and could no longer get it.
-    would_block_properties: bool,
-    /// How many drops had ended when the job was planned.
-    finished_drops: u64,
-}
-
-impl BucketJob {
-    const fn replaces(&self) -> bool {
-        (self.holds_keys && self.replaces_values) || self.properties.replaces_own
-    }
-}
-
-/// The keys of one bucket, counted by outcome.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-struct RestoredKeys {
-    /// Written by this command.
-    keys: u64,
-    /// The cluster has them already, so they were left alone.
-    present: u64,
-    /// They have expired since the backup.
-    expired: u64,
-    /// The cluster's limits or the bucket don't allow them.
-    refused: u64,
-}
-
-/// The outcome of a restore.
-#[derive(Debug, Default)]
-struct Restored {
-    buckets: BTreeMap<Bucket, RestoredKeys>,
-    /// The buckets that are not restored, or only in part, and why.
-    failed: BTreeMap<Bucket, String>,
-}
-
 pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     let (target, client) = (args.target.open()?, args.node.client()?);
     let backup = consent::choose(&target, args.backup.as_deref()).await?;
@@ -186,52 +145,6 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
 }
 
 impl Restoring<'_> {
-    /// Finds out what the restore changes in each bucket.
-    async fn prepare(&self) -> anyhow::Result<Vec<BucketJob>> {
-        let (cluster, mut jobs) = (self.cluster_buckets().await?, Vec::new());
-        for source in self.contents.buckets.keys() {
-            jobs.push(self.job(&cluster, source).await?);
-        }
-        Ok(jobs)
-    }
-
-    async fn cluster_buckets(&self) -> anyhow::Result<ClusterBuckets> {
-        ClusterBuckets::ask(&self.client, &self.contents.plan.unused_name()).await
-    }
-
-    async fn job(&self, cluster: &ClusterBuckets, source: &Bucket) -> anyhow::Result<BucketJob> {
-        let RestoreArgs { part, new_name, only_missing, keep_properties, yes, .. } = self.args;
-        let (plan, is_selective) = (&self.contents.plan, self.args.is_selective());
-        let destination = new_name.as_ref().unwrap_or(source).clone();
-        let whole = cluster.change_to(&destination, plan, source);
-        let differs =
-            is_selective && !keep_properties && whole.changes.keys().any(|name| name != "declared");
-        let would_block_properties = differs
-            && destination == *source
-            && whole.needs_empty_bucket()
-            && !self.holds_keys(&destination, None).await?;
-        if differs && !would_block_properties {
-            let changes = properties::describe(&whole.changes);
-            tell!("starling: {destination} does not get these properties of the backup: {changes}");
-        }
-        // A destination with another name may have been set up for these keys.
-        let is_set_up = destination != *source && !plan.buckets.contains_key(source);
-        let keeps = is_selective || *keep_properties || is_set_up;
-        Ok(BucketJob {
-            source: source.clone(),
-            holds_keys: !yes && self.holds_keys(&destination, part.prefix.as_deref()).await?,
-            replaces_values: !only_missing,
-            properties: if keeps { cluster.keep(&destination) } else { whole },
-            would_block_properties,
-            finished_drops: cluster.finished_drops,
-            destination,
-        })
-    }
-
-    async fn holds_keys(&self, bucket: &Bucket, prefix: Option<&OsStr>) -> anyhow::Result<bool> {
-        Pages::new(self.client.clone(), bucket, None).with("prefix", prefix).may_have_keys().await
-    }
-
     /// Restores one bucket after the other. One that fails does not stop the others.
     async fn restore_all(&self, jobs: &[BucketJob], workspace: &mut Workspace) -> Restored {
         if self.args.fresh {
@@ -346,53 +259,4 @@ impl Restoring<'_> {
         }
         lacking
     }
-}
-
-/// Prints the result. Fails unless everything is back.
-fn report(args: &RestoreArgs, name: &str, restored: &Restored, seconds: f64) -> anyhow::Result<()> {
-    let Restored { buckets, failed } = restored;
-    let sum = |of: fn(&RestoredKeys) -> u64| buckets.values().map(of).sum::<u64>();
-    let (keys, present) = (sum(|it| it.keys), sum(|it| it.present));
-    let (expired, refused) = (sum(|it| it.expired), sum(|it| it.refused));
-    if args.json {
-        output::write_json(&json!({
-            "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
-            "failed": failed, "seconds": seconds
-        }))?;
-    } else {
-        for (bucket, restored) in buckets {
-            let end = if failed.contains_key(bucket) { ", then it failed" } else { "" };
-            output::write_line(&format!(
-                "{bucket}: {}{end}",
-                counted(restored.keys, "key", "keys")
-            ))?;
-        }
-        let mut line = format!(
-            "restored {} from backup {name} in {seconds:.1} s",
-            counted(keys, "key", "keys")
-        );
-        line.extend((present > 0).then(|| format!("; {present} were there already")));
-        line.extend((expired > 0).then(|| format!("; {expired} expired since")));
-        output::write_line(&line)?;
-    }
-    let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
-    ensure!(
-        failed.is_empty(),
-        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the backup {name} again",
-        names.join(", ")
-    );
-    ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
-    if keys == 0 && (present == 0 || args.only_missing) {
-        let why = match (present, expired, &args.part.prefix) {
-            (1.., ..) => "All its keys have a value in the cluster",
-            (0, 1.., _) => "All its keys have expired",
-            (0, 0, Some(_)) => "It has no key with this prefix",
-            (0, 0, None) => "It has no keys",
-        };
-        tell!(
-            "starling: warning: NO KEY WAS RESTORED from backup {name}. {why}. If keys are missing, it may have been made \
-             after their loss: `starling backup list` shows the other backups, and `starling backup show` what each holds"
-        );
-    }
-    Ok(())
 }

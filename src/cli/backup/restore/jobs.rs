@@ -1,0 +1,80 @@
+//! Finds out what a restore changes in each bucket.
+
+use std::ffi::OsStr;
+
+use super::{RestoreArgs, Restoring};
+use crate::backup::properties::{self, ClusterBuckets, PropertyChange};
+use crate::output::tell;
+use crate::pages::Pages;
+use starling_types::Bucket;
+
+/// The restore of one bucket, before it begins.
+pub(super) struct BucketJob {
+    pub source: Bucket,
+    pub destination: Bucket,
+    /// The destination has keys among those that are restored, or may have.
+    pub holds_keys: bool,
+    pub replaces_values: bool,
+    pub properties: PropertyChange,
+    /// The keys would go into an empty bucket that lacks the backup's `exact` or `group_by`, and could no longer get it.
+    pub would_block_properties: bool,
+    /// How many drops had ended when the job was planned.
+    pub finished_drops: u64,
+}
+
+impl BucketJob {
+    pub(super) const fn replaces(&self) -> bool {
+        (self.holds_keys && self.replaces_values) || self.properties.replaces_own
+    }
+}
+
+impl Restoring<'_> {
+    pub(super) async fn prepare(&self) -> anyhow::Result<Vec<BucketJob>> {
+        let (cluster, mut jobs) = (self.cluster_buckets().await?, Vec::new());
+        for source in self.contents.buckets.keys() {
+            jobs.push(self.job(&cluster, source).await?);
+        }
+        Ok(jobs)
+    }
+
+    pub(super) async fn cluster_buckets(&self) -> anyhow::Result<ClusterBuckets> {
+        ClusterBuckets::ask(&self.client, &self.contents.plan.unused_name()).await
+    }
+
+    pub(super) async fn job(
+        &self,
+        cluster: &ClusterBuckets,
+        source: &Bucket,
+    ) -> anyhow::Result<BucketJob> {
+        let RestoreArgs { part, new_name, only_missing, keep_properties, yes, .. } = self.args;
+        let (plan, is_selective) = (&self.contents.plan, self.args.is_selective());
+        let destination = new_name.as_ref().unwrap_or(source).clone();
+        let whole = cluster.change_to(&destination, plan, source);
+        let differs =
+            is_selective && !keep_properties && whole.changes.keys().any(|name| name != "declared");
+        let would_block_properties = differs
+            && destination == *source
+            && whole.needs_empty_bucket()
+            && !self.holds_keys(&destination, None).await?;
+        if differs && !would_block_properties {
+            let changes = properties::describe(&whole.changes);
+            tell!("starling: {destination} does not get these properties of the backup: {changes}");
+        }
+        // A destination with another name may have been set up for these keys.
+        let is_set_up = destination != *source && !plan.buckets.contains_key(source);
+        let keeps = is_selective || *keep_properties || is_set_up;
+        Ok(BucketJob {
+            source: source.clone(),
+            holds_keys: !yes && self.holds_keys(&destination, part.prefix.as_deref()).await?,
+            replaces_values: !only_missing,
+            properties: if keeps { cluster.keep(&destination) } else { whole },
+            would_block_properties,
+            finished_drops: cluster.finished_drops,
+            destination,
+        })
+    }
+
+    async fn holds_keys(&self, bucket: &Bucket, prefix: Option<&OsStr>) -> anyhow::Result<bool> {
+        Pages::new(self.client.clone(), bucket, None).with("prefix", prefix).may_have_keys().await
+    }
+}

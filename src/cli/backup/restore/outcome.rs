@@ -1,0 +1,87 @@
+//! Counts and reports the outcome of a restore.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use serde::Serialize;
+use serde_json::json;
+
+use super::RestoreArgs;
+use crate::import::counted;
+use crate::output::{self, tell};
+use starling_types::Bucket;
+
+/// The keys of one bucket, counted by outcome.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct RestoredKeys {
+    /// Written by this command.
+    pub keys: u64,
+    /// The cluster has them already, so they were left alone.
+    pub present: u64,
+    /// They have expired since the backup.
+    pub expired: u64,
+    /// The cluster's limits or the bucket don't allow them.
+    pub refused: u64,
+}
+
+/// The outcome of a restore.
+#[derive(Debug, Default)]
+pub(super) struct Restored {
+    pub buckets: BTreeMap<Bucket, RestoredKeys>,
+    /// The buckets that are not restored, or only in part, and why.
+    pub failed: BTreeMap<Bucket, String>,
+}
+
+/// Prints the result. Fails unless everything is back.
+pub(super) fn report(
+    args: &RestoreArgs,
+    name: &str,
+    restored: &Restored,
+    seconds: f64,
+) -> anyhow::Result<()> {
+    let Restored { buckets, failed } = restored;
+    let sum = |of: fn(&RestoredKeys) -> u64| buckets.values().map(of).sum::<u64>();
+    let (keys, present) = (sum(|it| it.keys), sum(|it| it.present));
+    let (expired, refused) = (sum(|it| it.expired), sum(|it| it.refused));
+    if args.json {
+        output::write_json(&json!({
+            "name": name, "keys": keys, "present": present, "expired": expired, "refused": refused, "buckets": buckets,
+            "failed": failed, "seconds": seconds
+        }))?;
+    } else {
+        for (bucket, restored) in buckets {
+            let end = if failed.contains_key(bucket) { ", then it failed" } else { "" };
+            output::write_line(&format!(
+                "{bucket}: {}{end}",
+                counted(restored.keys, "key", "keys")
+            ))?;
+        }
+        let mut line = format!(
+            "restored {} from backup {name} in {seconds:.1} s",
+            counted(keys, "key", "keys")
+        );
+        line.extend((present > 0).then(|| format!("; {present} were there already")));
+        line.extend((expired > 0).then(|| format!("; {expired} expired since")));
+        output::write_line(&line)?;
+    }
+    let names: Vec<&str> = failed.keys().map(Bucket::as_str).collect();
+    ensure!(
+        failed.is_empty(),
+        "the restore is incomplete: {} failed, as said above. Remove the cause, and restore the backup {name} again",
+        names.join(", ")
+    );
+    ensure!(refused == 0, "the cluster can't take {refused} of the keys; they are named above");
+    if keys == 0 && (present == 0 || args.only_missing) {
+        let why = match (present, expired, &args.part.prefix) {
+            (1.., ..) => "All its keys have a value in the cluster",
+            (0, 1.., _) => "All its keys have expired",
+            (0, 0, Some(_)) => "It has no key with this prefix",
+            (0, 0, None) => "It has no keys",
+        };
+        tell!(
+            "starling: warning: NO KEY WAS RESTORED from backup {name}. {why}. If keys are missing, it may have been made \
+             after their loss: `starling backup list` shows the other backups, and `starling backup show` what each holds"
+        );
+    }
+    Ok(())
+}
