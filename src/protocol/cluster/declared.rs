@@ -15,7 +15,7 @@ impl Features {
         self.is_declared_only
     }
 
-    /// Switches that on or off.
+    /// Sets whether only buckets with properties of their own take writes.
     pub fn set_declared_only(&mut self, is_on: bool) {
         if self.is_declared_only != is_on {
             self.is_declared_only = is_on;
@@ -41,7 +41,7 @@ impl Features {
 /// Sets or removes the property `declared` in the state that follows `state`. `next` has the other changes of that epoch.
 ///
 /// # Errors
-/// That of `next`. [`ChangeError::Nothing`] only if `declared` stays as it is too.
+/// The error in `next`. [`ChangeError::Nothing`] is returned only if `declared` does not change either.
 pub fn with_declared(
     state: &ClusterState,
     next: Result<ClusterState, ChangeError>,
@@ -70,7 +70,7 @@ impl ClusterState {
             .chain(&self.features.declared)
     }
 
-    /// Whether a bucket is one of those.
+    /// Whether a bucket has properties of its own.
     pub fn has_properties(&self, bucket: &Bucket) -> bool {
         self.buckets.contains_key(bucket) || self.buckets_with_properties().any(|it| it == bucket)
     }

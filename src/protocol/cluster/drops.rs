@@ -126,8 +126,8 @@ pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Chan
 /// the cluster's table instead, and the drop goes on.
 ///
 /// # Errors
-/// [`ChangeError::Nothing`] if no drop runs. [`ChangeError::TransitionRunning`] until former holders have let go. Those
-/// of [`Change::begin`].
+/// [`ChangeError::Nothing`] if no drop runs. [`ChangeError::TransitionRunning`] until former holders have let go. The
+/// errors of [`Change::begin`].
 pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, ChangeError> {
     let bucket = state.features.drops.running().ok_or(ChangeError::Nothing)?;
     if state.transition.is_some() || !state.former.is_empty() {
