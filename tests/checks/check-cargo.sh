@@ -9,11 +9,17 @@ if [[ $# -gt 0 ]]; then
     exit 2
 fi
 
+# The crates of a git address and of this clone have the same names in the target folder, and cargo never looks for changes
+# in the former. Without this, each would be taken for a fresh build of the other.
+forget_own_crates() {
+    rm -rf "$CARGO_TARGET_DIR"/debug/.fingerprint/starling-*
+}
+
 # Always the same place: cargo keeps a checkout and a build for each git address.
 WORK="$CARGO_TARGET_DIR/check-cargo"
 rm -rf "$WORK"
 mkdir -p "$WORK"
-trap 'rm -rf "$WORK"' EXIT
+trap 'forget_own_crates; rm -rf "$WORK"' EXIT
 # With the project's flags, lock file and profile, most dependencies are built already.
 sed -n '/^\[profile.dev\]/,/^\[profile.release\]/p' "$ROOT/Cargo.toml" >"$WORK/profile.toml"
 SHARED=(--config "$ROOT/.cargo/config.toml" --config "$WORK/profile.toml")
@@ -59,5 +65,8 @@ check_program "git = \"$ADDRESS\""
 
 heading "the server from git"
 cd "$WORK"
-cargo install --debug --locked --git "$ADDRESS" starling --root "$WORK/installed" --target-dir "$CARGO_TARGET_DIR" "${SHARED[@]}"
+forget_own_crates
+cargo install --debug --locked --git "$ADDRESS" starling --root "$WORK/installed" --target-dir "$CARGO_TARGET_DIR" "${SHARED[@]}" 2>&1 |
+    tee "$WORK/install.log"
+grep -q 'Compiling.* starling-types ' "$WORK/install.log" || die "cargo has used the crates of another commit"
 "$WORK/installed/bin/starling" check-config "$ROOT/config/single.toml"
