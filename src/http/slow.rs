@@ -67,7 +67,9 @@ fn phases(receiving: Duration, steps: &[StepTime]) -> String {
 }
 
 fn slow_replicas(steps: &[StepTime], whole: Duration) -> String {
-    let slow = steps.iter().filter(|step| step.took >= whole / SLOW_PART).map(|step| {
+    // The wait for a round of other writes does not show which node was slow.
+    let of_nodes = steps.iter().filter(|step| step.peer.is_some() || step.name == "commit");
+    let slow = of_nodes.filter(|step| step.took >= whole / SLOW_PART).map(|step| {
         let node = step.peer.as_ref().map_or("this node", |peer| peer.as_str());
         let unfinished = if step.running > 0 { ", unfinished" } else { "" };
         format!("{node} ({} {} ms{unfinished})", step.name, step.took.as_millis())

@@ -5,6 +5,7 @@ mod amnesia;
 mod batches;
 mod clocks;
 mod copies;
+mod crowds;
 mod damage;
 mod faults;
 mod followers;
@@ -147,6 +148,7 @@ impl Scenario {
         releases::turn_some(&mut scenario);
         lists::turn_some(&mut scenario);
         batches::turn_some(&mut scenario);
+        crowds::turn_some(&mut scenario);
         identity::turn_some(&mut scenario);
         followers::turn_some(&mut scenario);
         scenario

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 pub use self::changed::ChangedRecord;
 pub use self::write::WriteOutcome;
+use self::write::{KeyQueues, WriteRound};
 use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
@@ -89,6 +90,7 @@ pub struct Coordinator {
     hint_store: HintStore,
     peers: Arc<Peers>,
     hedging: HedgeBudget,
+    queues: KeyQueues<WriteRound>,
     reach: Reach,
 }
 
@@ -103,6 +105,7 @@ impl Coordinator {
             replica,
             peers,
             hedging: HedgeBudget::default(),
+            queues: KeyQueues::default(),
             reach: Reach::new(below),
         }
     }

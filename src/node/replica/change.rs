@@ -108,8 +108,11 @@ impl Replica {
             all.push(self.staged(&place, edit, known, terms, &changing.guard).await.map(
                 |(staged, entry)| {
                     entry.into_iter().for_each(|entry| changing.moves.push(*entry, is_repeated));
-                    if !targets.is_empty() {
-                        hinted.push((place.clone(), targets));
+                    let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();
+                    match is_repeated.then(|| hinted.iter_mut().find(is_same)).flatten() {
+                        Some((_, earlier)) => earlier.extend(targets),
+                        None if targets.is_empty() => {}
+                        None => hinted.push((place.clone(), targets)),
                     }
                     self.add_to(&mut changing, place, &staged, earlier);
                     staged.changed

@@ -174,6 +174,10 @@ pub enum PlantedBug {
     MajorityDrops,
     /// A restored directory keeps a bucket that was dropped since.
     OldCopyKeepsBucket,
+    /// The token of a write covers the later writes of its round.
+    RoundSharesContext,
+    /// A write joins a round whose read has begun.
+    RunningReadJoined,
 }
 
 impl PlantedBug {
@@ -225,7 +229,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 36] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -260,6 +264,8 @@ impl PlantedBug {
         Self::BehindOnlyMerged,
         Self::AddressNotFollowed,
         Self::StopConfirmedFromDisk,
+        Self::RoundSharesContext,
+        Self::RunningReadJoined,
     ];
 }
 

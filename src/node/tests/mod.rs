@@ -32,6 +32,7 @@ mod quorums;
 mod recovery;
 mod repair;
 mod replacing;
+mod rounds;
 mod skipping;
 mod snapshots;
 mod strangers;

@@ -55,7 +55,7 @@ pub use hlc::{Drift, Hlc, MAX_DRIFT_MS};
 pub use liveness::Liveness;
 pub use modified::Modified;
 pub use outline::BodyLengths;
-pub use receipts::{Intent, REMEMBERED_MS, Receipt, Receipts};
+pub use receipts::{Intent, MOST as MOST_RECEIPTS, REMEMBERED_MS, Receipt, Receipts};
 pub use record::Record;
 pub use shown::{Resolve, Shown};
 pub use summary::Summary;

@@ -41,8 +41,8 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    fn rank(&self) -> (HlcStamp, Dot) {
-        (self.stamp, self.dot)
+    fn order(&self) -> (HlcStamp, Dot, u128, u64) {
+        (self.stamp, self.dot, self.intent.key, self.intent.request)
     }
 }
 
@@ -103,7 +103,10 @@ impl Receipts {
 
     /// Adds another replica's; says whether anything was new.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
-        if other.0.iter().all(|receipt| self.0.contains(receipt)) {
+        let has = |receipt: &Receipt| {
+            self.0.binary_search_by_key(&receipt.order(), Receipt::order).is_ok()
+        };
+        if other.0.iter().all(has) {
             return false;
         }
         let before = self.0.clone();
@@ -114,7 +117,7 @@ impl Receipts {
 
     /// Brings them into their one form.
     fn settle(&mut self) {
-        self.0.sort_by_key(|receipt| (receipt.rank(), receipt.intent.key, receipt.intent.request));
+        self.0.sort_by_key(Receipt::order);
         self.0.dedup();
         self.0.drain(..self.0.len().saturating_sub(MOST));
     }

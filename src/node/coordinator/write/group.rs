@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use crate::coordinator::write::queue::Ticket;
+use crate::coordinator::write::round::{JoinedRequest, WriteRound};
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
 use crate::layout::{Layout, ReplicaSet};
 use crate::operation::Write;
@@ -24,7 +26,7 @@ const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
 /// How a write has ended.
 pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 
-/// Writes of one request that pass the steps together. No two are of one key.
+/// Writes that pass the steps together: those of one request, of which no two have one key, or those of a round.
 pub(super) struct WriteGroup {
     pub coordinator: Arc<Coordinator>,
     pub layout: Arc<Layout>,
@@ -33,6 +35,10 @@ pub(super) struct WriteGroup {
     pub suspended: Duration,
     /// Another node has forwarded the writes. That node goes on with those that are not begun here.
     pub is_forwarded: bool,
+    /// The next round of the key waits until this is dropped.
+    pub ticket: Option<Ticket<WriteRound>>,
+    /// The writes are of one key, and of several requests.
+    pub is_round: bool,
     pub writes: Vec<Writing>,
 }
 
@@ -53,6 +59,10 @@ pub(super) struct Writing {
     pub reached: Option<Reached>,
     pub own_record: OwnRecord,
     pub setback: Option<Setback>,
+    /// Set while the write is in a round that another write leads.
+    pub joined: Option<Box<JoinedRequest>>,
+    /// The write has left a round, and joins no other one.
+    pub goes_alone: bool,
 }
 
 /// The search for a replica that mints a write.
@@ -103,6 +113,8 @@ pub(super) enum Setback {
     MustWait,
     /// It starts again in this epoch, perhaps with another minter.
     Again,
+    /// It was refused in a round, perhaps because of an earlier write that may still fail. It starts again alone.
+    LeftRound,
     /// Its bucket takes no writes in this epoch.
     Closed,
     /// No replica can mint it, and its level is `any`.
@@ -162,6 +174,8 @@ impl WriteGroup {
             reached: None,
             own_record: OwnRecord::NotCounted,
             setback: None,
+            joined: None,
+            goes_alone: false,
         });
         Ok(level)
     }
@@ -172,6 +186,8 @@ impl WriteGroup {
             coordinator: Arc::clone(&self.coordinator),
             layout: Arc::clone(&self.layout),
             terms: self.terms.clone(),
+            ticket: None,
+            is_round: false,
             writes,
             ..*self
         }

@@ -219,7 +219,7 @@ impl WriteGroup {
     }
 }
 
-fn needs_read(Writing { write, .. }: &Writing) -> bool {
+pub(super) fn needs_read(Writing { write, .. }: &Writing) -> bool {
     write.mutation.seen == Seen::OwnRead
         || !write.mutation.conditions.is_empty()
         || write.intent.is_some()

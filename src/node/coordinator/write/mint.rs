@@ -95,7 +95,9 @@ impl WriteGroup {
                 (place, WriteEdit { group: self, writing, now_ms, reserved })
             });
             let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
-            warm(&coordinator.replica, edits.iter().map(|(place, _)| place)).await;
+            if !self.is_round {
+                warm(&coordinator.replica, edits.iter().map(|(place, _)| place)).await;
+            }
             let (changed, committing) = coordinator.replica.change_all(edits, &terms).await;
             if !matches!(changed[..], [Err(MintError::NoRoom)]) {
                 break (changed, committing);
@@ -114,8 +116,12 @@ impl WriteGroup {
                 Ok(changed) => {
                     minted.push(self.new_version(&self.writes[index], changed, reserved))
                 }
+                Err(_) if self.is_round => self.writes[index].setback = Some(Setback::LeftRound),
                 Err(error) => self.take_mint_error(index, error),
             }
+        }
+        if self.is_round {
+            self.pass_turn();
         }
         (minted, committing)
     }

@@ -1,14 +1,14 @@
 //! The driver of quorum writes, for one key or many (correctness, sections 2 and 3).
 //!
 //! ```text
-//!                 ┌─ here ──────▶ turns ─▶ read ─▶ mint ─▶ replicate
+//!                 ┌─ here ──────▶ queue ─▶ turns ─▶ read ─▶ mint ─▶ replicate
 //! choose minters ─┤
 //!                 └─ elsewhere ─▶ probe ─▶ forward
 //! ```
 //!
 //! Writes pass these steps as a [`WriteGroup`], with one message for each node and one commit. A write that can't go on
 //! gets a [`Setback`] and leaves its group, so that it holds up no other write. It then fails, or starts again in a new
-//! group. A PUT is a group of one.
+//! group. A PUT is a group of one, unless it has to wait for its key: the writes that wait then share a *round*.
 //!
 //! Each group runs in its own task. A client that hangs up changes nothing, and sends that the client did not wait for go
 //! on until the deadline.
@@ -18,8 +18,10 @@ mod group;
 mod look;
 mod mint;
 mod probe;
+mod queue;
 mod replicate;
 mod retried;
+mod round;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,9 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::group::WriteOutcome;
 use self::group::{Setback, WriteGroup, Writing, begun, unbegun};
+pub(super) use self::queue::KeyQueues;
+use self::queue::Ticket;
+pub(super) use self::round::WriteRound;
 use crate::coordinator::{Coordinator, Reports, required_of};
 use crate::layout::Layout;
 use crate::operation::Write;
@@ -100,6 +105,8 @@ impl Coordinator {
             terms: CallTerms { at: layout.stamp, deadline, request_id },
             suspended: self.runtime.suspended(),
             is_forwarded,
+            ticket: None,
+            is_round: false,
             writes: Vec::with_capacity(writes.len()),
         };
         let mut awaited = Vec::with_capacity(writes.len());
@@ -152,7 +159,10 @@ impl WriteGroup {
     fn spawn(mut self) {
         let runtime = Arc::clone(&self.coordinator.runtime);
         let work: BoxFuture<'static, ()> = match self.writes[0].is_minted_here() {
-            true => Box::pin(async move { self.write_here().await }),
+            true => match self.enter_queue() {
+                Some(mut group) => Box::pin(async move { group.write_here().await }),
+                None => return,
+            },
             false => Box::pin(async move {
                 self.probe_minter().await;
                 self.part_with_setbacks();
@@ -164,13 +174,20 @@ impl WriteGroup {
     }
 
     async fn write_here(&mut self) {
+        match self.ticket.as_ref().is_some_and(Ticket::has_to_wait) {
+            true => Box::pin(self.begin_round()).await,
+            false => self.look().await,
+        }
+        let (minted, committed) = self.mint().await;
+        self.part_with_setbacks();
+        self.replicate(minted, committed).await;
+    }
+
+    async fn look(&mut self) {
         self.take_turns().await;
         self.part_with_setbacks();
         self.read_before().await;
         self.part_with_setbacks();
-        let (minted, committed) = self.mint().await;
-        self.part_with_setbacks();
-        self.replicate(minted, committed).await;
     }
 
     /// Takes the writes with a setback out of the group, and sends each on its way. None of them was minted.
@@ -192,6 +209,7 @@ impl WriteGroup {
                 Setback::Done(receipt) => {
                     tasks.spawn(self.with(vec![writing]).answer_retried(receipt));
                 }
+                Setback::LeftRound => self.start_alone(writing),
                 _ if may_start_over => later.push(writing),
                 Setback::Closed => later.push(writing),
                 Setback::MustWait => self.with(vec![writing]).start(),

@@ -29,10 +29,12 @@ use starling_protocol::quorum::{Places, Put, PutProgress, ReplicaIndex};
 use starling_types::{KeyPath, NodeId, PurgeNumber};
 
 /// The sends of a group in one epoch.
-struct SendRound<'a> {
+struct Sends<'a> {
     group: &'a mut WriteGroup,
     /// One for each write of the group, and so is `copies`.
     versions: &'a mut [NewVersion],
+    /// The earlier writes of a round. The record of the group's one write has them too, so they end as it does.
+    earlier: &'a mut Vec<(Writing, NewVersion)>,
     copies: Vec<Copies>,
     calls: Calls<SendCall>,
     /// The epoch is that of the mint, so the mint's batch is this node's copy.
@@ -62,6 +64,15 @@ struct SendCall {
     is_second: bool,
 }
 
+/// How the sends of a write have ended.
+#[derive(Clone, Copy)]
+struct WriteEnd {
+    write: usize,
+    is_reached: bool,
+    /// The deadline has passed.
+    is_late: bool,
+}
+
 /// This node's copy of all writes of a group.
 struct OwnCopy {
     /// `None` once the batch has ended.
@@ -80,16 +91,18 @@ impl WriteGroup {
         if versions.is_empty() {
             return;
         }
+        let count = if self.is_round { versions.len() - 1 } else { 0 };
+        let mut earlier = self.writes.drain(..count).zip(versions.drain(..count)).collect();
         let mut own = OwnCopy { committing: Some(committing), is_stored: false };
         let mut is_first = true;
         let copies = loop {
-            let mut round = SendRound::begin(self, &mut versions, is_first);
-            round.run(&mut own).await;
-            if !round.is_overtaken {
-                break round.copies;
+            let mut sends = Sends::begin(self, &mut versions, &mut earlier, is_first);
+            sends.run(&mut own).await;
+            if !sends.is_overtaken {
+                break sends.copies;
             }
             // Sends under way go on, but their results no longer count.
-            drop(round);
+            drop(sends);
             let layout =
                 self.coordinator.layout.get().expect("a node that has moved on has a layout");
             self.move_to(layout);
@@ -131,16 +144,29 @@ impl WriteGroup {
     }
 }
 
-impl<'a> SendRound<'a> {
-    fn begin(group: &'a mut WriteGroup, versions: &'a mut [NewVersion], is_first: bool) -> Self {
+impl<'a> Sends<'a> {
+    fn begin(
+        group: &'a mut WriteGroup,
+        versions: &'a mut [NewVersion],
+        earlier: &'a mut Vec<(Writing, NewVersion)>,
+        is_first: bool,
+    ) -> Self {
         let count = versions.len();
         let calls = Calls::new(&group.coordinator.peers, group.terms.clone(), count);
         let unanswered = group.writes.iter().filter(|writing| writing.client.is_some()).count();
         let copies = Vec::with_capacity(count);
-        let mut round =
-            Self { group, versions, copies, calls, is_first, unanswered, is_overtaken: false };
-        (0..count).for_each(|write| round.send(write));
-        round
+        let mut sends = Self {
+            group,
+            versions,
+            earlier,
+            copies,
+            calls,
+            is_first,
+            unanswered,
+            is_overtaken: false,
+        };
+        (0..count).for_each(|write| sends.send(write));
+        sends
     }
 
     /// Sends a write to all replicas that are up, and to fallbacks for the others.
@@ -204,6 +230,7 @@ impl<'a> SendRound<'a> {
     }
 
     fn take_own_copy(&mut self, is_stored: bool) {
+        self.group.ticket = None;
         for write in 0..self.copies.len() {
             let writing = &mut self.group.writes[write];
             writing.turn = WriteTurn::None;
@@ -300,7 +327,12 @@ impl<'a> SendRound<'a> {
             self.is_overtaken = true;
             return;
         }
-        let outcome = self.outcome(write, is_reached, is_late);
+        let end = WriteEnd { write, is_reached, is_late };
+        for (mut writing, version) in std::mem::take(self.earlier) {
+            let outcome = self.outcome(&writing, &version, end);
+            writing.answer(outcome);
+        }
+        let outcome = self.outcome(&self.group.writes[write], &self.versions[write], end);
         // From now on only the stored record is held, for replicas that have not taken it yet.
         let NewVersion { share, stored, .. } = &mut self.versions[write];
         share.iter_mut().for_each(|share| share.shrink_to(stored.record.len()));
@@ -308,13 +340,14 @@ impl<'a> SendRound<'a> {
         self.unanswered -= 1;
     }
 
-    fn outcome(&self, write: usize, is_reached: bool, is_late: bool) -> WriteOutcome {
+    fn outcome(&self, writing: &Writing, version: &NewVersion, end: WriteEnd) -> WriteOutcome {
         let WriteGroup { coordinator, layout, writes, .. } = &*self.group;
-        let (writing, version) = (&writes[write], &self.versions[write]);
-        let Copies { put, required, reports, .. } = &self.copies[write];
+        let WriteEnd { write, is_reached, is_late } = end;
+        let (set, Copies { put, required, reports, .. }) =
+            (&writes[write].set, &self.copies[write]);
         let context = self.context(writing, version);
         if !is_reached {
-            let reached = reports.reached(&writing.set, put.got(), *required);
+            let reached = reports.reached(set, put.got(), *required);
             let (maybe_applied, context) = (true, Some(context));
             return Err(begun(match is_late {
                 true => OperationError::Timeout { reached, maybe_applied, context },
@@ -330,7 +363,7 @@ impl<'a> SendRound<'a> {
             siblings,
             set: (siblings == 1).then(|| EtagSet(record.etag_set())),
             context,
-            acks: Acks { got: put.got(), required: *required, n: writing.set.n() },
+            acks: Acks { got: put.got(), required: *required, n: set.n() },
             epoch: layout.state.epoch,
             is_replay: false,
             expires_ms: record.expires_ms(policy),
@@ -344,6 +377,9 @@ impl<'a> SendRound<'a> {
         let instruments = &coordinator.runtime.instruments;
         let nothing = Context::empty();
         let (seen, replaced) = match &writing.write.mutation.seen {
+            _ if self.group.is_round && instruments.has(PlantedBug::RoundSharesContext) => {
+                (self.versions[0].record.context(), &[][..])
+            }
             _ if instruments.has(PlantedBug::HistoryLeftOutOfToken) => (&nothing, &[][..]),
             Seen::Token(context) => (context, &version.replaced[..]),
             Seen::OwnRead | Seen::Nothing => (&nothing, &version.replaced[..]),

@@ -1,0 +1,231 @@
+//! The queue of each key: writes that arrive while one is under way wait here, and form the next round.
+//!
+//! The queue only gathers writes. Turns and the key's lock put them in order, so a round that has waited too long may
+//! simply begin beside the one before.
+
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use foldhash::HashMap;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use starling_types::KeyPath;
+
+/// Writes that can share a round. The first one *leads* it, and is not kept here.
+pub(super) trait Round: Sized {
+    type Write;
+
+    /// A round that this write leads.
+    fn led_by(write: &Self::Write) -> Self;
+
+    /// Whether a write can join.
+    fn takes(&self, write: &Self::Write) -> bool;
+
+    fn add(&mut self, write: Self::Write);
+}
+
+/// The queues of all keys with a write under way.
+pub struct KeyQueues<R> {
+    queues: Arc<Mutex<Queues<R>>>,
+}
+
+struct Queues<R> {
+    by_key: HashMap<KeyPath, KeyQueue<R>>,
+    /// The number of the latest round.
+    rounds: u64,
+}
+
+struct KeyQueue<R> {
+    /// The number of the round that the others wait for.
+    running: u64,
+    waiting: Vec<Waiting<R>>,
+}
+
+struct Waiting<R> {
+    number: u64,
+    round: R,
+    /// `None` once the leader is woken.
+    wake: Option<oneshot::Sender<()>>,
+}
+
+/// The place of a round in its key's queue. Dropping it lets the next round begin.
+pub(super) struct Ticket<R> {
+    queues: Arc<Mutex<Queues<R>>>,
+    path: KeyPath,
+    number: u64,
+    /// `None` once the round may begin.
+    woken: Option<oneshot::Receiver<()>>,
+}
+
+impl<R> KeyQueues<R> {
+    /// Queues a write. Returns it with a ticket if it leads a round, and `None` if it has joined one.
+    pub(super) fn enter(self, path: KeyPath, write: R::Write) -> Option<(R::Write, Ticket<R>)>
+    where
+        R: Round,
+    {
+        let mut queues = lock(&self.queues);
+        queues.rounds += 1;
+        let number = queues.rounds;
+        let woken = match queues.by_key.entry(path.clone()) {
+            Entry::Vacant(entry) => {
+                entry.insert(KeyQueue { running: number, waiting: Vec::new() });
+                None
+            }
+            Entry::Occupied(entry) => {
+                let waiting = &mut entry.into_mut().waiting;
+                if let Some(open) = waiting.iter_mut().find(|it| it.round.takes(&write)) {
+                    open.round.add(write);
+                    return None;
+                }
+                let (wake, woken) = oneshot::channel();
+                waiting.push(Waiting { number, round: R::led_by(&write), wake: Some(wake) });
+                Some(woken)
+            }
+        };
+        drop(queues);
+        Some((write, Ticket { queues: self.queues, path, number, woken }))
+    }
+}
+
+impl<R> Clone for KeyQueues<R> {
+    fn clone(&self) -> Self {
+        Self { queues: Arc::clone(&self.queues) }
+    }
+}
+
+impl<R> Default for KeyQueues<R> {
+    fn default() -> Self {
+        Self { queues: Arc::new(Mutex::new(Queues { by_key: HashMap::default(), rounds: 0 })) }
+    }
+}
+
+impl<R> Ticket<R> {
+    /// Whether other rounds of the key came first.
+    pub const fn has_to_wait(&self) -> bool {
+        self.woken.is_some()
+    }
+
+    /// Waits until the rounds before have ended, at most until this time.
+    pub async fn wait(&mut self, until: Instant) {
+        if let Some(woken) = self.woken.take() {
+            drop(timeout_at(until, woken).await);
+        }
+    }
+
+    /// Closes the round, and returns the writes that have joined it. Later rounds wait for this one.
+    pub fn close(&self) -> Option<R> {
+        let mut queues = lock(&self.queues);
+        let queue = queues.by_key.get_mut(&self.path)?;
+        let round = queue.take(self.number)?;
+        queue.running = self.number;
+        Some(round)
+    }
+}
+
+impl<R> Drop for Ticket<R> {
+    fn drop(&mut self) {
+        let mut queues = lock(&self.queues);
+        let Some(queue) = queues.by_key.get_mut(&self.path) else { return };
+        // A round that was never closed: its task has ended with the node.
+        let abandoned = queue.take(self.number);
+        if queue.running == self.number {
+            match queue.waiting.first_mut() {
+                Some(next) => {
+                    queue.running = next.number;
+                    let _ = next.wake.take().map(|wake| wake.send(()));
+                }
+                None => drop(queues.by_key.remove(&self.path)),
+            }
+        }
+        drop(queues);
+        drop(abandoned);
+    }
+}
+
+impl<R> KeyQueue<R> {
+    fn take(&mut self, number: u64) -> Option<R> {
+        let at = self.waiting.iter().position(|waiting| waiting.number == number)?;
+        Some(self.waiting.remove(at).round)
+    }
+}
+
+fn lock<R>(queues: &Mutex<Queues<R>>) -> MutexGuard<'_, Queues<R>> {
+    queues.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use starling_types::{Bucket, Key};
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Numbers of one parity share a round.
+    struct Numbers(Vec<u32>);
+
+    impl Round for Numbers {
+        type Write = u32;
+
+        fn led_by(write: &u32) -> Self {
+            Self(vec![*write])
+        }
+
+        fn takes(&self, write: &u32) -> bool {
+            self.0[0] % 2 == write % 2
+        }
+
+        fn add(&mut self, write: u32) {
+            self.0.push(write);
+        }
+    }
+
+    fn enter(queues: &KeyQueues<Numbers>, write: u32) -> Option<Ticket<Numbers>> {
+        let bucket = Bucket::new("b").expect("a valid name");
+        let path = KeyPath { bucket, key: Key::new(b"k".to_vec()).expect("a valid key") };
+        queues.clone().enter(path, write).map(|(_, ticket)| ticket)
+    }
+
+    fn is_woken(ticket: &mut Ticket<Numbers>) -> bool {
+        ticket.woken.as_mut().expect("it had to wait").now_or_never().is_some()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rounds_begin_in_order_and_a_closed_round_takes_no_write() {
+        let queues = KeyQueues::default();
+        let first = enter(&queues, 1).expect("it leads");
+        assert!(!first.has_to_wait());
+        let (mut odd, mut even) = (enter(&queues, 3).unwrap(), enter(&queues, 4).unwrap());
+        assert!(enter(&queues, 5).is_none() && enter(&queues, 6).is_none());
+        assert!(!is_woken(&mut odd));
+        drop(first);
+        assert!(is_woken(&mut odd) && !is_woken(&mut even));
+        assert_eq!(odd.close().unwrap().0, [3, 5]);
+        let late = enter(&queues, 7).expect("it leads a new round");
+        drop(odd);
+        assert!(is_woken(&mut even));
+        assert_eq!(even.close().unwrap().0, [4, 6]);
+        drop((even, late));
+        assert!(lock(&queues.queues).by_key.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_round_that_hangs_holds_up_only_the_next_one() {
+        let queues = KeyQueues::default();
+        let hanging = enter(&queues, 1).unwrap();
+        let mut second = enter(&queues, 2).unwrap();
+        second.wait(Instant::now() + SECOND).await;
+        second.close();
+        let mut third = enter(&queues, 3).unwrap();
+        drop(second);
+        assert!(is_woken(&mut third));
+        third.close();
+        let mut fourth = enter(&queues, 4).unwrap();
+        drop(hanging);
+        assert!(!is_woken(&mut fourth), "it waits for the third");
+    }
+}

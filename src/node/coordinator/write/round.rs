@@ -1,0 +1,194 @@
+//! Writes of one key that share a round: one turn, one read, one commit and one send (correctness, section 2, "Rounds").
+//!
+//! ```text
+//! queue ─▶ turn and read, by the leader ─▶ mint each write, in one batch ─▶ replicate the last record
+//! ```
+//!
+//! The result is that of the same writes one after the other. Each is minted on the record that the one before has left,
+//! and its response is made from its own record. A write that can't go on leaves the round, and starts again alone.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::coordinator::write::group::{OwnRecord, WriteGroup, Writing};
+use crate::coordinator::write::look::needs_read;
+use crate::coordinator::write::queue::{Round, Ticket};
+use crate::coordinator::write::retried::refuse_known;
+use crate::memory::SMALL_BYTES;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::causality::MOST_RECEIPTS;
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::operation::Seen;
+use starling_telemetry::{RunningStep, Scope};
+use starling_types::Level;
+
+/// The most writes of a round. A record has to keep the receipts of all of them.
+const MOST_WRITES: usize = MOST_RECEIPTS / 2;
+
+/// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// A round has the earliest deadline of its writes. Theirs differ from the leader's by at most this part of its time.
+const DEADLINES_WITHIN: u32 = 100;
+
+/// The writes that have joined a leader.
+pub(in crate::coordinator) struct WriteRound {
+    kind: RoundKind,
+    deadline: Instant,
+    /// By how much the deadline of a write may differ from the leader's.
+    leeway: Duration,
+    followers: Vec<Follower>,
+}
+
+/// All that decides which replicas a write asks, and when it is done.
+#[derive(PartialEq)]
+struct RoundKind {
+    at: StateStamp,
+    level: Level,
+    is_sloppy: bool,
+    is_forwarded: bool,
+    needs_first_replica: bool,
+    replaces_current: bool,
+    needs_read: bool,
+}
+
+/// A write that has joined a round.
+struct Follower {
+    group: WriteGroup,
+    request: JoinedRequest,
+}
+
+/// The request of a write that has joined a round. The round runs in the scope of its leader.
+pub(super) struct JoinedRequest {
+    scope: Scope,
+    _step: Option<RunningStep>,
+}
+
+impl Round for WriteRound {
+    type Write = WriteGroup;
+
+    fn led_by(leader: &WriteGroup) -> Self {
+        let (deadline, leeway) = (leader.terms.deadline, leader.time_left() / DEADLINES_WITHIN);
+        Self { kind: leader.round_kind(), deadline, leeway, followers: Vec::new() }
+    }
+
+    fn takes(&self, group: &WriteGroup) -> bool {
+        let theirs = group.terms.deadline;
+        self.followers.len() + 1 < MOST_WRITES
+            && theirs.max(self.deadline) - theirs.min(self.deadline) <= self.leeway
+            && group.round_kind() == self.kind
+    }
+
+    fn add(&mut self, group: WriteGroup) {
+        let request =
+            JoinedRequest { scope: Scope::present(), _step: Scope::begin_step("round", None) };
+        self.followers.push(Follower { group, request });
+    }
+}
+
+impl WriteGroup {
+    /// Queues a write that may share a round. Returns `None` if it has joined one, whose leader goes on with it.
+    pub(super) fn enter_queue(self) -> Option<Self> {
+        let [writing] = &self.writes[..] else { return Some(self) };
+        let mutation = &writing.write.mutation;
+        let is_large = mutation.content.value().is_some_and(|it| it.body.len() > SMALL_BYTES);
+        // A refused condition would tell its client of a write that may still fail.
+        if writing.goes_alone
+            || is_large
+            || !mutation.conditions.is_empty()
+            || writing.own_record == OwnRecord::Distrusted
+        {
+            return Some(self);
+        }
+        let (queues, path) = (self.coordinator.queues.clone(), mutation.path.clone());
+        let (mut leader, ticket) = queues.enter(path, self)?;
+        leader.ticket = Some(ticket);
+        Some(leader)
+    }
+
+    fn round_kind(&self) -> RoundKind {
+        let writing = &self.writes[0];
+        RoundKind {
+            at: self.terms.at,
+            level: writing.level,
+            is_sloppy: writing.is_sloppy,
+            is_forwarded: self.is_forwarded,
+            needs_first_replica: self.needs_first_replica(writing),
+            replaces_current: writing.write.mutation.seen == Seen::OwnRead,
+            needs_read: needs_read(writing),
+        }
+    }
+
+    fn time_left(&self) -> Duration {
+        self.terms.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Waits for the earlier rounds of the key, takes the turn and reads. Afterwards the group has all writes of the round.
+    ///
+    /// The round is closed before its read begins. Otherwise a write could miss one that was acknowledged before it began.
+    pub(super) async fn begin_round(&mut self) {
+        let until = Instant::now() + PATIENCE.min(self.time_left() / 10);
+        let joins_late = self.coordinator.runtime.instruments.has(PlantedBug::RunningReadJoined);
+        let ticket = self.ticket.as_mut().expect("only a write with a ticket waits");
+        let waiting = Scope::begin_step("queue", None);
+        ticket.wait(until).await;
+        drop(waiting);
+        let mut followers = if joins_late { Vec::new() } else { followers_of(ticket) };
+        self.share_deadline(&followers);
+        self.look().await;
+        if joins_late && let Some(ticket) = &self.ticket {
+            followers = followers_of(ticket);
+            self.share_deadline(&followers);
+        }
+        for Follower { mut group, request } in followers {
+            let mut writing = group.writes.pop().expect("a follower is one write");
+            writing.joined = Some(Box::new(request));
+            match self.writes.first() {
+                Some(leader) if self.pass_read(leader, &mut writing) => self.writes.push(writing),
+                _ => group.start_alone(writing),
+            }
+        }
+        self.is_round = self.writes.len() > 1;
+    }
+
+    fn share_deadline(&mut self, followers: &[Follower]) {
+        for Follower { group, .. } in followers {
+            self.terms.deadline = self.terms.deadline.min(group.terms.deadline);
+            self.suspended = self.suspended.min(group.suspended);
+        }
+    }
+
+    /// Gives a follower the result of the leader's read. False if the read shows the follower's `Idempotency-Key`.
+    fn pass_read(&self, leader: &Writing, follower: &mut Writing) -> bool {
+        let now_ms = || self.coordinator.runtime.shared_ms();
+        let is_known = |read| refuse_known(read, &follower.write, now_ms).is_err();
+        if leader.read.as_ref().is_some_and(is_known) {
+            return false;
+        }
+        follower.read.clone_from(&leader.read);
+        follower.reached.clone_from(&leader.reached);
+        follower.own_record = leader.own_record;
+        true
+    }
+
+    /// Keeps the round's turn with its last minted write, whose record is the one that is sent.
+    pub(super) fn pass_turn(&mut self) {
+        let turn = std::mem::take(&mut self.writes[0].turn);
+        let last = self.writes.iter().rposition(|writing| writing.setback.is_none());
+        self.writes[last.unwrap_or(0)].turn = turn;
+    }
+
+    /// Starts a write again that has left a round, with its own deadline and in its own request.
+    pub(super) fn start_alone(&self, mut writing: Writing) {
+        writing.goes_alone = true;
+        let scope = writing.joined.take().map_or_else(Scope::present, |request| request.scope);
+        let terms = writing.write.terms.of_calls(self.terms.at);
+        let group = Self { terms, ..self.with(vec![writing]) };
+        self.coordinator.runtime.tasks.spawn(scope.run(async { group.start() }));
+    }
+}
+
+fn followers_of(ticket: &Ticket<WriteRound>) -> Vec<Follower> {
+    ticket.close().map(|round| round.followers).unwrap_or_default()
+}

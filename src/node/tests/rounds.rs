@@ -1,0 +1,178 @@
+//! Writes that wait for one key share a round, and each ends as if it had been alone.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::world::{World, address, id, path, terms};
+use crate::operation::{Service, Write};
+use starling_protocol::causality::{Content, Intent, Value};
+use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
+use starling_storage::{CommitFault, Space, Store};
+use starling_types::{KeyPath, Level, Lifespan};
+
+const HOP: Duration = Duration::from_millis(2);
+
+/// Nodes whose messages take time, so that writes have to wait for one another.
+async fn started(world: World, size: usize) -> World {
+    let world = world.started().await;
+    world.settle().await;
+    for (from, to) in (1..=size).flat_map(|from| (1..=size).map(move |to| (from, to))) {
+        world.network.delay(&address(from), &address(to), HOP..=HOP);
+    }
+    world
+}
+
+/// A key, and its replicas in their order.
+fn hot_key(world: &World) -> (KeyPath, Vec<usize>) {
+    let key = path("b", "hot");
+    let (_, replicas) = world.member(1).node.place_of(&key).expect("it serves");
+    let numbers = replicas.iter().filter_map(|it| (1..=9).find(|i| id(*i) == *it));
+    (key.clone(), numbers.collect())
+}
+
+fn commits(world: &World, i: usize) -> u64 {
+    world.member(i).store.statistics().batches
+}
+
+async fn named(
+    world: &World,
+    through: usize,
+    key: &KeyPath,
+    name: u128,
+) -> Result<WriteAnswer, OperationError> {
+    let value = Value { body: format!("v{name}").into(), ..Value::default() };
+    let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
+    let mutation = Mutation { path, content, seen, conditions: Vec::new() };
+    let intent = Some(Intent { key: name, request: 1 });
+    let write = Write { mutation, intent, lifespan: Lifespan::default(), terms: terms(None) };
+    world.member(through).node.write(write).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn sixty_writes_of_one_key_take_a_few_commits_and_leave_one_value() {
+    for size in [3, 5] {
+        let world = started(World::new(size), size).await;
+        let (key, replicas) = hot_key(&world);
+        world.put(1, &key, "first").ok().await;
+        let before = commits(&world, replicas[0]);
+        let writes = (0..60).map(|i| world.put(i % size + 1, &key, &format!("v{i}")).ok());
+        let written = join_all(writes).await;
+        assert_eq!(written.iter().map(|it| it.version).collect::<BTreeSet<_>>().len(), 60);
+        assert!(written.iter().all(|it| it.siblings == 1 && it.acks.got >= 2));
+        assert_eq!(world.values(1, &key).await.len(), 1);
+        let commits = commits(&world, replicas[0]) - before;
+        assert!(commits <= 12, "{commits}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_context_or_etag_covers_no_later_write_of_its_round() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let writes = (0..10).map(|i| world.put(replicas[1], &key, &format!("v{i}")).ok());
+    let written = join_all(writes).await;
+    assert_eq!(world.values(1, &key).await, ["v9"]);
+    let present = Some(world.get(1, &key).await.set);
+    assert!(written[..9].iter().all(|it| it.set != present) && written[9].set == present);
+    world.put(2, &key, "unaware").context(&written[8].context).ok().await;
+    assert_eq!(world.values(1, &key).await, ["unaware", "v9"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_with_contexts_stay_siblings_in_a_round_and_those_beyond_the_limit_fail_alone() {
+    let world = started(World::new(3).configure(|it| it.max_siblings = 4), 3).await;
+    let (key, _) = hot_key(&world);
+    let context = world.put(1, &key, "first").ok().await.context;
+    let writes = (0..7).map(|i| world.put(1, &key, &format!("v{i}")).context(&context).send());
+    let written = join_all(writes).await;
+    assert!(written[..4].iter().all(Result::is_ok));
+    let is_refused = |it: &Result<_, _>| matches!(it, Err(OperationError::TooManySiblings { .. }));
+    assert!(written[4..].iter().all(is_refused), "{written:?}");
+    assert_eq!(world.values(2, &key).await, ["v0", "v1", "v2", "v3"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_write_of_a_round_has_its_receipt_and_is_done_once() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let before = commits(&world, replicas[0]);
+    let send = |name: u128| named(&world, replicas[0], &key, name);
+    // Name 7 comes twice in one round, and name 0 while its first attempt is under way.
+    let written = join_all((0..40).chain([7, 0]).map(send)).await;
+    let written: Vec<WriteAnswer> = written.into_iter().map(|it| it.expect("all are up")).collect();
+    assert!(commits(&world, replicas[0]) - before <= 6);
+    assert!(written[..40].iter().all(|it| !it.is_replay));
+    assert!(written[40].is_replay && written[40].version == written[7].version);
+    assert!(written[41].is_replay && written[41].version == written[0].version);
+    for (name, first) in (0..40).zip(&written) {
+        let again = named(&world, 2, &key, name).await.expect("it was done");
+        assert!(again.is_replay && again.version == first.version, "{name}");
+    }
+    assert_eq!(world.values(1, &key).await, ["v39"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_of_a_round_is_acknowledged_below_its_own_level() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    world.member(replicas[2]).store.leave_free(Some(0));
+    sleep(Duration::from_secs(1)).await;
+    let level = |i: usize| if i.is_multiple_of(2) { Level::Quorum } else { Level::All };
+    let writes = (0..20).map(|i| world.put(replicas[1], &key, "v").level(level(i)).send());
+    for (i, written) in join_all(writes).await.iter().enumerate() {
+        assert_eq!(written.is_ok(), level(i) == Level::Quorum, "{i}: {written:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_writes_of_a_round_that_fails_are_in_doubt_with_their_own_contexts() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let first = world.put(replicas[1], &key, "first").level(Level::All).ok();
+    let round = (0..5).map(|i| world.put(replicas[1], &key, &format!("v{i}")).level(Level::All));
+    let fail_later = async {
+        first.await;
+        world.member(replicas[2]).store.fail_next_commit(CommitFault::NotApplied);
+    };
+    let ((), failed) = tokio::join!(biased; fail_later, join_all(round.map(|it| it.send())));
+    let context_of = |failed: Result<WriteAnswer, _>| match failed {
+        Err(OperationError::LevelNotReached { maybe_applied: true, context, .. }) => context,
+        other => panic!("{other:?}"),
+    };
+    let contexts: Vec<String> = failed.into_iter().filter_map(context_of).collect();
+    world.put(1, &key, "again").context(&contexts[3]).ok().await;
+    assert_eq!(world.values(1, &key).await, ["again", "v4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_timeout_does_not_end_the_writes_that_wait_with_it() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    let slow = Duration::from_millis(100);
+    for to in [replicas[0], replicas[2]] {
+        world.network.delay(&address(replicas[1]), &address(to), slow..=slow);
+    }
+    let begun = Instant::now();
+    let send = async |ms: u64| {
+        let put = world.put(replicas[1], &key, "v").within(Duration::from_millis(ms));
+        (put.send().await.is_ok(), begun.elapsed() <= Duration::from_millis(ms + 10))
+    };
+    let ended = join_all([5_000, 50, 5_000, 50, 5_000].map(send)).await;
+    assert_eq!(ended, [true, false, true, false, true].map(|is_ok| (is_ok, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_round_keeps_one_hint_for_a_replica_that_is_down() {
+    let mut world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    world.crash(replicas[2]);
+    world.settle().await;
+    join_all((0..20).map(|i| world.put(replicas[1], &key, &format!("v{i}")).ok())).await;
+    assert_eq!(world.count(replicas[1], Space::Hints), 1);
+    assert_eq!(world.member(replicas[1]).node.replica.hints.hints_view()[0].count, 1);
+    world.start(&[replicas[2]]).await;
+    world.within(10, "the hint is delivered", |world| world.is_everywhere(&key)).await;
+}
