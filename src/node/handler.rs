@@ -107,7 +107,19 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
             | Answer::Batch(_))
     );
     let time_ms = is_read.then(|| runtime.shared_ms());
-    encode_with(reply, version, Aside { time_ms, mark: Some(mark), ..Aside::default() })
+    // The node that moves data sets the pace, and may have no clients of its own.
+    let moves_data = matches!(
+        reply,
+        Ok(Answer::Page(_)
+            | Answer::Digests(_)
+            | Answer::Fetched { .. }
+            | Answer::Lacks(_)
+            | Answer::Pushed(_)
+            | Answer::Keys(_)
+            | Answer::Delivered(_))
+    );
+    let strain = moves_data.then(|| (100.0 * runtime.clients.own_strain()).round() as u8);
+    encode_with(reply, version, Aside { time_ms, mark: Some(mark), strain, ..Aside::default() })
         .or_else(|_| encode(&not_serving, version))
         .expect("every version has refusals")
 }
@@ -326,8 +338,10 @@ impl Node {
             Request::Status => Ok(Answer::Status(Box::new(self.overview.own_status()?))),
             request if request.kind().1 == Lane::Background => {
                 let node = Arc::clone(self);
-                let answering =
-                    async move { node.answer_background(&at, request, &from, deadline).await };
+                let answering = async move {
+                    node.runtime.measure_wait().await;
+                    node.answer_background(&at, request, &from, deadline).await
+                };
                 self.runtime.tasks.in_background(answering).await
             }
             _ => Err(Refusal::Malformed),

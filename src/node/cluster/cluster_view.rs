@@ -233,9 +233,9 @@ impl Topology {
         let total = sum(|said| u64::from(said.vnodes_total));
         let done = sum(|said| u64::from(said.vnodes_done));
         let bytes = sum(|said| said.bytes);
-        let rate = sum(|said| said.bytes_per_second);
-        let expected = bytes.checked_mul(total).and_then(|all| all.checked_div(done));
-        let eta = expected.map(|all| all.saturating_sub(bytes)).and_then(|b| b.checked_div(rate));
+        // The two later phases move little, and each ends when the nodes are next asked.
+        let copying = said.iter().filter_map(|said| seconds_to_go(said)).max();
+        let eta = copying.map(|seconds| seconds + 2 * super::transitions::LOOK_EVERY.as_secs());
         Some(TransitionView {
             from_layout: to.saturating_sub(1),
             to_layout: to,
@@ -247,6 +247,13 @@ impl Topology {
             waiting_for: waiting_for.into_iter().collect(),
         })
     }
+}
+
+/// How long a node needs for the vnodes that it has yet to receive, if they are like those so far.
+fn seconds_to_go(progress: &Progress) -> Option<u64> {
+    let left = u64::from(progress.vnodes_total.saturating_sub(progress.vnodes_done));
+    let bytes = progress.bytes.checked_mul(left)?.checked_div(progress.vnodes_done.into())?;
+    (progress.bytes_per_second > 0).then(|| bytes.div_ceil(progress.bytes_per_second))
 }
 
 fn candidate_view(candidate: &Candidate) -> NodeView {

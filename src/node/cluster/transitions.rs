@@ -36,7 +36,7 @@ use starling_protocol::cluster::{
 use starling_types::{ACCESS_SINCE, Bucket, FeatureLevel, NodeId, Weight};
 
 /// How often nodes are asked for their progress.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// How long a node has to report its progress.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,7 +24,7 @@ use starling_types::{KeyPath, Level};
 impl Coordinator {
     /// Reads a key for a client.
     pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
-        let _serving = self.runtime.clients.serve();
+        let _serving = self.runtime.clients.serve_timed();
         self.get_with(get, Growing::default()).await
     }
 
@@ -35,7 +35,7 @@ impl Coordinator {
             (Ok(_), None) => return Vec::new(),
             (Err(error), _) => return vec![Err(error); gets.len()],
         };
-        let _serving = self.runtime.clients.serve();
+        let _serving = self.runtime.clients.serve_timed();
         let assumes_agreement = self.runtime.instruments.has(PlantedBug::AgreementAssumed);
         let level = assumes_agreement.then_some(Level::One);
         let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(gets.len());
@@ -107,9 +107,8 @@ impl Coordinator {
         {
             return Ok(answer);
         }
-        let (terms, reading) =
-            (get.terms.of_calls(layout.stamp), self.reading_for(layout, get, None)?);
-        let found = self.read_one(&terms, reading, share).await?;
+        let mut reading = self.reading_for(layout, get, None)?;
+        let found = self.read_one(&get.terms.of_calls(layout.stamp), &mut reading, share).await?;
         self.answer(layout, get, found, share)
     }
 
@@ -119,10 +118,10 @@ impl Coordinator {
         layout: &Layout,
         get: &Get,
     ) -> Result<Option<GetAnswer>, OperationError> {
-        let (terms, reading) =
+        let (terms, mut reading) =
             (get.terms.of_calls(layout.stamp), self.reading_for(layout, get, None)?);
         let Found { finished, reached, time_ms, needs_repair, .. } =
-            self.read_one::<ReadOutline>(&terms, reading, &mut Growing::default()).await?;
+            self.read_one::<ReadOutline>(&terms, &mut reading, &mut Growing::default()).await?;
         if needs_repair {
             return Ok(None);
         }

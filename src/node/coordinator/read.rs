@@ -170,11 +170,11 @@ impl Coordinator {
     pub(super) async fn read_one<D: Fetched>(
         &self,
         terms: &CallTerms,
-        mut reading: Reading<'_, D>,
+        reading: &mut Reading<'_, D>,
         share: &mut Growing,
     ) -> Result<Found<D>, OperationError> {
         reading.share = std::mem::take(share);
-        self.read(terms, std::slice::from_mut(&mut reading)).await;
+        self.read(terms, std::slice::from_mut(reading)).await;
         *share = std::mem::take(&mut reading.share);
         reading.take_outcome()
     }

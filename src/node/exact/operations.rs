@@ -376,7 +376,7 @@ impl AtomicOperation {
 impl BucketCall<'_> {
     async fn ask(&mut self, ask: &ExactAsk) -> Result<ExactAnswer, OperationError> {
         let runtime = &self.exact.runtime;
-        let _serving = runtime.clients.serve();
+        let _serving = runtime.clients.serve_timed();
         let asking = self.exact.ask_group(self.bucket, self.group, ask, self.terms);
         let answer = runtime.tasks.track(asking).await?;
         if let ExactAnswer::Stored(_, acks) | ExactAnswer::Confirmed(_, acks) = &answer {

@@ -4,6 +4,7 @@
 mod deliver;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -29,9 +30,9 @@ use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::NodeId;
 
 /// How many hints are delivered between two pauses while clients are being served.
-const BESIDE_CLIENTS: usize = 8;
+const BESIDE_CLIENTS: RangeInclusive<usize> = 8..=256;
 
-/// While clients are served, a pause lasts up to this many times as long as the work before it. Clients come
+/// At full strain, a pause lasts this many times as long as the work before it. Clients come
 /// first: hints are stored safely, and quorum reads show the writes.
 const RESTS: u32 = 8;
 
@@ -268,7 +269,8 @@ impl Handoff {
             if self.runtime.phase.borrow().is_over() || self.has_drop_begun() {
                 return false;
             }
-            let most = if pace.are_clients_served() { BESIDE_CLIENTS } else { entries.len() };
+            let most =
+                if pace.are_clients_served() { pace.piece(BESIDE_CLIENTS) } else { entries.len() };
             let (piece, rest) = entries.split_at(most.min(entries.len()));
             entries = rest;
             let is_brought = self.deliver_piece(piece).await;

@@ -169,7 +169,8 @@ impl CurrentLayout {
 
     /// Refuses any state but the one that this node works with.
     pub fn refuse_stale(&self, at: &StateStamp) -> Result<(), Refusal> {
-        let layout = self.get().ok_or(Refusal::NotServing)?;
+        let layout = self.layout.load();
+        let layout = layout.as_ref().ok_or(Refusal::NotServing)?;
         if layout.stamp == *at { Ok(()) } else { Err(Refusal::StaleEpoch) }
     }
 

@@ -338,7 +338,7 @@ impl Peers {
             matches!(request, Request::Read { .. } | Request::List(_) | Request::Batch(_));
         let time_ms = tells_time.then(|| self.runtime.shared_ms());
         let mark = Some(self.starts.own_mark());
-        encode_with(&envelope, version, Aside { time_ms, trace: *trace, mark, sender: None })
+        encode_with(&envelope, version, Aside { time_ms, trace: *trace, mark, ..Aside::default() })
     }
 
     async fn send_in(
@@ -365,6 +365,9 @@ impl Peers {
             Ok((Ok(answer), aside)) => {
                 if let Some(time_ms) = aside.time_ms {
                     self.runtime.hear_time(time_ms, address.as_str());
+                }
+                if let Some(percent) = aside.strain {
+                    self.runtime.clients.hear(f64::from(percent) / 100.0);
                 }
                 Ok(answer)
             }

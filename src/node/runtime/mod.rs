@@ -1,6 +1,7 @@
 //! What every part of a node builds on: settings, clocks and randomness, the node's phase, and the
 //! tasks that its work runs in.
 
+pub mod clients;
 pub mod due;
 pub mod instruments;
 pub mod local_time;
@@ -26,9 +27,9 @@ use starling_protocol::causality::{Hlc, Record};
 use starling_telemetry::{Metrics, Tracer};
 use starling_types::{HlcStamp, NodeId, Release};
 
+use self::clients::Clients;
 use self::due::Due;
 use self::instruments::Instruments;
-use self::pace::Clients;
 use self::process::Process;
 use self::pulse::Pulse;
 use self::runner::Reports;

@@ -1,83 +1,22 @@
 //! How fast background work goes: within a budget of bytes, and out of the way of clients.
 //!
-//! Work is done in small pieces with a rest after each. While clients are served, a rest is a
-//! multiple of the piece before it. So background work takes at most a small share of a core, and
-//! most of it runs on threads that give way (`tasks`). The multiple depends on how long new
-//! foreground work waits before it begins: if processors are free, a rest helps no client. (LEDBAT,
-//! RFC 6817, yields to others on a network in the same way, by the delay that it sees.)
+//! Work is done in pieces. The more clients suffer (`clients`), the smaller a piece is, and the longer the rest after it.
+//! So background work takes the capacity that clients leave. (LEDBAT, RFC 6817, yields to others on a network in the same
+//! way, by the delay that it sees.)
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::runtime::Runtime;
 
-/// While clients are served, a rest lasts up to this many times the work before it, unless set
-/// otherwise.
+/// At full strain, a rest lasts this many times the work before it, unless set otherwise.
 const RESTS: u32 = 4;
 
 /// The longest rest for the sake of clients.
 const LONGEST_REST: Duration = Duration::from_millis(50);
-
-/// Rests are longest if new foreground work waits this long. On a free processor it begins after 10
-/// to 20 µs.
-const CROWDED: Duration = Duration::from_micros(50);
-
-/// Roughly how many waits the moving mean covers.
-const WAITS: u32 = 8;
-
-/// The clients' requests being served now, by this node or by others that need its part.
-#[derive(Debug)]
-pub struct Clients {
-    in_flight: AtomicUsize,
-    begun: AtomicU64,
-    /// How long new work waits in the foreground: a moving mean, in nanoseconds.
-    wait: AtomicU64,
-}
-
-/// A client's request, while it is worked on.
-pub struct Serving<'a>(&'a Clients);
-
-impl Clients {
-    /// A request has begun; it ends when this is dropped.
-    pub fn serve(&self) -> Serving<'_> {
-        self.in_flight.fetch_add(1, Ordering::Relaxed);
-        self.begun.fetch_add(1, Ordering::Relaxed);
-        Serving(self)
-    }
-
-    /// Records how long new foreground work has waited. A single long wait makes the node count as
-    /// fully crowded, but not for long.
-    fn have_waited(&self, now: Duration) {
-        let mean = (self.wait() * (WAITS - 1) + now.min(CROWDED * WAITS)) / WAITS;
-        self.wait.store(u64::try_from(mean.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
-    }
-
-    fn wait(&self) -> Duration {
-        Duration::from_nanos(self.wait.load(Ordering::Relaxed))
-    }
-
-    /// How crowded the foreground is: from 0, if new work begins at once, to 1; 1 if it is not
-    /// known.
-    fn crowding(&self) -> f64 {
-        self.wait().div_duration_f64(CROWDED).min(1.0)
-    }
-}
-
-impl Default for Clients {
-    fn default() -> Self {
-        let wait = AtomicU64::new(CROWDED.as_nanos() as u64);
-        Self { in_flight: AtomicUsize::default(), begun: AtomicU64::default(), wait }
-    }
-}
-
-impl Drop for Serving<'_> {
-    fn drop(&mut self) {
-        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
-    }
-}
 
 /// The pace of background work, piece by piece.
 pub struct Pace {
@@ -91,12 +30,14 @@ pub struct Pace {
     piece_begun: Instant,
     requests_before: u64,
     were_clients_served: bool,
+    /// As of the last rest.
+    strain: f64,
 }
 
 impl Pace {
     /// A pace of at most so many bytes a second; 0 for no limit.
     pub fn new(runtime: &Arc<Runtime>, bytes_per_second: u64) -> Self {
-        let requests_before = runtime.clients.begun.load(Ordering::Relaxed);
+        let requests_before = runtime.clients.begun();
         Self {
             runtime: Arc::clone(runtime),
             bytes_per_second,
@@ -106,10 +47,11 @@ impl Pace {
             piece_begun: Instant::now(),
             requests_before,
             were_clients_served: false,
+            strain: runtime.clients.strain(),
         }
     }
 
-    /// Sets how many times the work before it a rest may last while clients are served.
+    /// Sets how many times the work before it a rest lasts at full strain.
     pub const fn resting(mut self, rests: u32) -> Self {
         self.rests = rests;
         self
@@ -133,9 +75,12 @@ impl Pace {
     /// Whether clients were served during the last piece: then pieces should be small.
     pub fn are_clients_served(&self) -> bool {
         let clients = &self.runtime.clients;
-        clients.begun.load(Ordering::Relaxed) != self.requests_before
-            || clients.in_flight.load(Ordering::Relaxed) > 0
-            || self.were_clients_served
+        clients.begun() != self.requests_before || clients.are_waiting() || self.were_clients_served
+    }
+
+    /// The size of the next piece beside clients: the least of these at full strain, the greatest without strain.
+    pub fn piece(&self, sizes: RangeInclusive<usize>) -> usize {
+        size_at(self.strain, sizes)
     }
 
     /// Ends a piece that has moved so many bytes, and rests before the next.
@@ -145,14 +90,13 @@ impl Pace {
         let due = time_for(bytes, self.bytes_per_second).unwrap_or_default();
         self.were_clients_served = false;
         self.were_clients_served = self.are_clients_served();
-        self.requests_before = self.runtime.clients.begun.load(Ordering::Relaxed);
+        self.requests_before = self.runtime.clients.begun();
         let for_clients = match self.were_clients_served {
             true => {
-                if let Some(delay) = self.runtime.tasks.foreground_delay().await {
-                    self.runtime.clients.have_waited(delay);
-                }
-                let rests = self.rests * self.together;
-                let rests = times_to_rest(rests, self.runtime.clients.crowding());
+                self.runtime.measure_wait().await;
+                self.strain = self.runtime.clients.strain();
+                // A little strain only shrinks the pieces.
+                let rests = f64::from(self.rests * self.together) * self.strain.powi(2);
                 rest_for_clients(took.mul_f64(rests), took, bytes, self.least_bytes_per_second)
             }
             false => Duration::ZERO,
@@ -169,11 +113,19 @@ impl Pace {
     }
 }
 
-/// How many times the work before it a rest lasts: up to `most`, and at least once. How crowded
-/// this node is does not show how long others wait for the disk, or on the node that the data comes
-/// from.
-fn times_to_rest(most: u32, crowding: f64) -> f64 {
-    (f64::from(most) * crowding).max(1.0)
+impl Runtime {
+    /// Measures how long new foreground work waits, for the strain.
+    pub async fn measure_wait(&self) {
+        if let Some(wait) = self.tasks.foreground_delay().await {
+            self.clients.note_wait(wait);
+        }
+    }
+}
+
+/// Each step of the strain shrinks a piece by the same factor.
+fn size_at(strain: f64, sizes: RangeInclusive<usize>) -> usize {
+    let (least, most) = (*sizes.start() as f64, *sizes.end() as f64);
+    (most * (least / most).powf(strain)).round() as usize
 }
 
 /// The rest after a piece: `rest`, or less if the work would otherwise fall below the least rate.
@@ -195,23 +147,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longer_new_work_waits_the_more_crowded_it_is() {
-        let clients = Clients::default();
-        let after = |count, micros| {
-            (0..count).for_each(|_| clients.have_waited(Duration::from_micros(micros)));
-            (clients.crowding() * 100.0).round() as u32
-        };
-        assert_eq!(after(0, 0), 100, "nothing is known yet");
-        assert_eq!(after(100, 0), 0);
-        assert_eq!(after(100, 25), 50);
-        assert_eq!(after(1, 60_000), 100, "one long wait");
-        assert!(after(8, 0) < 60, "is soon forgotten");
-    }
-
-    #[test]
-    fn rests_last_as_long_as_the_work_at_least() {
-        let times = [0.0, 0.1, 0.5, 1.0].map(|crowding| times_to_rest(8, crowding));
-        assert_eq!(times, [1.0, 1.0, 4.0, 8.0]);
+    fn pieces_shrink_with_the_strain() {
+        assert_eq!([0.0, 0.5, 1.0].map(|strain| size_at(strain, 8..=128)), [128, 32, 8]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -19,6 +20,9 @@ use starling_types::{DataIncarnation, NodeId, ReplicationFactor, VnodeId};
 const FORMAT: u8 = 2;
 /// The format without the number of the recovery: a vnode with such an entry is received from the start.
 const FORMAT_WITHOUT_RECOVERY: u8 = 1;
+
+/// The rate is that of this time, or of up to twice as long: it changes with the load of clients.
+const RATE_OF: Duration = Duration::from_secs(15);
 
 /// The persisted progress of a vnode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,8 +76,8 @@ pub struct Incoming {
     /// How many nodes receive vnodes, this one included.
     pub receivers: AtomicU32,
     bytes: AtomicU64,
-    /// When the running transition's first byte came, for the rate.
-    since: Mutex<Option<Instant>>,
+    /// Two earlier moments, with the bytes by then. The rate counts from the first.
+    marks: Mutex<Option<[(Instant, u64); 2]>>,
 }
 
 impl Incoming {
@@ -118,7 +122,7 @@ impl Incoming {
         if vnodes.len() < before || by.is_none() {
             self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
             self.bytes.store(0, Ordering::Relaxed);
-            *self.since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.marks.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 
@@ -159,15 +163,20 @@ impl Incoming {
     }
 
     pub fn moved(&self, bytes: u64) {
-        let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
-        since.get_or_insert_with(Instant::now);
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let mark = (Instant::now(), self.bytes.fetch_add(bytes, Ordering::Relaxed));
+        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let [first, second] = marks.get_or_insert([mark; 2]);
+        if second.0.elapsed() >= RATE_OF {
+            *first = std::mem::replace(second, mark);
+        }
     }
 
+    /// The bytes that have come in a second, lately.
     pub fn rate(&self) -> u64 {
-        let since = *self.since.lock().unwrap_or_else(PoisonError::into_inner);
-        let seconds = since.map_or(0.0, |since| since.elapsed().as_secs_f64());
-        if seconds < 0.1 { 0 } else { (self.bytes() as f64 / seconds) as u64 }
+        let marks = *self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some([(since, before), _]) = marks else { return 0 };
+        let (seconds, bytes) = (since.elapsed().as_secs_f64(), self.bytes().saturating_sub(before));
+        if seconds < 0.1 { 0 } else { (bytes as f64 / seconds) as u64 }
     }
 
     /// How many bytes the running transition has brought.
@@ -192,6 +201,18 @@ mod tests {
 
     fn id(recovery: u64) -> TransitionId {
         TransitionId { recovery: RecoveryNumber::new(recovery), begun: Epoch::new(14) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_rate_follows_the_load() {
+        let incoming = Incoming::default();
+        for bytes in [9_000, 100, 3_000] {
+            for _ in 0..2 * RATE_OF.as_secs() + 1 {
+                incoming.moved(bytes);
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            assert_eq!(incoming.rate(), bytes);
+        }
     }
 
     /// After a forced recovery from a node that was behind, a second transition can begin in the same epoch.

@@ -11,6 +11,7 @@
 //! here yet. Records are merged, never overwritten.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,18 +38,18 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many vnodes are received at once; while clients are being served, one.
 const VNODES_TOGETHER: usize = 4;
 
-/// While clients are served, a pause lasts up to this many times as long as the work before it; longer if
+/// At full strain, a pause lasts this many times as long as the work before it; longer if
 /// several nodes receive. This is more than usual, as a transition sends each write to more nodes.
 const RESTS: u32 = 8;
 
 /// The records of one page, in bytes.
-const PAGE_BYTES: u32 = 1 << 20;
+const PAGE_BYTES: usize = 1 << 20;
 
 /// The same limit while clients are being served.
-const PAGE_BYTES_BESIDE_CLIENTS: u32 = 64 << 10;
+const PAGE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 64 << 10..=256 << 10;
 
 /// How many bytes of a page are merged at once while clients are being served, as they wait for it.
-const PIECE_BYTES_BESIDE_CLIENTS: usize = 16 << 10;
+const PIECE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 16 << 10..=64 << 10;
 
 /// A vnode that is to be received.
 #[derive(Clone, Debug)]
@@ -261,9 +262,9 @@ impl Transfer {
         loop {
             let to = Some(vnode.table);
             let max_bytes = match self.is_beside_clients(&pace) {
-                true => PAGE_BYTES_BESIDE_CLIENTS,
+                true => pace.piece(PAGE_BYTES_BESIDE_CLIENTS),
                 false => PAGE_BYTES,
-            };
+            } as u32;
             let request = Request::Page { vnode: source, after: after.clone(), max_bytes, to };
             let Answer::Page(page) = self.reach.ask_holder(layout, peer, request).await? else {
                 return Err(PeerFailure::WrongAnswer.into());
@@ -299,8 +300,9 @@ impl Transfer {
         pace: &mut Pace,
     ) -> anyhow::Result<()> {
         loop {
+            let bytes = pace.piece(PIECE_BYTES_BESIDE_CLIENTS);
             let rest = match self.is_beside_clients(pace) {
-                true => records.split_off(end_of_piece(&records, PIECE_BYTES_BESIDE_CLIENTS)),
+                true => records.split_off(end_of_piece(&records, bytes)),
                 false => Vec::new(),
             };
             let bytes = self.take_piece(layout, vnode, records, peer).await?;

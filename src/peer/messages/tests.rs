@@ -97,6 +97,16 @@ fn marks_go_along_from_version_13_on_and_are_tagged_fields() {
 }
 
 #[test]
+fn the_strain_goes_along_from_version_14_on() {
+    let (aside, reply): (_, Reply) =
+        (Aside { strain: Some(75), ..Aside::default() }, Ok(super::Answer::Kept));
+    for (version, heard) in [(13, None), (14, Some(75))] {
+        let bytes = encode_with(&reply, version, aside).expect("sayable");
+        assert_eq!(decode_with::<Reply>(&bytes, SPOKEN).expect("its own words").1.strain, heard);
+    }
+}
+
+#[test]
 fn the_first_version_neither_says_nor_hears_what_came_later() {
     let later = envelope(Request::Upgrade(UpgradeAsk::Tell));
     assert_eq!(encode(&later, 11), Err(Unsayable(11)));

@@ -22,6 +22,10 @@ const MARK: u32 = 3;
 /// The number of the field with the sender's data directory.
 const SENDER: u32 = 4;
 
+/// The number of the field with the strain of the sender's clients, and the first version that has it.
+const STRAIN: u32 = 5;
+const STRAIN_SINCE: u8 = 14;
+
 /// The first version that has marks.
 const MARKS_SINCE: u8 = 13;
 
@@ -36,6 +40,8 @@ pub struct Aside {
     pub mark: Option<Mark>,
     /// The sender's data directory, where the message does not name it.
     pub sender: Option<DataIncarnation>,
+    /// In a response to background work: how much the sender's clients suffer, in per cent.
+    pub strain: Option<u8>,
 }
 
 impl Aside {
@@ -63,6 +69,9 @@ impl Aside {
         if let Some(sender) = self.sender.filter(|_| version >= MARKS_SINCE) {
             add(SENDER, postcard::to_slice(&sender, buffer).expect("a number fits"));
         }
+        if let Some(strain) = self.strain.filter(|_| version >= STRAIN_SINCE) {
+            add(STRAIN, &[strain]);
+        }
     }
 
     /// Reads tagged fields, and skips unknown ones. `None` if the bytes are anything else.
@@ -77,6 +86,7 @@ impl Aside {
                 TRACE => aside.trace = postcard::from_bytes(value).ok(),
                 MARK => aside.mark = Mark::from_bytes(value),
                 SENDER => aside.sender = postcard::from_bytes(value).ok(),
+                STRAIN => aside.strain = value.first().copied(),
                 _ => {}
             }
         }
@@ -248,11 +258,13 @@ struct Appending(Vec<u8>);
 impl Flavor for Appending {
     type Output = Vec<u8>;
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         self.0.extend_from_slice(bytes);
         Ok(())
     }
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.0.push(byte);
         Ok(())

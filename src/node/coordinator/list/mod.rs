@@ -231,9 +231,10 @@ impl Coordinator {
             false => self.level_of(layout, list),
         };
         let (groups, repair) = (self.read_groups(&set, level), self.repair_mode(&set));
-        let reading = self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
+        let mut reading =
+            self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
         let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());
-        let found = self.read_one::<ReadRecord>(&terms, reading, &mut share).await?;
+        let found = self.read_one::<ReadRecord>(&terms, &mut reading, &mut share).await?;
         let record = found.finished.merged.record.at(found.time_ms).into_owned();
         if list.with_values {
             let (lengths, share) = (BodyLengths::default(), share.take_share());

@@ -59,7 +59,7 @@ impl Coordinator {
             Ok(layout) => layout,
             Err(error) => return vec![Err(error); writes.len()],
         };
-        let _serving = self.runtime.clients.serve();
+        let _serving = self.runtime.clients.serve_timed();
         let outcomes = self.coordinate(&layout, writes, false).await;
         outcomes.into_iter().map(|outcome| outcome.map_err(|failure| *failure.error)).collect()
     }

@@ -99,9 +99,10 @@ impl WriteGroup {
         let mut share = Growing::default();
         let found = loop {
             let (asked, told) = (Cow::Borrowed(set), Places::default());
-            let reading =
+            let mut reading =
                 coordinator.reading(writing.path(), asked, groups.clone(), repair, told)?;
-            let found = coordinator.read_one::<ReadRecord>(&self.terms, reading, &mut share).await;
+            let found =
+                coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;
             let until = (Instant::now() + PATIENCE).min(self.terms.deadline);
             if share.is_lacking() && share.wait(&coordinator.runtime.memory.clients, until).await {
                 continue;

@@ -1,0 +1,308 @@
+//! How much clients suffer from background work: the *strain*, from 0 to 1. It is the greatest of three measures.
+//!
+//! | measure | shows |
+//! |---|---|
+//! | the p99 of this node's clients, beside that before the background work | harm of any cause: disk, network, peers |
+//! | how long new foreground work waits before it begins | that clients leave no processor free |
+//! | these two at the peers with which this node exchanges data | harm to clients that this node does not see |
+
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Clients suffer if their p99 is this many times the usual one, and at least [`UNNOTICED`] more.
+const TOLERATED: f64 = 1.6;
+const UNNOTICED: Duration = Duration::from_millis(1);
+
+/// The usual p99 is the median of the p99s of so many slices of requests. So one stall of a disk does not count.
+const SLICES: u64 = 7;
+const SLICE_REQUESTS: u64 = 512;
+
+/// Requests are judged in windows of this time. A window with too few requests lasts up to ten times as long.
+const WINDOW: Duration = Duration::from_millis(100);
+const WINDOW_REQUESTS: u64 = 128;
+
+/// The strain rises or falls by this much after each window. So it rests where clients suffer in half of the windows.
+const STEP: f64 = 0.125;
+
+/// If nobody has asked for the strain for this long, no background work has run, and the present p99 is the usual one.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
+
+/// From this strain on, background work mostly rests. If clients go on suffering for so long, it is not the cause, and
+/// their p99 of that time is the usual one.
+const RESTING: f64 = 0.75;
+const CHANGED_AFTER: Duration = Duration::from_secs(2);
+
+/// For how long the strain of a peer counts.
+const HEARD_FOR: Duration = Duration::from_millis(200);
+
+/// New foreground work begins after 10 to 20 µs on an idle processor. The strain is 0 up to the first of these waits, and
+/// 1 from the second.
+const FREE: Duration = Duration::from_micros(250);
+const CROWDED: Duration = Duration::from_millis(1);
+
+/// Roughly how many waits the moving mean covers.
+const WAITS: u32 = 8;
+
+/// The clients' requests being served now, by this node or by others that need its part.
+#[derive(Debug)]
+pub struct Clients {
+    in_flight: AtomicUsize,
+    begun: AtomicU64,
+    latencies: Latencies,
+    strain: Mutex<Strain>,
+}
+
+/// The latencies of the latest requests, in a ring.
+#[derive(Debug)]
+struct Latencies {
+    count: AtomicU64,
+    micros: Box<[AtomicU32]>,
+}
+
+#[derive(Debug, Default)]
+struct Strain {
+    /// When the present window began, and how many requests were timed by then. `None` before any background work.
+    window: Option<(Instant, u64)>,
+    /// The p99 without background work. `None` before the first request.
+    usual: Option<Duration>,
+    of_latency: f64,
+    /// Since when background work mostly rests, and how many requests were timed by then.
+    resting_since: Option<(Instant, u64)>,
+    heard: Option<(f64, Instant)>,
+    /// How long new work waits in the foreground: a moving mean. Until it is measured, the node counts as crowded.
+    wait: Option<Duration>,
+}
+
+/// A client's request, while it is worked on.
+pub struct Serving<'a> {
+    clients: &'a Clients,
+    /// Set if the request is timed.
+    begun: Option<Instant>,
+}
+
+impl Clients {
+    /// Counts work for a client until the result is dropped.
+    pub fn serve(&self) -> Serving<'_> {
+        self.in_flight.fetch_add(1, Relaxed);
+        self.begun.fetch_add(1, Relaxed);
+        Serving { clients: self, begun: None }
+    }
+
+    /// Like [`Self::serve`], for a whole read or write, whose time is the client's latency.
+    pub fn serve_timed(&self) -> Serving<'_> {
+        let mut serving = self.serve();
+        serving.begun = Some(Instant::now());
+        serving
+    }
+
+    /// How many requests have begun so far.
+    pub(super) fn begun(&self) -> u64 {
+        self.begun.load(Relaxed)
+    }
+
+    pub(super) fn are_waiting(&self) -> bool {
+        self.in_flight.load(Relaxed) > 0
+    }
+
+    /// Records how long new foreground work has waited. A single long wait counts little.
+    pub(super) fn note_wait(&self, wait: Duration) {
+        let (mut strain, wait) = (self.lock(), wait.min(2 * CROWDED));
+        strain.wait = Some((strain.wait.unwrap_or(wait) * (WAITS - 1) + wait) / WAITS);
+    }
+
+    /// Records the [`Self::own_strain`] of a peer.
+    pub fn hear(&self, theirs: f64) {
+        let mut strain = self.lock();
+        if theirs >= strain.heard() {
+            strain.heard = Some((theirs.min(1.0), Instant::now()));
+        }
+    }
+
+    /// The strain without that of peers. Only background work may ask for it: see [`FORGOTTEN_AFTER`].
+    pub fn own_strain(&self) -> f64 {
+        let mut strain = self.lock();
+        strain.judge(&self.latencies);
+        let beyond = strain.wait.unwrap_or(CROWDED).saturating_sub(FREE);
+        strain.of_latency.max(beyond.div_duration_f64(CROWDED - FREE).min(1.0))
+    }
+
+    /// See the module's head.
+    pub(super) fn strain(&self) -> f64 {
+        let own = self.own_strain();
+        own.max(self.lock().heard())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Strain> {
+        self.strain.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Clients {
+    fn default() -> Self {
+        let micros = (0..SLICES * SLICE_REQUESTS).map(|_| AtomicU32::default()).collect();
+        Self {
+            in_flight: AtomicUsize::default(),
+            begun: AtomicU64::default(),
+            latencies: Latencies { count: AtomicU64::default(), micros },
+            strain: Mutex::default(),
+        }
+    }
+}
+
+impl Drop for Serving<'_> {
+    fn drop(&mut self) {
+        self.clients.in_flight.fetch_sub(1, Relaxed);
+        if let Some(begun) = self.begun {
+            self.clients.latencies.add(begun.elapsed());
+        }
+    }
+}
+
+impl Strain {
+    /// Ends the present window if it is due.
+    fn judge(&mut self, latencies: &Latencies) {
+        let (now, count) = (Instant::now(), latencies.count.load(Relaxed));
+        let Some((begun, before)) = self.window.filter(|(at, _)| now - *at < FORGOTTEN_AFTER)
+        else {
+            (self.window, self.usual) = (Some((now, count)), latencies.typical_p99(count));
+            (self.of_latency, self.resting_since) = (0.0, None);
+            return;
+        };
+        if now - begun < if count - before < WINDOW_REQUESTS { 10 * WINDOW } else { WINDOW } {
+            return;
+        }
+        self.window = Some((now, count));
+        let suffers = |(p99, usual): (Duration, Duration)| {
+            p99 > usual.mul_f64(TOLERATED).max(usual + UNNOTICED)
+        };
+        let is_suffering = latencies.p99(before, count).zip(self.usual).is_some_and(suffers);
+        let step = if is_suffering { STEP } else { -STEP };
+        self.of_latency = (self.of_latency + step).clamp(0.0, 1.0);
+        let is_resting = self.of_latency >= RESTING;
+        self.resting_since = self.resting_since.or(Some((now, count))).filter(|_| is_resting);
+        if let Some((_, before)) = self.resting_since.take_if(|(at, _)| now - *at >= CHANGED_AFTER)
+        {
+            self.usual = latencies.p99(before, count);
+            return;
+        }
+        let typical = latencies.typical_p99(count);
+        let has_fallen = |usual| typical.is_some_and(|typical| 2 * typical < usual);
+        // The typical p99 lags behind a rise.
+        if self.usual.is_none_or(has_fallen) && self.of_latency == 0.0 {
+            self.usual = typical;
+        }
+    }
+
+    fn heard(&self) -> f64 {
+        self.heard.filter(|(_, at)| at.elapsed() < HEARD_FOR).map_or(0.0, |(strain, _)| strain)
+    }
+}
+
+impl Latencies {
+    fn add(&self, took: Duration) {
+        let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
+        self.slot(self.count.fetch_add(1, Relaxed)).store(micros, Relaxed);
+    }
+
+    fn slot(&self, request: u64) -> &AtomicU32 {
+        &self.micros[(request % (SLICES * SLICE_REQUESTS)) as usize]
+    }
+
+    /// The p99 of the requests with these numbers, as far as the ring has them.
+    fn p99(&self, from: u64, to: u64) -> Option<Duration> {
+        let from = from.max(to.saturating_sub(SLICES * SLICE_REQUESTS));
+        let mut micros: Vec<u32> = (from..to).map(|it| self.slot(it).load(Relaxed)).collect();
+        let rank = micros.len().checked_sub(1 + micros.len() / 100)?;
+        Some(Duration::from_micros((*micros.select_nth_unstable(rank).1).into()))
+    }
+
+    /// The median p99 of the slices before this request.
+    fn typical_p99(&self, count: u64) -> Option<Duration> {
+        let end = |slice: u64| count.saturating_sub(slice * SLICE_REQUESTS);
+        let mut p99s: Vec<_> =
+            (0..SLICES).filter_map(|it| self.p99(end(it + 1), end(it))).collect();
+        p99s.sort_unstable();
+        p99s.get(p99s.len() / 2).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients of a node whose processors are free.
+    fn clients() -> Clients {
+        let clients = Clients::default();
+        clients.note_wait(Duration::ZERO);
+        clients
+    }
+
+    /// Serves 1,000 requests a second, which take up to `ms`. Returns the strain that background work sees at the end.
+    async fn serve(clients: &Clients, seconds: u64, ms: u64, beside_work: bool) -> f64 {
+        let mut strain = 0.0;
+        for request in 0..1_000 * seconds {
+            clients.latencies.add(Duration::from_micros(ms * (1 + request * 337 % 1_000)));
+            tokio::time::advance(Duration::from_millis(1)).await;
+            if beside_work {
+                strain = clients.strain();
+            }
+        }
+        strain
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn strain_begins_only_when_the_p99_is_well_above_the_usual_one() {
+        for usual in [4, 400] {
+            let clients = clients();
+            serve(&clients, 5, usual, false).await;
+            assert_eq!(serve(&clients, 5, usual, true).await, 0.0);
+            assert_eq!(serve(&clients, 5, usual * 5 / 4, true).await, 0.0);
+            assert_eq!(serve(&clients, 2, usual * 2, true).await, 1.0);
+            assert_eq!(serve(&clients, 2, usual, true).await, 0.0);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_usual_p99_follows_a_lasting_change_of_the_load() {
+        let clients = clients();
+        serve(&clients, 5, 4, false).await;
+        assert_eq!(serve(&clients, 2, 40, true).await, 1.0);
+        assert_eq!(serve(&clients, 4, 40, true).await, 0.0);
+        serve(&clients, 4, 4, true).await;
+        assert_eq!(serve(&clients, 2, 40, true).await, 1.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_before_the_work_does_not_hide_later_harm() {
+        let clients = clients();
+        serve(&clients, 5, 4, false).await;
+        serve(&clients, 1, 400, false).await;
+        assert_eq!(serve(&clients, 2, 8, true).await, 1.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_greatest_strain_of_the_peers_counts_for_a_moment() {
+        let clients = clients();
+        [0.5, 0.75, 0.0].into_iter().for_each(|theirs| clients.hear(theirs));
+        assert_eq!((clients.strain(), clients.own_strain()), (0.75, 0.0));
+        tokio::time::advance(HEARD_FOR).await;
+        assert_eq!(clients.strain(), 0.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_longer_new_work_waits_the_greater_the_strain() {
+        let clients = Clients::default();
+        let after = |count, wait| {
+            (0..count).for_each(|_| clients.note_wait(wait));
+            (clients.strain() * 100.0).round() as u32
+        };
+        assert_eq!(after(0, FREE), 100, "nothing is known yet");
+        assert_eq!(after(100, Duration::ZERO), 0);
+        assert_eq!(after(1, Duration::from_secs(1)), 0, "one long wait");
+        assert_eq!(after(100, (FREE + CROWDED) / 2), 50);
+        assert_eq!(after(100, 2 * CROWDED), 100);
+    }
+}
