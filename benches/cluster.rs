@@ -1,17 +1,7 @@
-//! Three nodes with three replicas of each key, synced, sharing this machine with the generator.
+//! Runs the scenario `cluster` by default.
 
-mod load;
-mod nodes;
-
-use self::load::plan::{Mix, Workload};
-
-const WORKLOADS: [Workload; 4] = [
-    Workload { name: "PUT quorum", mix: Mix::Put, query: "" },
-    Workload { name: "GET quorum", mix: Mix::Get, query: "" },
-    Workload { name: "GET one", mix: Mix::Get, query: "consistency=one" },
-    Workload { name: "half and half, quorum", mix: Mix::Half, query: "" },
-];
+mod scenarios;
 
 fn main() -> anyhow::Result<()> {
-    load::run(nodes::bench("three nodes, N=3, 1 KiB, 10,000 keys, synced", 3, &WORKLOADS))
+    scenarios::run()
 }

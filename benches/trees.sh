@@ -5,14 +5,19 @@ set -euo pipefail
 shopt -s inherit_errexit
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../scripts/lib.sh"
-# shellcheck source=benches/instructions.sh
-source "$ROOT/benches/instructions.sh"
+ensure_build_tools
 ensure_packages valgrind
 
 WORK="$(mktemp -d)"
 trap 'rm -rf "$WORK"' EXIT
 
-build_counted bench "$WORK/with"
+# The instructions of a PUT, with this binary.
+count() {
+    "$ROOT/benches/instructions.py" "$1" --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["PUT"])'
+}
+
+build release
+with="$(count "$BINARY")"
 # In a copy of the source, because the product must have no switch that turns its trees off.
 mkdir "$WORK/source"
 git -C "$ROOT" ls-files -z | tar --create --null --directory "$ROOT" --files-from - | tar --extract --directory "$WORK/source"
@@ -21,9 +26,10 @@ sed -i 's/if record.is_absent() {/if true {/' "$IMPRINT"
 grep -q 'if true {' "$IMPRINT" || die "imprint.rs has changed: adjust this script"
 # Cargo names its files by their settings, not by the folder of the source. With a setting of its own, this node does not
 # replace the real one in the target folder.
-build_counted bench "$WORK/without" "$WORK/source" --config profile.bench.package.starling-node.debug=false
-with="$(count_request "$WORK/with" put 500 3000)"
-without="$(count_request "$WORK/without" put 500 3000)"
-say "a quorum PUT on all three nodes, its client with it: $with instructions"
+(cd "$WORK/source" && cargo build --locked --release --bin starling --config profile.release.package.starling-node.debug=1)
+without="$(count "$BINARY")"
+# The same path names the real binary again.
+build release
+say "a quorum PUT on all three nodes: $with instructions"
 say "the same without trees: $without"
 say "the trees add $(((with - without) * 1000 / without)) per mille"

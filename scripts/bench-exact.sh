@@ -1,1 +1,1 @@
-../benches/bench-exact.sh
+../benches/table.sh

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::iter::once;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,7 +23,8 @@ use time::OffsetDateTime;
 
 use starling_node::memory::Share;
 use starling_node::operation::{Acks, EtagSet};
-use starling_types::text::{BASE64, fill_digits};
+use starling_protocol::causality::Dot;
+use starling_types::text::{BASE64, Hex, fill_digits};
 
 /// An answer of the API.
 pub type Answer = http::Response<Payload>;
@@ -271,11 +271,25 @@ pub fn text(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).expect("what the node names is plain ASCII")
 }
 
-/// Like [`text`], but formatted first.
-pub fn formatted(args: std::fmt::Arguments<'_>) -> HeaderValue {
-    let mut out = String::with_capacity(40);
-    out.write_fmt(args).expect("a String takes everything");
-    HeaderValue::from_maybe_shared(Bytes::from(out)).expect("what the node names is plain ASCII")
+/// Like [`text`], from parts. Each response about a key has several such headers, and formatting takes twice as long.
+fn joined(parts: &[&str]) -> HeaderValue {
+    let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
+    parts.iter().for_each(|part| bytes.extend_from_slice(part.as_bytes()));
+    HeaderValue::from_maybe_shared(Bytes::from(bytes)).expect("what the node names is plain ASCII")
+}
+
+/// A number. `HeaderValue::from` allocates twice.
+pub fn number(number: impl itoa::Integer) -> HeaderValue {
+    match itoa::Buffer::new().format(number) {
+        "1" => HeaderValue::from_static("1"),
+        digits => text(digits),
+    }
+}
+
+/// `Starling-Version`.
+pub fn version(dot: Dot) -> HeaderValue {
+    let actor = Hex::new(dot.actor().get().into());
+    joined(&[actor.last(16), "-", itoa::Buffer::new().format(dot.counter())])
 }
 
 /// The header of a read that has asked only one member of an exact bucket.
@@ -285,12 +299,13 @@ pub fn possibly_stale() -> (http::HeaderName, HeaderValue) {
 
 /// `Starling-Acks`.
 pub fn acks(acks: Acks) -> HeaderValue {
-    formatted(format_args!("{}/{}/{}", acks.got, acks.required, acks.n))
+    let [got, required, n] = &mut [itoa::Buffer::new(); 3];
+    joined(&[got.format(acks.got), "/", required.format(acks.required), "/", n.format(acks.n)])
 }
 
 /// A strong ETag; `form` is empty for a single value.
 pub fn etag(set: EtagSet, form: &str) -> HeaderValue {
-    formatted(format_args!("\"{set}{form}\""))
+    joined(&["\"", Hex::new(set.0).last(32), form, "\""])
 }
 
 /// The last second of the year 9999, in milliseconds since 1970: later moments have no text.
@@ -306,7 +321,7 @@ fn moment(wall_ms: u64) -> Option<OffsetDateTime> {
 /// `Last-Modified`: an IMF-fixdate (RFC 9110, section 5.6.7).
 pub fn http_date(wall_ms: u64) -> Option<HeaderValue> {
     let date = || HttpDate::from(UNIX_EPOCH + Duration::from_millis(wall_ms));
-    (wall_ms <= LAST_MS).then(|| formatted(format_args!("{}", date())))
+    (wall_ms <= LAST_MS).then(|| text(&date().to_string()))
 }
 
 /// An RFC 3339 text with milliseconds, as JSON shows moments. Those beyond the year 9999 are shown

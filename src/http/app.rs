@@ -504,7 +504,10 @@ fn check_host(head: &Parts) -> Result<(), Failure> {
 
 /// Whether it is `uri-host [":" port]`, which may be empty.
 pub(super) fn is_host(host: &[u8]) -> bool {
-    let is_plain = |b: &u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:[]%".contains(b);
+    let is_plain = |b: &u8| {
+        b.is_ascii_alphanumeric()
+            || matches!(b, b'$'..=b'.' | b'!' | b':' | b';' | b'=' | b'[' | b']' | b'_' | b'~')
+    };
     host.iter().all(is_plain)
 }
 

@@ -3,10 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::text::{Hex, decode_hex};
+use super::text::{Hex, Parsed, decode_hex};
 
 macro_rules! random_id {
     ($(#[$doc:meta])* $name:ident, $int:ty, $width:literal) => {
@@ -157,8 +156,10 @@ impl RequestId {
     /// # Errors
     /// [`RequestIdError`] unless it is 1 to 128 of `A-Z a-z 0-9 . _ -`.
     pub fn parse(text: &str) -> Result<Self, RequestIdError> {
-        let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
-        let good = (1..=128).contains(&text.len()) && text.bytes().all(allowed);
+        let allowed = |b: u8| b.is_ascii_alphanumeric() | (b == b'.') | (b == b'_') | (b == b'-');
+        // Without branches, the compiler checks 16 bytes at once. Each message has an id.
+        let good =
+            (1..=128).contains(&text.len()) && text.bytes().fold(true, |good, b| good & allowed(b));
         good.then(|| Self(text.into())).ok_or(RequestIdError)
     }
 
@@ -175,22 +176,7 @@ impl RequestId {
 
 impl<'de> Deserialize<'de> for RequestId {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_str(RequestIdText)
-    }
-}
-
-/// Copies the text once, where `Arc` itself does so twice.
-struct RequestIdText;
-
-impl Visitor<'_> for RequestIdText {
-    type Value = RequestId;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a request id")
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<RequestId, E> {
-        RequestId::parse(text).map_err(E::custom)
+        from.deserialize_str(Parsed(Self::parse))
     }
 }
 

@@ -1,10 +1,12 @@
 //! Numbers and bytes as text, for what every request writes: the general formatting takes several times as long.
 
+use std::fmt;
 use std::sync::LazyLock;
 
 use base64::engine::general_purpose::{GeneralPurposeConfig, PAD};
 use base64::engine::{DecodePaddingMode, Simd};
 use data_encoding::HEXLOWER;
+use serde::de::{self, Visitor};
 
 /// Standard base64, by the processor's vector instructions where it has them. Written with padding, read with or
 /// without.
@@ -32,6 +34,21 @@ impl Hex {
     /// The last of its digits.
     pub fn last(&self, count: usize) -> &str {
         str::from_utf8(&self.0[self.0.len() - count..]).expect("digits are ASCII")
+    }
+}
+
+/// Deserializes a text with this function. `try_from = "String"` would copy the text once more.
+pub(crate) struct Parsed<F>(pub F);
+
+impl<T, E: fmt::Display, F: FnOnce(&str) -> Result<T, E>> Visitor<'_> for Parsed<F> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<D: de::Error>(self, text: &str) -> Result<T, D> {
+        (self.0)(text).map_err(D::custom)
     }
 }
 

@@ -20,6 +20,7 @@ pages              default        the commands and the references of the manual,
 shipped            slow           clippy and rustdoc on the code without the simulator
 licenses           slow           the licences and sources of dependencies
 determinism        slow           the simulator's determinism, with more seeds
+instructions       slow           the instructions of a GET, a PUT and batches, in the release build
 openapi            slow           openapi.json, and a client that is generated from it
 monitoring         slow           the metrics, the alerts and the dashboard
 upgrade            slow           an upgrade under load
@@ -268,6 +269,15 @@ step_licenses() {
 step_determinism() {
     ensure_build_tools
     rust_tests "${ALL_CRATES[@]}" "${OPTIMISED[@]}" --test simulator -- --ignored determinism::
+}
+
+step_instructions() {
+    [[ "$(uname -m)" == x86_64 && -z "${RUSTFLAGS+set}" ]] ||
+        die "the recorded counts are of the default build for x86-64, without RUSTFLAGS: leave this step out with --without"
+    ensure_build_tools
+    ensure_packages valgrind
+    build release
+    benches/instructions.py "$BINARY" --check
 }
 
 step_openapi() {

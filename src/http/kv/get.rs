@@ -128,9 +128,9 @@ fn respond(
         answer.body_mut().keep(share);
     }
     let headers = answer.headers_mut();
-    headers.insert(headers::SIBLINGS.clone(), HeaderValue::from(got.siblings));
+    headers.insert(headers::SIBLINGS.clone(), answer::number(got.siblings));
     headers.insert(headers::ACKS.clone(), answer::acks(got.reached.acks));
-    headers.insert(headers::EPOCH.clone(), HeaderValue::from(got.epoch.get()));
+    headers.insert(headers::EPOCH.clone(), answer::number(got.epoch.get()));
     headers.insert(headers::CONTEXT.clone(), answer::text(&got.context));
     if let Some(ExactRead { revision, is_stale }) = got.exact {
         headers.insert(headers::REVISION.clone(), HeaderValue::from(revision));
@@ -166,7 +166,7 @@ fn one(
     let is_whole = answer.status() == StatusCode::OK;
     let headers = answer.headers_mut();
     headers.reserve(20);
-    headers.insert(headers::VERSION.clone(), version_name(&version));
+    headers.insert(headers::VERSION.clone(), answer::version(version.dot()));
     if let Some(tag) = tag {
         headers.insert(ETAG, tag);
     }
@@ -284,8 +284,4 @@ fn put_metadata(headers: &mut HeaderMap, value: &Value) {
 /// A value's type or encoding; an empty text counts as none.
 pub fn said(text: &Option<Text>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
-}
-
-fn version_name(version: &Version) -> HeaderValue {
-    answer::formatted(format_args!("{}", version.dot()))
 }

@@ -90,7 +90,7 @@ pub fn as_multipart(versions: &[Version], draw: impl Fn() -> RequestId) -> Answe
         pieces.extend(version.value().map(|value| Piece::Plain(value.body.clone())));
     }
     pieces.push(Piece::Plain(format!("\r\n--{boundary}--\r\n").into()));
-    let content_type = answer::formatted(format_args!("multipart/mixed; boundary=\"{boundary}\""));
+    let content_type = answer::text(&format!("multipart/mixed; boundary=\"{boundary}\""));
     let mut answer = Answer::new(Payload::pieces(pieces));
     answer.headers_mut().insert(CONTENT_TYPE, content_type);
     answer

@@ -177,10 +177,10 @@ pub(super) fn done(wrote: WriteAnswer) -> Answer {
     let headers = answer.headers_mut();
     headers.reserve(16);
     headers.insert(headers::CONTEXT.clone(), answer::text(&wrote.context));
-    headers.insert(headers::VERSION.clone(), answer::formatted(format_args!("{}", wrote.version)));
-    headers.insert(headers::SIBLINGS.clone(), HeaderValue::from(wrote.siblings));
+    headers.insert(headers::VERSION.clone(), answer::version(wrote.version));
+    headers.insert(headers::SIBLINGS.clone(), answer::number(wrote.siblings));
     headers.insert(headers::ACKS.clone(), answer::acks(wrote.acks));
-    headers.insert(headers::EPOCH.clone(), HeaderValue::from(wrote.epoch.get()));
+    headers.insert(headers::EPOCH.clone(), answer::number(wrote.epoch.get()));
     if let Some(revision) = wrote.revision {
         headers.insert(headers::REVISION.clone(), HeaderValue::from(revision));
     }

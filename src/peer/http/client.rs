@@ -75,8 +75,12 @@ impl HttpTransport {
     }
 
     fn known(&self, address: &PeerAddress) -> Option<Arc<Peer>> {
+        self.of_known(address, Arc::clone)
+    }
+
+    fn of_known<T>(&self, address: &PeerAddress, read: impl FnOnce(&Arc<Peer>) -> T) -> Option<T> {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
-        peers.as_ref()?.get(address).cloned()
+        peers.as_ref()?.get(address).map(read)
     }
 
     /// The peer, added if it is new. `None` after the shutdown.
@@ -104,7 +108,7 @@ impl HttpTransport {
 
 impl Transport for HttpTransport {
     fn version(&self, to: &PeerAddress) -> u8 {
-        self.known(to).map_or_else(|| self.options.versions.newest(), |peer| peer.version())
+        self.of_known(to, |peer| peer.version()).unwrap_or_else(|| self.options.versions.newest())
     }
 
     fn call(

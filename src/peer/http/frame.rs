@@ -7,7 +7,7 @@
 //! xored with that of xxh3 over the payload: two hashes rather than one, so that the payload is
 //! hashed where it is queued and the head, with its number, where it is written.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Bytes of a frame before its payload.
@@ -88,13 +88,14 @@ impl Frame {
 
     /// Appends the head.
     pub fn put_head(&self, buffer: &mut BytesMut) {
-        let start = buffer.len();
         let length = u32::try_from(self.payload.len()).expect("queues refuse larger payloads");
-        buffer.put_u32(length);
-        buffer.put_u8(self.kind.byte());
-        buffer.put_u64(self.correlation);
-        let head_hash = xxh3_64(&buffer[start..]);
-        buffer.put_u32(checksum(head_hash, self.payload_hash));
+        let mut head = [0; HEAD_BYTES];
+        let (checked, sum) = head.split_at_mut(CHECKED_HEAD_BYTES);
+        checked[..4].copy_from_slice(&length.to_be_bytes());
+        checked[4] = self.kind.byte();
+        checked[5..].copy_from_slice(&self.correlation.to_be_bytes());
+        sum.copy_from_slice(&checksum(xxh3_64(checked), self.payload_hash).to_be_bytes());
+        buffer.extend_from_slice(&head);
     }
 }
 

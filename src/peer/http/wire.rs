@@ -200,12 +200,13 @@ impl Wire {
     }
 
     fn poll_write_once(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, BreakReason>> {
-        let mut slices = [IoSlice::new(&[]); SLICES];
-        for (slice, chunk) in slices.iter_mut().zip(&self.outgoing) {
-            *slice = IoSlice::new(chunk);
-        }
-        let slices = &slices[..self.outgoing.len().min(SLICES)];
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        let stream = Pin::new(&mut self.stream);
+        let written = if self.outgoing.len() == 1 {
+            stream.poll_write(context, &self.outgoing[0])
+        } else {
+            let slices = self.outgoing.iter().take(SLICES).map(|chunk| IoSlice::new(chunk));
+            stream.poll_write_vectored(context, &slices.collect::<Vec<_>>())
+        };
         match ready!(written) {
             Ok(bytes) if bytes > 0 => Poll::Ready(Ok(bytes)),
             Ok(_) | Err(_) => Poll::Ready(Err(BreakReason::Closed)),

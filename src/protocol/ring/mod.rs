@@ -36,7 +36,6 @@
 //! negative cycles on the explicit graph of pairs. Starting from the optimum without loads needs no
 //! cancelling.
 
-use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use starling_types::{Bucket, KeyPath, NodeId, Token, Weight, Zone};
@@ -78,9 +77,13 @@ pub fn token_of(path: &KeyPath) -> Token {
 /// Like [`token_of`], for a key, or the beginning of one, beside its bucket.
 pub fn token_of_key(bucket: &Bucket, key: &[u8]) -> Token {
     // In one piece: hashing in several costs several times as much.
-    let mut bytes = SmallVec::<[u8; 128]>::new();
-    [bucket.as_str().as_bytes(), &[0], key].iter().for_each(|part| bytes.extend_from_slice(part));
-    token_of_bytes(&bytes)
+    let (bucket, mut short) = (bucket.as_str().as_bytes(), [0; 128]);
+    let Some(path) = short.get_mut(..bucket.len() + 1 + key.len()) else {
+        return token_of_bytes(&[bucket, &[0], key].concat());
+    };
+    path[..bucket.len()].copy_from_slice(bucket);
+    path[bucket.len() + 1..].copy_from_slice(key);
+    token_of_bytes(path)
 }
 
 /// The token of a path that is encoded already.

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# Measures an exact bucket, an ordinary bucket and etcd by turns, with the load of bench-peers.md.
+# Measures the table of docs/performance.md: a bare HTTP hop, an ordinary bucket, an exact bucket and etcd, by turns.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../scripts/lib.sh"
 
 usage() {
     cat <<USAGE
-Usage: benches/bench-exact.sh
+Usage: benches/table.sh
 
-Runs three nodes of Starling and three of etcd on this machine, and prints a table of their speed. Takes
-two to three minutes. The store that is not measured is idle.
+Runs three nodes of Starling, three of etcd and an HTTP server that stores nothing on this machine, and prints
+a table of their speed. Takes four minutes after the builds. The servers that are not measured are idle.
 
 Environment: ETCD (the program etcd; on Debian it is in the package etcd-server), BENCH_SECONDS (6) for each
 figure, CLUSTER_BASE_PORT (7570; etcd takes ports up to 46 above it), CLUSTER_BINARY (a build with the
-profile "dist").
+profile "dist"), HOP_BINARY (the program of "cargo bench --bench http").
 USAGE
 }
 
@@ -31,18 +31,23 @@ if [[ -z "${CLUSTER_BINARY:-}" ]]; then
     build dist
     export CLUSTER_BINARY="$BINARY"
 fi
+if [[ -z "${HOP_BINARY:-}" ]]; then
+    ensure_build_tools
+    HOP_BINARY="$(cd "$ROOT" && cargo bench --locked --bench http --no-run --message-format=json-render-diagnostics |
+        sed -n 's/.*"executable":"\([^"]*\/http-[^"]*\)".*/\1/p')"
+fi
 
 # Not the system's folder for temporary files, which may be memory: fsync must cost.
 mkdir -p "$ROOT/.starling"
 PEERS="$(mktemp -d "$ROOT/.starling/bench-XXXXXX")"
 BASE="${CLUSTER_BASE_PORT:-7570}"
 export PEERS CLUSTER_DIR="$PEERS/cluster" CLUSTER_BASE_PORT="$BASE"
-STORES=(exact ordinary etcd)
-etcd_pids=()
+STORES=(hop ordinary exact etcd)
+pids=()
 
 finish() {
     "$ROOT/scripts/cluster.sh" down >/dev/null || true
-    ((${#etcd_pids[@]} == 0)) || kill -KILL "${etcd_pids[@]}" || true
+    ((${#pids[@]} == 0)) || kill -KILL "${pids[@]}" || true
     wait 2>/dev/null
     rm -rf "$PEERS"
 }
@@ -58,7 +63,7 @@ start_etcd() {
             --listen-client-urls "$client" --advertise-client-urls "$client" \
             --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
             --initial-cluster "$members" --initial-cluster-state new >"$PEERS/etcd-$i.log" 2>&1 &
-        etcd_pids+=($!)
+        pids+=($!)
         disown
     done
     for i in 1 2 3; do
@@ -67,10 +72,21 @@ start_etcd() {
     done
 }
 
+# Sets HOP_PORT.
+start_hop() {
+    local line
+    exec {hop}< <(exec "$HOP_BINARY" --scenario=http serve)
+    pids+=($!)
+    read -r line <&"$hop" || die "$HOP_BINARY does not serve"
+    line="${line#http://127.0.0.1:}"
+    HOP_PORT="${line%%/*}"
+}
+
 # load STORE MIX CONNECTIONS SECONDS: prints the report of wrk. Each thread talks to one node.
 load() {
     local store=starling ports="$BASE $((BASE + 10)) $((BASE + 20))" threads=$(($3 < 16 ? 1 : 16))
     [[ "$1" != etcd ]] || store=etcd ports="$((BASE + 41)) $((BASE + 42)) $((BASE + 43))"
+    [[ "$1" != hop ]] || ports="$HOP_PORT"
     [[ "$2" != load ]] || threads=1
     STORE="$store" BUCKET="$1" PORTS="$ports" MIX="$2" wrk "-t$threads" "-c$3" "-d$4s" --timeout 10s --latency \
         -s "$ROOT/benches/bench-peers.lua" "http://127.0.0.1:${ports%% *}"
@@ -92,13 +108,14 @@ head -c 65535 /dev/urandom >"$PEERS/pool"
 "$ROOT/scripts/cluster.sh" up 3 >/dev/null
 "$CLUSTER_BINARY" bucket set exact --exact true --node "http://127.0.0.1:$BASE" >/dev/null
 start_etcd
+start_hop
 for store in "${STORES[@]}"; do load "$store" load 64 300 >/dev/null; done
 
 say "$("$CLUSTER_BINARY" --version), $("$ETCD" --version | sed -n 1p), $(nproc) processors"
 say "Requests per second, with the 99th percentile of the latency:"
-printf '\n| | connections | exact bucket | ordinary bucket | etcd |\n|---|---|---|---|---|\n'
-for mix in put get; do
-    [[ "$mix" == put ]] && label=" writes" || label=" reads"
+printf '\n| | connections | one bare HTTP hop | ordinary bucket | exact bucket | etcd |\n|---|---|---|---|---|---|\n'
+for row in put:writes get:reads "half:half and half"; do
+    mix="${row%%:*}" label=" ${row#*:}"
     for connections in 1 16 64; do
         printf '|%s | %s |' "$label" "$connections"
         for store in "${STORES[@]}"; do

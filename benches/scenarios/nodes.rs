@@ -14,10 +14,10 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::load::generator::{fill, measure};
-use crate::load::limit::measure_limits;
-use crate::load::plan::{Plan, Workload, rows};
-use crate::load::table::Table;
+use super::load::generator::{fill, measure};
+use super::load::limit::measure_limits;
+use super::load::plan::{Plan, Workload, rows};
+use super::load::table::Table;
 
 /// How long a cluster may take to get ready, including what it first has to build from its data.
 const READY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -82,7 +82,6 @@ impl Cluster {
     ///
     /// # Errors
     /// What keeps its process from starting.
-    #[allow(dead_code, reason = "not every benchmark lets its cluster grow")]
     pub fn add_candidate(&mut self) -> anyhow::Result<(String, SocketAddr)> {
         let ports = free_ports(2)?;
         let index = self.nodes.len();
@@ -103,7 +102,6 @@ impl Cluster {
     ///
     /// # Errors
     /// A node that has ended by itself, or does not end in time.
-    #[allow(dead_code, reason = "not every benchmark stops one")]
     pub async fn stop_node(&mut self, index: usize) -> anyhow::Result<()> {
         end(&self.nodes[index])?;
         let ended = timeout(STOP_TIMEOUT, self.nodes[index].process.wait()).await;
@@ -116,13 +114,11 @@ impl Cluster {
     ///
     /// # Errors
     /// A process that can't be killed.
-    #[allow(dead_code, reason = "not every benchmark kills one")]
     pub async fn kill_node(&mut self, index: usize) -> anyhow::Result<()> {
         Ok(self.nodes[index].process.kill().await?)
     }
 
     /// A node's data directory.
-    #[allow(dead_code, reason = "not every benchmark looks into one")]
     pub fn data_of(&self, index: usize) -> PathBuf {
         self.folder.path().join(format!("node-{index}/data"))
     }
@@ -131,7 +127,6 @@ impl Cluster {
     ///
     /// # Errors
     /// What can't be deleted.
-    #[allow(dead_code, reason = "not every benchmark loses one")]
     pub fn wipe_node(&self, index: usize) -> anyhow::Result<()> {
         Ok(std::fs::remove_dir_all(self.data_of(index))?)
     }
@@ -140,7 +135,6 @@ impl Cluster {
     ///
     /// # Errors
     /// A node that does not come to serve, with its log.
-    #[allow(dead_code, reason = "not every benchmark stops one")]
     pub async fn start_node(&mut self, index: usize) -> anyhow::Result<()> {
         self.start_nodes(&[index]).await
     }
@@ -149,7 +143,6 @@ impl Cluster {
     ///
     /// # Errors
     /// A node that does not come to serve, with its log.
-    #[allow(dead_code, reason = "not every benchmark stops one")]
     pub async fn start_nodes(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         for index in indexes {
             self.nodes[*index] = run(&self.folder.path().join(format!("node-{index}")))?;
@@ -190,7 +183,6 @@ impl Cluster {
 ///
 /// # Errors
 /// A node that does not answer.
-#[allow(dead_code, reason = "not every benchmark asks for one")]
 pub async fn metric(nodes: &[SocketAddr], name: &str) -> anyhow::Result<f64> {
     let mut sum = 0.0;
     for node in nodes {

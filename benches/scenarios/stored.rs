@@ -64,7 +64,6 @@ pub async fn put_into(
 ///
 /// # Errors
 /// What the store says.
-#[allow(dead_code, reason = "not every benchmark measures what this would disturb")]
 pub async fn settle(directory: &Path) -> anyhow::Result<()> {
     const QUIET_FOR: u32 = 10;
     let store = RocksStore::open(directory, &RocksOptions::default())?;

@@ -1,4 +1,4 @@
-//! Clients at a fixed rate: an open loop, in which each latency counts from when its request was due.
+//! Clients beside other work. At a fixed rate, each latency counts from when its request was due.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,8 +10,8 @@ use starling::load::Pace;
 use starling::load::run::{Measured as Run, Second};
 use tokio_util::sync::CancellationToken;
 
-use crate::load::generator::{finish, running};
-use crate::load::plan::Mix;
+use super::load::generator::{finish, running};
+use super::load::plan::Mix;
 
 /// How many connections share the work.
 const CONNECTIONS: NonZeroU32 = NonZeroU32::new(64).expect("some");
@@ -25,8 +25,8 @@ pub struct Pacing {
     pub first_key: u64,
     /// How many keys.
     pub keys: u64,
-    /// Requests of all clients together.
-    pub per_second: f64,
+    /// Requests of all clients together; `None`: as many as the cluster takes.
+    pub per_second: Option<f64>,
 }
 
 /// What clients felt: latencies in nanoseconds.
@@ -91,7 +91,7 @@ pub async fn clients(
     until: impl Future<Output = ()>,
 ) -> anyhow::Result<Felt> {
     let mut plan = running(pacing.mix, addresses, (pacing.first_key, pacing.keys));
-    plan.pace = Pace::Open(pacing.per_second);
+    plan.pace = pacing.per_second.map_or(Pace::Closed, Pace::Open);
     plan.connections = CONNECTIONS;
     let stop = CancellationToken::new();
     let clients = tokio::spawn(finish(plan, stop.clone()));

@@ -1,0 +1,241 @@
+#!/usr/bin/env python3
+"""Counts the instructions that three nodes together take for one request, with callgrind.
+
+Requests are at quorum, with values of 1 KiB, and a batch has 100 keys. The client is not counted, and neither
+is the work that the nodes also do while they are idle. Each figure is the least of several rounds, because
+chance only adds work: a read that is slow asks one more replica.
+"""
+
+import argparse
+import json
+import math
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from http.client import HTTPConnection
+from pathlib import Path
+
+RECORDED = Path(__file__).resolve().parent / "instructions.json"
+NODES = 3
+KEYS = 5_000
+# By how much a request may exceed its recorded count.
+SLACK = 0.03
+ROUNDS = 3
+# A count that is too high gets this many more rounds before it fails the check.
+FURTHER_ROUNDS = 5
+IDLE_SECONDS = 2
+READY_SECONDS = 300
+# Counted nodes are many times slower, and must not take one another for down. A flush or a repair would fall
+# into one round by chance.
+SETTINGS = """
+repair.interval = "1h"
+membership.probe_period = "5s"
+membership.probe_timeout = "2s"
+membership.suspicion = "60s"
+storage.memtable_bytes = "512MiB"
+"""
+
+
+@dataclass(frozen=True)
+class Load:
+    """One round of a kind of request."""
+
+    workload: str
+    requests: int
+    connections: int
+
+
+LOADS = {
+    "GET": Load("read", 2_000, 16),
+    "PUT": Load("write", 1_000, 16),
+    "batch of reads": Load("batch-read", 60, 1),
+    "batch of writes": Load("batch", 20, 1),
+}
+
+
+@dataclass
+class Counted:
+    """The work of all nodes in some time."""
+
+    instructions: int = 0
+    seconds: float = 0.0
+
+
+def free_ports(count: int) -> list[int]:
+    """Ports of the loopback address that nobody listens on."""
+    with ExitStack() as stack:
+        held = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [listener.getsockname()[1] for listener in held]
+
+
+def is_ready(port: int) -> bool:
+    """Whether the node at this port serves."""
+    try:
+        connection = HTTPConnection("127.0.0.1", port, timeout=10)
+        connection.request("GET", "/readyz")
+        return connection.getresponse().status == 200
+    except OSError:
+        return False
+
+
+class Cluster:
+    """Nodes that run under callgrind."""
+
+    def __init__(self, binary: Path, folder: Path) -> None:
+        """Starts the nodes. They count nothing yet."""
+        self.binary, self.folder, self.dumps, self.idle_per_second = binary, folder, 0, math.inf
+        ports = free_ports(2 * NODES)
+        self.ports, peers = ports[:NODES], ports[NODES:]
+        founders = ", ".join(f'{{ id = "n{i}", peer = "127.0.0.1:{port}" }}' for i, port in enumerate(peers))
+        self.nodes: list[subprocess.Popen[bytes]] = []
+        for i in range(NODES):
+            (folder / f"n{i}.toml").write_text(
+                f'id = "n{i}"\nhttp = "127.0.0.1:{self.ports[i]}"\npeer = "127.0.0.1:{peers[i]}"\n'
+                f'data_dir = "n{i}"\ninitial_nodes = [{founders}]\n{SETTINGS}'
+            )
+            command = ["valgrind", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file=n{i}.out"]
+            command += [str(binary), "server", "--config", f"n{i}.toml"]
+            # No setting may come from the environment.
+            environment = {"PATH": os.environ["PATH"]}
+            with (folder / f"n{i}.log").open("w") as log:
+                self.nodes.append(
+                    subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
+                )
+
+    def prepare(self) -> None:
+        """Stores the keys, and begins to count."""
+        give_up = time.monotonic() + READY_SECONDS
+        for i, node in enumerate(self.nodes):
+            while not is_ready(self.ports[i]):
+                if node.poll() is not None or time.monotonic() > give_up:
+                    sys.exit(f"a node does not start:\n{(self.folder / f'n{i}.log').read_text()}")
+                time.sleep(0.2)
+        self.bench("read", "--count", "1")
+        self.tell("instrumentation", "on")
+        # Valgrind translates all code again now, which makes the first requests slow.
+        self.bench("mixed", "--no-load", "--count", "300", "--connections", "1")
+
+    def measure_idle(self) -> None:
+        """Measures the work of idle nodes. The least sample counts, as others have work left from before."""
+        with self.counting() as idle:
+            time.sleep(IDLE_SECONDS)
+        self.idle_per_second = min(self.idle_per_second, idle.instructions / idle.seconds)
+
+    def count(self, load: Load) -> Counted:
+        """Runs one round. Returns the share of one request."""
+        sizes = ["--count", str(load.requests), "--connections", str(load.connections)]
+        with self.counting() as counted:
+            self.bench(load.workload, "--no-load", "--seed", str(self.dumps), *sizes)
+        return Counted(counted.instructions // load.requests, counted.seconds / load.requests)
+
+    def least(self, rounds: list[Counted]) -> int:
+        """The instructions of the cheapest round, without the work of idle nodes."""
+        return round(min(it.instructions - self.idle_per_second * it.seconds for it in rounds))
+
+    @contextmanager
+    def counting(self) -> Iterator[Counted]:
+        """Counts the instructions of all nodes during a block."""
+        counted = Counted()
+        self.tell("zero")
+        begun = time.monotonic()
+        yield counted
+        counted.seconds = time.monotonic() - begun
+        self.tell("dump")
+        self.dumps += 1
+        for i in range(NODES):
+            text = (self.folder / f"n{i}.out.{self.dumps}").read_text()
+            counted.instructions += int(re.findall(r"^totals: (\d+)", text, re.MULTILINE)[0])
+
+    def tell(self, *words: str) -> None:
+        """Gives callgrind a command in all nodes at once."""
+        commands = [["vgdb", f"--pid={node.pid}", *words] for node in self.nodes]
+        told = [subprocess.Popen(command, stderr=subprocess.DEVNULL) for command in commands]
+        statuses = [process.wait() for process in told]
+        if any(statuses):
+            sys.exit(f"callgrind did not take the command: {' '.join(words)}")
+
+    def bench(self, *arguments: str) -> None:
+        """Runs `starling bench` through all nodes."""
+        nodes = ",".join(f"http://127.0.0.1:{port}" for port in self.ports)
+        command = [str(self.binary), "bench", *arguments, "--node", nodes, "--keys", str(KEYS)]
+        ran = subprocess.run(
+            [*command, "--warm-up", "0", "--json"], capture_output=True, text=True, check=False
+        )
+        if ran.returncode or json.loads(ran.stdout)["errors"]:
+            sys.exit(f"requests have failed:\n{ran.stderr}{ran.stdout}")
+
+    def stop(self) -> None:
+        """Kills the nodes."""
+        for node in self.nodes:
+            node.kill()
+            node.wait()
+
+
+def measure(cluster: Cluster, limits: dict[str, float]) -> dict[str, int]:
+    """Counts each kind of request."""
+    cluster.prepare()
+    rounds = {}
+    for name, load in LOADS.items():
+        rounds[name] = [cluster.count(load) for _ in range(ROUNDS)]
+        cluster.measure_idle()
+    for name, limit in limits.items():
+        while cluster.least(rounds[name]) > limit and len(rounds[name]) < ROUNDS + FURTHER_ROUNDS:
+            rounds[name].append(cluster.count(LOADS[name]))
+    return {name: cluster.least(counted) for name, counted in rounds.items()}
+
+
+def main() -> None:
+    """Prints the counts beside the recorded ones."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "binary", type=Path, help="a binary of starling; the recorded counts are of `release`"
+    )
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--check", action="store_true", help="fail if a count exceeds the recorded one by 3 %%")
+    mode.add_argument("--record", action="store_true", help=f"write the counts to benches/{RECORDED.name}")
+    mode.add_argument("--json", action="store_true", help="print only the counts, as JSON")
+    parser.add_argument(
+        "--keep", type=Path, metavar="FOLDER", help="keep the profiles, for callgrind_annotate"
+    )
+    options = parser.parse_args()
+    recorded = json.loads(RECORDED.read_text())
+    limits = {name: count * (1 + SLACK) for name, count in recorded.items() if options.check}
+    # The nodes inherit this, and so have as many threads on every machine.
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = Cluster(options.binary.resolve(), Path(folder))
+        try:
+            counts = measure(cluster, limits)
+        finally:
+            cluster.stop()
+        if options.keep:
+            options.keep.mkdir(parents=True, exist_ok=True)
+            for profile in Path(folder).glob("*.out.*"):
+                shutil.copy(profile, options.keep)
+    if options.json:
+        print(json.dumps(counts))
+        return
+    print(f"{'':16} {'recorded':>12} {'now':>12}")
+    for name, count in counts.items():
+        print(f"{name:16} {recorded[name]:12,} {count:12,} {count / recorded[name] - 1:+8.1%}")
+    if options.record:
+        RECORDED.write_text(json.dumps(counts, indent=2) + "\n")
+    if any(counts[name] > limit for name, limit in limits.items()):
+        sys.exit(
+            "error: requests take over 3 % more instructions than recorded. --keep saves the profiles. "
+            "If the cause is worth its price, or is another compiler or processor, run this with --record"
+        )
+
+
+if __name__ == "__main__":
+    main()
