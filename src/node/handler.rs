@@ -118,7 +118,8 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
             | Answer::Keys(_)
             | Answer::Delivered(_))
     );
-    let strain = moves_data.then(|| (100.0 * runtime.clients.own_strain()).round() as u8);
+    let strain = moves_data.then(|| runtime.clients.tell()).flatten();
+    let strain = strain.map(|strain| (100.0 * strain).round() as u8);
     encode_with(reply, version, Aside { time_ms, mark: Some(mark), strain, ..Aside::default() })
         .or_else(|_| encode(&not_serving, version))
         .expect("every version has refusals")

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::cluster::Topology;
+use crate::cluster::transitions::LOOK_EVERY;
 use crate::layout::{Layout, Peer};
 use crate::view::{
     BalanceView, ClusterView, LastBackupView, LimitsView, MoveView, NodeRole, NodeState, NodeView,
@@ -233,9 +234,7 @@ impl Topology {
         let total = sum(|said| u64::from(said.vnodes_total));
         let done = sum(|said| u64::from(said.vnodes_done));
         let bytes = sum(|said| said.bytes);
-        // The two later phases move little, and each ends when the nodes are next asked.
-        let copying = said.iter().filter_map(|said| seconds_to_go(said)).max();
-        let eta = copying.map(|seconds| seconds + 2 * super::transitions::LOOK_EVERY.as_secs());
+        let eta = (moving && waiting_for.is_empty()).then(|| seconds_to_go(&said)).flatten();
         Some(TransitionView {
             from_layout: to.saturating_sub(1),
             to_layout: to,
@@ -243,17 +242,23 @@ impl Topology {
             partitions_total: total as u32,
             partitions_done: done as u32,
             bytes_moved: bytes,
-            eta_seconds: if moving { eta } else { None },
+            eta_seconds: eta,
             waiting_for: waiting_for.into_iter().collect(),
         })
     }
 }
 
-/// How long a node needs for the vnodes that it has yet to receive, if they are like those so far.
-fn seconds_to_go(progress: &Progress) -> Option<u64> {
-    let left = u64::from(progress.vnodes_total.saturating_sub(progress.vnodes_done));
-    let bytes = progress.bytes.checked_mul(left)?.checked_div(progress.vnodes_done.into())?;
-    (progress.bytes_per_second > 0).then(|| bytes.div_ceil(progress.bytes_per_second))
+/// How long a transition still takes, if the vnodes to come are like those so far. `None` if that is unknown of any node.
+fn seconds_to_go(all: &[&Progress]) -> Option<u64> {
+    let mut longest = None;
+    for progress in all.iter().filter(|progress| progress.vnodes_total > 0) {
+        let left = u64::from(progress.vnodes_total.saturating_sub(progress.vnodes_done));
+        let bytes = progress.bytes.checked_mul(left)?.checked_div(progress.vnodes_done.into())?;
+        let seconds = if left == 0 { 0 } else { bytes.checked_div(progress.bytes_per_second)? };
+        longest = longest.max(Some(seconds));
+    }
+    // The two later phases move little, and each ends when the nodes are next asked.
+    Some(longest? + 2 * LOOK_EVERY.as_secs())
 }
 
 fn candidate_view(candidate: &Candidate) -> NodeView {
@@ -327,4 +332,33 @@ fn violations(tables: &[Table], members: &[Member], state: &ClusterState) -> Vec
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node that has received so many of 100 vnodes, of 1,000 bytes each.
+    fn receiver(vnodes_done: u32, bytes_per_second: u64) -> Progress {
+        Progress {
+            has_bulk: vnodes_done == 100,
+            has_passed: false,
+            has_dropped: false,
+            has_hints: false,
+            vnodes_total: 100,
+            vnodes_done,
+            bytes: 1_000 * u64::from(vnodes_done),
+            bytes_per_second,
+            waiting_for: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_remaining_time_is_that_of_the_slowest_receiver_and_unknown_if_one_stands_still() {
+        let (done, quick, slow) = (receiver(100, 0), receiver(50, 10_000), receiver(10, 1_000));
+        assert_eq!(seconds_to_go(&[&done, &quick, &slow]), Some(92));
+        assert_eq!(seconds_to_go(&[&done, &receiver(10, 0)]), None);
+        assert_eq!(seconds_to_go(&[&quick, &receiver(0, 0)]), None);
+        assert_eq!(seconds_to_go(&[]), None);
+    }
 }

@@ -35,7 +35,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
 const RESTING: f64 = 0.75;
 const CHANGED_AFTER: Duration = Duration::from_secs(2);
 
-/// For how long the strain of a peer counts.
+/// For how long the clients of a peer count, and their strain.
 const HEARD_FOR: Duration = Duration::from_millis(200);
 
 /// New foreground work begins after 10 to 20 µs on an idle processor. The strain is 0 up to the first of these waits, and
@@ -71,7 +71,12 @@ struct Strain {
     of_latency: f64,
     /// Since when background work mostly rests, and how many requests were timed by then.
     resting_since: Option<(Instant, u64)>,
+    /// The greatest recent strain of a peer, and when it was told.
     heard: Option<(f64, Instant)>,
+    /// When a peer last said that it serves clients.
+    peer_served: Option<Instant>,
+    /// How many requests had begun when the strain was last told, and when that number was last seen to grow.
+    told: (u64, Option<Instant>),
     /// How long new work waits in the foreground: a moving mean. Until it is measured, the node counts as crowded.
     wait: Option<Duration>,
 }
@@ -103,8 +108,9 @@ impl Clients {
         self.begun.load(Relaxed)
     }
 
-    pub(super) fn are_waiting(&self) -> bool {
-        self.in_flight.load(Relaxed) > 0
+    /// Whether clients are being served: by this node, or by a peer with which it exchanges data.
+    pub(super) fn are_served(&self) -> bool {
+        self.in_flight.load(Relaxed) > 0 || self.lock().peer_served.is_some_and(is_recent)
     }
 
     /// Records how long new foreground work has waited. A single long wait counts little.
@@ -113,16 +119,27 @@ impl Clients {
         strain.wait = Some((strain.wait.unwrap_or(wait) * (WAITS - 1) + wait) / WAITS);
     }
 
-    /// Records the [`Self::own_strain`] of a peer.
+    /// The strain to tell a peer that does background work. `None` if no client was served lately.
+    pub fn tell(&self) -> Option<f64> {
+        let (own, begun) = (self.own_strain(), self.begun());
+        let told = &mut self.lock().told;
+        if told.0 != begun {
+            *told = (begun, Some(Instant::now()));
+        }
+        told.1.is_some_and(is_recent).then_some(own)
+    }
+
+    /// Records the strain that a peer has told.
     pub fn hear(&self, theirs: f64) {
         let mut strain = self.lock();
+        strain.peer_served = Some(Instant::now());
         if theirs >= strain.heard() {
             strain.heard = Some((theirs.min(1.0), Instant::now()));
         }
     }
 
     /// The strain without that of peers. Only background work may ask for it: see [`FORGOTTEN_AFTER`].
-    pub fn own_strain(&self) -> f64 {
+    fn own_strain(&self) -> f64 {
         let mut strain = self.lock();
         strain.judge(&self.latencies);
         let beyond = strain.wait.unwrap_or(CROWDED).saturating_sub(FREE);
@@ -197,8 +214,12 @@ impl Strain {
     }
 
     fn heard(&self) -> f64 {
-        self.heard.filter(|(_, at)| at.elapsed() < HEARD_FOR).map_or(0.0, |(strain, _)| strain)
+        self.heard.filter(|(_, at)| is_recent(*at)).map_or(0.0, |(strain, _)| strain)
     }
+}
+
+fn is_recent(at: Instant) -> bool {
+    at.elapsed() < HEARD_FOR
 }
 
 impl Latencies {
@@ -287,9 +308,20 @@ mod tests {
     async fn the_greatest_strain_of_the_peers_counts_for_a_moment() {
         let clients = clients();
         [0.5, 0.75, 0.0].into_iter().for_each(|theirs| clients.hear(theirs));
-        assert_eq!((clients.strain(), clients.own_strain()), (0.75, 0.0));
+        assert_eq!((clients.strain(), clients.are_served()), (0.75, true));
         tokio::time::advance(HEARD_FOR).await;
-        assert_eq!(clients.strain(), 0.0);
+        assert_eq!((clients.strain(), clients.are_served()), (0.0, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_tells_only_its_own_strain_and_only_while_it_serves_clients() {
+        let clients = clients();
+        clients.hear(1.0);
+        assert_eq!(clients.tell(), None);
+        drop(clients.serve());
+        assert_eq!(clients.tell(), Some(0.0));
+        tokio::time::advance(HEARD_FOR).await;
+        assert_eq!(clients.tell(), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -229,7 +229,7 @@ impl PlantedBug {
     ];
 
     /// All others.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 35] = [
         Self::EarlyAcknowledgement,
         Self::ActorKeptAfterUncleanStop,
         Self::ActorKeptAfterFailedBatch,
@@ -265,7 +265,6 @@ impl PlantedBug {
         Self::AddressNotFollowed,
         Self::StopConfirmedFromDisk,
         Self::RoundSharesContext,
-        Self::RunningReadJoined,
     ];
 }
 

@@ -75,7 +75,7 @@ impl Pace {
     /// Whether clients were served during the last piece: then pieces should be small.
     pub fn are_clients_served(&self) -> bool {
         let clients = &self.runtime.clients;
-        clients.begun() != self.requests_before || clients.are_waiting() || self.were_clients_served
+        clients.begun() != self.requests_before || clients.are_served() || self.were_clients_served
     }
 
     /// The size of the next piece beside clients: the least of these at full strain, the greatest without strain.

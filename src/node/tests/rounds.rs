@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::world::{World, address, id, path, terms};
+use crate::PlantedBug;
 use crate::operation::{Service, Write};
 use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
@@ -37,18 +38,12 @@ fn commits(world: &World, i: usize) -> u64 {
     world.member(i).store.statistics().batches
 }
 
-async fn named(
-    world: &World,
-    through: usize,
-    key: &KeyPath,
-    name: u128,
-) -> Result<WriteAnswer, OperationError> {
+fn named_write(key: &KeyPath, name: u128) -> Write {
     let value = Value { body: format!("v{name}").into(), ..Value::default() };
     let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
     let mutation = Mutation { path, content, seen, conditions: Vec::new() };
     let intent = Some(Intent { key: name, request: 1 });
-    let write = Write { mutation, intent, lifespan: Lifespan::default(), terms: terms(None) };
-    world.member(through).node.write(write).await
+    Write { mutation, intent, lifespan: Lifespan::default(), terms: terms(None) }
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,7 +94,7 @@ async fn each_write_of_a_round_has_its_receipt_and_is_done_once() {
     let world = started(World::new(3), 3).await;
     let (key, replicas) = hot_key(&world);
     let before = commits(&world, replicas[0]);
-    let send = |name: u128| named(&world, replicas[0], &key, name);
+    let send = |name: u128| world.member(replicas[0]).node.write(named_write(&key, name));
     // Name 7 comes twice in one round, and name 0 while its first attempt is under way.
     let written = join_all((0..40).chain([7, 0]).map(send)).await;
     let written: Vec<WriteAnswer> = written.into_iter().map(|it| it.expect("all are up")).collect();
@@ -108,10 +103,63 @@ async fn each_write_of_a_round_has_its_receipt_and_is_done_once() {
     assert!(written[40].is_replay && written[40].version == written[7].version);
     assert!(written[41].is_replay && written[41].version == written[0].version);
     for (name, first) in (0..40).zip(&written) {
-        let again = named(&world, 2, &key, name).await.expect("it was done");
+        let again = world.member(2).node.write(named_write(&key, name)).await.expect("it was done");
         assert!(again.is_replay && again.version == first.version, "{name}");
     }
     assert_eq!(world.values(1, &key).await, ["v39"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_write_is_done_once_although_its_round_pushes_out_its_receipt() {
+    for level in [Level::One, Level::Quorum] {
+        let world = started(World::new(3), 3).await;
+        let (key, replicas) = hot_key(&world);
+        let send = |name: u128| {
+            let mut write = named_write(&key, name);
+            write.terms.level = Some(level);
+            world.member(replicas[0]).node.write(write)
+        };
+        for name in 0..100 {
+            send(name).await.expect("all are up");
+        }
+        let written = join_all((100..105).chain([0]).chain(105..160).map(send)).await;
+        assert!(written[5].as_ref().is_ok_and(|it| it.is_replay), "{:?}", written[5]);
+        assert_eq!(world.values(replicas[0], &key).await, ["v159"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_joins_no_round_whose_read_has_begun() {
+    for bug in [None, Some(PlantedBug::RunningReadJoined)] {
+        let mut world = World::new(3);
+        world.bug = bug;
+        let world = started(world, 3).await;
+        let (key, replicas) = hot_key(&world);
+        let ms = Duration::from_millis;
+        world.network.delay(&address(replicas[0]), &address(replicas[1]), ms(20)..=ms(20));
+        world.network.delay(&address(replicas[2]), &address(replicas[1]), ms(500)..=ms(500));
+        let put = |value| world.put(replicas[1], &key, value).ok();
+        let meanwhile = async {
+            // The response to the read of the second round is on its way now.
+            sleep(ms(30)).await;
+            world.put(replicas[2], &key, "acknowledged").seen_nothing().ok().await;
+            put("last").await
+        };
+        tokio::join!(biased; put("first"), put("second"), meanwhile);
+        assert_eq!(world.values(replicas[0], &key).await == ["last"], bug.is_none());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_beside_a_large_value_take_one_commit_each() {
+    let world = started(World::new(3), 3).await;
+    let (key, replicas) = hot_key(&world);
+    world.put(1, &key, &"v".repeat(1 << 20)).ok().await;
+    let before = commits(&world, replicas[1]);
+    join_all((0..8).map(|i| world.put(replicas[1], &key, &format!("v{i}")).seen_nothing().ok()))
+        .await;
+    assert!(commits(&world, replicas[1]) - before >= 8);
+    assert_eq!(world.values(1, &key).await.len(), 9);
 }
 
 #[tokio::test(start_paused = true)]

@@ -163,20 +163,20 @@ impl Incoming {
     }
 
     pub fn moved(&self, bytes: u64) {
-        let mark = (Instant::now(), self.bytes.fetch_add(bytes, Ordering::Relaxed));
+        let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
-        let [first, second] = marks.get_or_insert([mark; 2]);
-        if second.0.elapsed() >= RATE_OF {
-            *first = std::mem::replace(second, mark);
-        }
+        marks.get_or_insert([(Instant::now(), before); 2]);
     }
 
-    /// The bytes that have come in a second, lately.
+    /// The bytes that have come in a second, lately. The driver of a transition asks every second.
     pub fn rate(&self) -> u64 {
-        let marks = *self.marks.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some([(since, before), _]) = marks else { return 0 };
-        let (seconds, bytes) = (since.elapsed().as_secs_f64(), self.bytes().saturating_sub(before));
-        if seconds < 0.1 { 0 } else { (bytes as f64 / seconds) as u64 }
+        let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
+        let (Some([first, second]), bytes) = (&mut *marks, self.bytes()) else { return 0 };
+        if second.0.elapsed() >= RATE_OF {
+            *first = std::mem::replace(second, (Instant::now(), bytes));
+        }
+        let seconds = first.0.elapsed().as_secs_f64();
+        if seconds < 0.1 { 0 } else { (bytes.saturating_sub(first.1) as f64 / seconds) as u64 }
     }
 
     /// How many bytes the running transition has brought.
@@ -206,10 +206,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_rate_follows_the_load() {
         let incoming = Incoming::default();
-        for bytes in [9_000, 100, 3_000] {
+        for bytes in [9_000, 100, 0, 3_000] {
             for _ in 0..2 * RATE_OF.as_secs() + 1 {
                 incoming.moved(bytes);
                 tokio::time::advance(Duration::from_secs(1)).await;
+                incoming.rate();
             }
             assert_eq!(incoming.rate(), bytes);
         }

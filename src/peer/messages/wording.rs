@@ -40,7 +40,7 @@ pub struct Aside {
     pub mark: Option<Mark>,
     /// The sender's data directory, where the message does not name it.
     pub sender: Option<DataIncarnation>,
-    /// In a response to background work: how much the sender's clients suffer, in per cent.
+    /// In a response to background work: how much the sender's clients suffer, in per cent. `None` without clients.
     pub strain: Option<u8>,
 }
 

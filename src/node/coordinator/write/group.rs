@@ -61,8 +61,8 @@ pub(super) struct Writing {
     pub setback: Option<Setback>,
     /// Set while the write is in a round that another write leads.
     pub joined: Option<Box<JoinedRequest>>,
-    /// The write has left a round, and joins no other one.
-    pub goes_alone: bool,
+    /// How many rounds it has left without being minted.
+    pub left_rounds: u8,
 }
 
 /// The search for a replica that mints a write.
@@ -113,7 +113,7 @@ pub(super) enum Setback {
     MustWait,
     /// It starts again in this epoch, perhaps with another minter.
     Again,
-    /// It was refused in a round, perhaps because of an earlier write that may still fail. It starts again alone.
+    /// It was refused in a round, perhaps because of an earlier write that may still fail. It starts again.
     LeftRound,
     /// Its bucket takes no writes in this epoch.
     Closed,
@@ -175,7 +175,7 @@ impl WriteGroup {
             own_record: OwnRecord::NotCounted,
             setback: None,
             joined: None,
-            goes_alone: false,
+            left_rounds: 0,
         });
         Ok(level)
     }

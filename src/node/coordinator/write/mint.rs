@@ -116,6 +116,10 @@ impl WriteGroup {
                 Ok(changed) => {
                     minted.push(self.new_version(&self.writes[index], changed, reserved))
                 }
+                // Later writes may push a receipt out of the record, so one that was found is never given up.
+                Err(done @ MintError::Setback(Setback::Done(_))) => {
+                    self.take_mint_error(index, done)
+                }
                 Err(_) if self.is_round => self.writes[index].setback = Some(Setback::LeftRound),
                 Err(error) => self.take_mint_error(index, error),
             }
@@ -222,7 +226,11 @@ impl Edit for WriteEdit<'_> {
         let seen = self.seen(&now.record);
         let bytes = write.mutation.content.value().map_or(0, |value| value.body.len());
         let (held, room) = (now.record.value_bytes() + bytes, &coordinator.runtime.memory.writes);
-        if held > SMALL_BYTES && !self.reserved.share.has_room(room, HELD_BY_WRITE * held) {
+        // Each write of a round holds a copy of the record, so a large record takes only the first.
+        let is_later = self.group.is_round && !std::ptr::eq(self.writing, &self.group.writes[0]);
+        if held > SMALL_BYTES
+            && (is_later || !self.reserved.share.has_room(room, HELD_BY_WRITE * held))
+        {
             return Err(MintError::NoRoom);
         }
         if !write.mutation.content.is_tombstone() {

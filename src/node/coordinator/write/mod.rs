@@ -207,9 +207,10 @@ impl WriteGroup {
         for mut writing in leaving {
             match writing.setback.take().expect("it left for a setback") {
                 Setback::Done(receipt) => {
-                    tasks.spawn(self.with(vec![writing]).answer_retried(receipt));
+                    let (group, scope) = self.alone(writing);
+                    tasks.spawn(scope.run(group.answer_retried(receipt)));
                 }
-                Setback::LeftRound => self.start_alone(writing),
+                Setback::LeftRound => self.start_again(writing),
                 _ if may_start_over => later.push(writing),
                 Setback::Closed => later.push(writing),
                 Setback::MustWait => self.with(vec![writing]).start(),

@@ -5,13 +5,13 @@
 //! ```
 //!
 //! The result is that of the same writes one after the other. Each is minted on the record that the one before has left,
-//! and its response is made from its own record. A write that can't go on leaves the round, and starts again alone.
+//! and its response is made from its own record. A write that can't go on leaves the round, and starts again.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::coordinator::write::group::{OwnRecord, WriteGroup, Writing};
+use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
 use crate::coordinator::write::look::needs_read;
 use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
@@ -25,6 +25,12 @@ use starling_types::Level;
 
 /// The most writes of a round. A record has to keep the receipts of all of them.
 const MOST_WRITES: usize = MOST_RECEIPTS / 2;
+
+/// The largest value that joins a round. With the value that it replaces, it needs no share of the memory.
+const MOST_VALUE_BYTES: usize = SMALL_BYTES / 2;
+
+/// A write that has left so many rounds goes on alone. Then nothing but its own fate can send it back.
+const MOST_LEFT_ROUNDS: u8 = 2;
 
 /// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -92,9 +98,9 @@ impl WriteGroup {
     pub(super) fn enter_queue(self) -> Option<Self> {
         let [writing] = &self.writes[..] else { return Some(self) };
         let mutation = &writing.write.mutation;
-        let is_large = mutation.content.value().is_some_and(|it| it.body.len() > SMALL_BYTES);
+        let is_large = mutation.content.value().is_some_and(|it| it.body.len() > MOST_VALUE_BYTES);
         // A refused condition would tell its client of a write that may still fail.
-        if writing.goes_alone
+        if writing.left_rounds >= MOST_LEFT_ROUNDS
             || is_large
             || !mutation.conditions.is_empty()
             || writing.own_record == OwnRecord::Distrusted
@@ -145,10 +151,14 @@ impl WriteGroup {
             let mut writing = group.writes.pop().expect("a follower is one write");
             writing.joined = Some(Box::new(request));
             match self.writes.first() {
-                Some(leader) if self.pass_read(leader, &mut writing) => self.writes.push(writing),
-                _ => group.start_alone(writing),
+                Some(leader) => {
+                    self.pass_read(leader, &mut writing);
+                    self.writes.push(writing);
+                }
+                None => group.start_again(writing),
             }
         }
+        self.part_with_setbacks();
         self.is_round = self.writes.len() > 1;
     }
 
@@ -159,17 +169,17 @@ impl WriteGroup {
         }
     }
 
-    /// Gives a follower the result of the leader's read. False if the read shows the follower's `Idempotency-Key`.
-    fn pass_read(&self, leader: &Writing, follower: &mut Writing) -> bool {
+    /// Gives a follower the result of the leader's read, or a setback if the read shows its `Idempotency-Key`.
+    fn pass_read(&self, leader: &Writing, follower: &mut Writing) {
         let now_ms = || self.coordinator.runtime.shared_ms();
-        let is_known = |read| refuse_known(read, &follower.write, now_ms).is_err();
-        if leader.read.as_ref().is_some_and(is_known) {
-            return false;
-        }
+        let known = |read| refuse_known(read, &follower.write, now_ms).err();
+        follower.setback = leader.read.as_ref().and_then(known).map(|setback| match setback {
+            Setback::Done(_) => setback,
+            _ => Setback::LeftRound,
+        });
         follower.read.clone_from(&leader.read);
         follower.reached.clone_from(&leader.reached);
         follower.own_record = leader.own_record;
-        true
     }
 
     /// Keeps the round's turn with its last minted write, whose record is the one that is sent.
@@ -179,13 +189,18 @@ impl WriteGroup {
         self.writes[last.unwrap_or(0)].turn = turn;
     }
 
-    /// Starts a write again that has left a round, with its own deadline and in its own request.
-    pub(super) fn start_alone(&self, mut writing: Writing) {
-        writing.goes_alone = true;
+    /// Starts a write again that has left a round.
+    pub(super) fn start_again(&self, mut writing: Writing) {
+        writing.left_rounds += 1;
+        let (group, scope) = self.alone(writing);
+        self.coordinator.runtime.tasks.spawn(scope.run(async { group.start() }));
+    }
+
+    /// A group of this write alone, with its own deadline, and the scope of its own request.
+    pub(super) fn alone(&self, mut writing: Writing) -> (Self, Scope) {
         let scope = writing.joined.take().map_or_else(Scope::present, |request| request.scope);
         let terms = writing.write.terms.of_calls(self.terms.at);
-        let group = Self { terms, ..self.with(vec![writing]) };
-        self.coordinator.runtime.tasks.spawn(scope.run(async { group.start() }));
+        (Self { terms, ..self.with(vec![writing]) }, scope)
     }
 }
 
