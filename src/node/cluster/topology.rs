@@ -234,12 +234,17 @@ impl Topology {
             .collect();
         let taking_places: BTreeSet<&NodeId> = request.replace.values().collect();
         let (mut join, mut named) = (Vec::new(), BTreeMap::new());
+        // A node of the cluster is no candidate, and must not be told to empty its directory.
+        let unreached = |id: &NodeId| match layout.state.node(id) {
+            Some(_) if !taking_places.contains(id) => ChangeError::AlreadyThere(id.clone()).into(),
+            _ => TopologyError::unreached(id),
+        };
         for asked in &request.join {
             let known = candidates.get(&asked.id);
             let peer = asked.peer.clone().or(known.map(|c| c.joiner.peer.clone()));
-            let peer = peer.ok_or_else(|| TopologyError::unreached(&asked.id))?;
+            let peer = peer.ok_or_else(|| unreached(&asked.id))?;
             let found = self.transitions.describe(&peer, Instant::now() + ASK_TIMEOUT).await;
-            let found = found.ok_or_else(|| TopologyError::unreached(&asked.id))?;
+            let found = found.ok_or_else(|| unreached(&asked.id))?;
             if found.joiner.id != asked.id {
                 return Err(TopologyError::from(Unfit::SomebodyElse(asked.id.clone())));
             }

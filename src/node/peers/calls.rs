@@ -67,7 +67,7 @@ impl Outgoing {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFailure {
     /// The transport brought no answer.
-    #[error("{0}")]
+    #[error(transparent)]
     Transport(#[from] CallError),
     /// It refused. Nothing was done there, unless it was for [`Refusal::StoreFailed`] or
     /// [`Refusal::Repeated`].

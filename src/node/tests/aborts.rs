@@ -46,6 +46,34 @@ async fn a_node_that_was_called_dead_serves_again_once_that_change_is_aborted() 
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_calls_that_an_abort_has_ended_are_not_reported_as_waits() {
+    let world = three_and_a_candidate(&keys(200)).await;
+    world.change(1, join(4)).await.expect("it fits");
+    world.settled(120).await;
+    let hop = Duration::from_millis(300);
+    (1..=3).for_each(|i| world.network.delay(&address(i), &address(4), hop..=hop));
+    let leave = ChangeRequest { leave: [id(4)].into(), ..ChangeRequest::default() };
+    world.change(1, leave).await.expect("it fits");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    world.member(4).node.cluster.topology.abort().await.expect("one runs");
+    world.settled(60).await;
+    world.settle().await;
+    for i in 1..=3 {
+        let waiting_for = world.member(i).node.transfer.progress().await.waiting_for;
+        assert!(waiting_for.is_empty(), "{waiting_for:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_join_that_is_repeated_does_not_advise_to_empty_the_node() {
+    let world = three_and_a_candidate(&keys(5)).await;
+    world.change(1, join(4)).await.expect("it fits");
+    world.settled(120).await;
+    let refused = world.change(1, join(4)).await.expect_err("it has joined").to_string();
+    assert!(refused.contains("already") && !refused.contains("empty"), "{refused}");
+}
+
 /// What it kept alone would be lost with it.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_only_joins_acknowledges_no_write_that_it_alone_has() {

@@ -106,7 +106,9 @@ impl Transfer {
                 }
                 let why = taken.err().map(|why| format!("{why:#}"));
                 failure = failure.or_else(|| why.clone());
-                self.incoming.failed(job.vnode, why);
+                // A failure in a past epoch says nothing about the next transition.
+                self.incoming
+                    .failed(job.vnode, why.filter(|_| !self.layout.is_past(&layout.stamp)));
             }
             self.incoming.beside_clients.store(pace.are_clients_served(), Ordering::Relaxed);
             // Each received piece was followed by a pause; an immediate failure was not.
