@@ -118,7 +118,7 @@ class Cluster:
                 if node.poll() is not None or time.monotonic() > give_up:
                     sys.exit(f"a node does not start:\n{(self.folder / f'n{i}.log').read_text()}")
                 time.sleep(0.2)
-        self.bench("read", "--count", "1")
+        self.bench("read", "--count", "1", "--connections", "2")
         self.tell("instrumentation", "on")
         # Valgrind translates all code again now, which makes the first requests slow.
         self.bench("mixed", "--no-load", "--count", "300", "--connections", "1")
