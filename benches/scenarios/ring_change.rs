@@ -24,9 +24,9 @@ pub struct Changed {
     switched: Duration,
     /// Until former holders have dropped all that they held.
     settled: Duration,
-    /// What was moved.
+    /// The size of the moved records.
     bytes: u64,
-    /// While it was moved.
+    /// How long they took to move.
     moving: Duration,
     /// When the cluster told a remaining time, and which, in seconds.
     told: Vec<(Duration, u64)>,

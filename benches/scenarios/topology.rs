@@ -85,7 +85,7 @@ async fn grow() -> anyhow::Result<()> {
 struct Scene {
     clients_ask: Vec<SocketAddr>,
     pacing: Pacing,
-    /// What they felt before the present change, with the nodes that there were then.
+    /// Their latencies before the present change.
     before: Option<Felt>,
 }
 

@@ -29,7 +29,7 @@ const MOST_WRITES: usize = MOST_RECEIPTS / 2;
 /// The largest value that joins a round. With the value that it replaces, it needs no share of the memory.
 const MOST_VALUE_BYTES: usize = SMALL_BYTES / 2;
 
-/// A write that has left so many rounds goes on alone. Then nothing but its own fate can send it back.
+/// A write that has left so many rounds goes on alone. Then no other write can make it start again.
 const MOST_LEFT_ROUNDS: u8 = 2;
 
 /// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
