@@ -20,6 +20,8 @@ CALLS = [
     "create",
     "delete",
     "touch",
+    "edit",
+    "increment",
     "get_many",
     "put_many",
     "delete_many",

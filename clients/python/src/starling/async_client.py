@@ -16,7 +16,7 @@ from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
 from .opening import Opening
-from .options import PutOptions, ReadOptions, Selection, Ttl, WriteOptions
+from .options import EditOptions, PutOptions, ReadOptions, Selection, Ttl, WriteOptions
 from .properties import configure
 from .raw import Parts, send_raw
 
@@ -82,6 +82,20 @@ class AsyncBucket(Generic[T, D]):
         With `replaces`, only if the key still holds what that entry has seen, else raises `Conflict`.
         """
         return await self._run(self._calls.touch(key, ttl, options, replaces))
+
+    async def edit(
+        self, key: Key, *, replaces: Entry[Any] = WHATEVER, **options: Unpack[EditOptions]
+    ) -> dict[str, int]:
+        """Changes parts of a JSON object without reading it. Returns the incremented numbers by their paths.
+
+        The bucket needs the property `documents` or `exact`. Raises `Conflict` if a bound fails, or if the
+        key has changed since the entry in `replaces`.
+        """
+        return await self._run(self._calls.edit(key, options, replaces))
+
+    async def increment(self, key: Key, path: str, by: int = 1, **options: Unpack[WriteOptions]) -> int:
+        """Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number."""
+        return await self._run(self._calls.increment(key, path, by, options))
 
     async def get_many(
         self, keys: Iterable[Key], **options: Unpack[ReadOptions]

@@ -10,10 +10,11 @@ from .answers import Answer
 from .attributes import Attributes, check_attributes
 from .batches import operation_json
 from .calls import IF_ABSENT, Calls, bound_to, new_write_id
-from .entry import WHATEVER, Entry, Found, Missing, Present
+from .edits import Edit, encode_edit
+from .entry import WHATEVER, Edited, Entry, Found, Missing, Present
 from .errors import Refused
 from .keys import Key, to_text
-from .options import OF_READS, ReadOptions, Ttl, check_ttl
+from .options import OF_EDITS, OF_READS, EditOperations, ReadOptions, Ttl, check_names, check_ttl
 from .readings import listed_entry, seen_in_item
 from .requests import Headers, Request
 from .steps import Steps
@@ -32,6 +33,7 @@ class _Planned(NamedTuple):
     json: bytes
     stored: Body | None
     """The value of a PUT."""
+    edit: Edit | None
 
 
 class _AtomicRequest(Request):
@@ -54,13 +56,19 @@ class _AtomicRequest(Request):
         except (Refused, KeyError, TypeError):
             results = []
         if len(results) != len(self.planned):
-            raise Refused(
-                f"{len(results)} results for {len(self.planned)} operations: is there a proxy?",
-                status=answer.status,
-                request_id=self.write_id,
-                maybe_applied=self.write_id is not None,
-            )
+            raise self._from_no_node(answer, f"{len(results)} results for {len(self.planned)} operations")
+        for one, result in zip(self.planned, results):
+            if one.edit is not None and one.edit.counters_in(result) is None:
+                raise self._from_no_node(answer, f"no counters for the edit of {one.key!r}")
         return results
+
+    def _from_no_node(self, answer: Answer, fault: str) -> Refused:
+        return Refused(
+            f"{fault}: is there a proxy?",
+            status=answer.status,
+            request_id=self.write_id,
+            maybe_applied=self.write_id is not None,
+        )
 
 
 class _Operations(Generic[T, D]):
@@ -100,6 +108,23 @@ class _Operations(Generic[T, D]):
         """Deletes a key. With `replaces`, the batch fails if the key has changed since that entry."""
         return self._add("DELETE", key, bound_to(replaces, key))
 
+    def edit(
+        self,
+        key: Key,
+        *,
+        replaces: Entry[Any] = WHATEVER,
+        ttl: Ttl | None = None,
+        **operations: Unpack[EditOperations],
+    ) -> Self:
+        """Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value."""
+        check_names(operations, ("key", "replaces", "ttl", *OF_EDITS))
+        fields = [*bound_to(replaces, key), *self._lifetime(ttl)]
+        return self._add("POST", key, fields, edit=encode_edit(operations))
+
+    def increment(self, key: Key, path: str, by: int = 1, *, ttl: Ttl | None = None) -> Self:
+        """Adds to the integer at a path, as `edit` does."""
+        return self.edit(key, ttl=ttl, increment={path: by})
+
     def get(self, key: Key) -> Self:
         """Reads a key. The read sees the operations before it."""
         return self._add("GET", key, [])
@@ -111,19 +136,26 @@ class _Operations(Generic[T, D]):
         return self._add("GET", entry.key, bound_to(entry, entry.key))
 
     def _put(self, key: Key, value: T, conditions: Headers, ttl: Ttl | None, attributes: Attributes) -> Self:
-        lifetime = self._calls.options.ttl if ttl is None else check_ttl(ttl)
-        fields = [*conditions, ("ttl", lifetime)] if lifetime else conditions
+        fields = [*conditions, *self._lifetime(ttl)]
         return self._add("PUT", key, fields, self._calls.values.form.to_body(value, attributes))
 
-    def _add(self, method: str, key: Key, fields: Headers, stored: Body | None = None) -> Self:
+    def _lifetime(self, ttl: Ttl | None) -> Headers:
+        lifetime = self._calls.options.ttl if ttl is None else check_ttl(ttl)
+        return [("ttl", lifetime)] if lifetime else []
+
+    def _add(
+        self, method: str, key: Key, fields: Headers, stored: Body | None = None, edit: Edit | None = None
+    ) -> Self:
         named = (f',"{name.lower().replace("-", "_")}":{json.dumps(text)}' for name, text in fields)
         members = "".join(named).encode()
         if stored is not None:
             content_type, meta = stored.attributes
             members += b"," + self._calls.values.form.in_batch(stored.data, content_type)
             members += f',"meta":{json.dumps(dict(meta))}'.encode() if meta else b""
+        if edit is not None:
+            members += b',"edit":' + edit.json
         operation = operation_json(method, self._calls.bucket, key, members)
-        self._planned.append(_Planned(method, to_text(key), operation, stored))
+        self._planned.append(_Planned(method, to_text(key), operation, stored, edit))
         return self
 
     def _commit(self, given: Mapping[str, Any]) -> Steps[list[Found[T, D]]]:
@@ -138,6 +170,8 @@ class _Operations(Generic[T, D]):
         values = self._calls.values
         if planned.stored is not None:
             return Present(planned.key, seen_in_item(result, 1), [planned.stored], values)
+        if planned.edit is not None:
+            return Edited(planned.key, seen_in_item(result, 1), result["counters"], values)
         if result["status"] == 200:
             return listed_entry(result, planned.key, values)
         return Missing(planned.key, seen_in_item(result, 0), [], values)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import secrets
 from collections.abc import Mapping
 from typing import Any, Callable, Generic, TypeVar
 
 from .answers import Answer
 from .attributes import check_attributes
+from .edits import Counters, Edit, encode_edit
 from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, attributes_of
 from .errors import Conflict, Refused, Unavailable
 from .keys import Key, check_bucket, path_of, to_bytes, to_text
-from .options import OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
+from .options import OF_EDITS, OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
 from .readings import entry_of, seen_in
 from .requests import Deadline, Headers, Request
 from .sending import Sender
@@ -50,6 +52,17 @@ def bound_to(replaces: Entry[Any], key: Key) -> Headers:
     if replaces.key != to_text(key):
         raise ValueError(f"replaces is the entry of {replaces.key!r}, which says nothing of {to_text(key)!r}")
     return [unchanged(replaces)]
+
+
+def _from_no_node(request: Request, answer: Answer) -> Refused:
+    """The error for a success that no node would send. A proxy may have passed the write on."""
+    why = "which comes from no node: is there a proxy, or another server?"
+    return Refused(
+        f"{request.method} {request.path}: {answer.status}, {why}",
+        status=answer.status,
+        request_id=request.write_id,
+        maybe_applied=True,
+    )
 
 
 class Calls(Generic[T]):
@@ -145,25 +158,54 @@ class Calls(Generic[T]):
                 if bound:
                     raise
 
+    def edit(self, key: Key, given: Mapping[str, Any], replaces: Entry[Any] = WHATEVER) -> Steps[Counters]:
+        check_names(given, ("key", "replaces", *OF_EDITS, *OF_WRITES))
+        options = self.options.having({name: given.get(name) for name in OF_WRITES})
+        return (yield from self._edit(key, encode_edit(given), bound_to(replaces, key), options))
+
+    def increment(self, key: Key, path: str, by: int, given: Mapping[str, Any]) -> Steps[int]:
+        options = self.options.having(given, "key", "path", "by", *OF_WRITES)
+        counters = yield from self._edit(key, encode_edit({"increment": {path: by}}), [], options)
+        return counters[path]
+
+    def _edit(self, key: Key, edit: Edit, conditions: Headers, options: Options) -> Steps[Counters]:
+        """Sends an edit, and releases its sender's name only if the first try has settled it.
+
+        Otherwise a try may still be under way, and the nodes need the receipt to count it once.
+        """
+        name = self.sender.names.take()
+        headers = [*conditions, ("Content-Type", "application/json"), ("Starling-Sender", name.text)]
+        request = self._request("POST", key, edit.json, headers, options)
+        try:
+            answer = yield from self.sender.send(request, self.deadline(options))
+        except (Conflict, Refused) as refusal:
+            if request.tries == 1 and not refusal.maybe_applied:
+                name.release()
+            raise
+        counters = None
+        with contextlib.suppress(Refused):
+            counters = edit.counters_in(answer.json())
+        if answer.status != 200 or counters is None:
+            raise _from_no_node(request, answer)
+        if request.tries == 1:
+            name.release()
+        return counters
+
+    def _request(self, method: str, key: Key, data: bytes, headers: Headers, options: Options) -> Request:
+        write_id = new_write_id()
+        headers = [*headers, ("Idempotency-Key", write_id)]
+        query = options.for_writes + (f"&ttl={options.ttl}" if options.ttl else "")
+        return Request(method, path_of(self.bucket, key), query, headers, data, write_id=write_id)
+
     def _write(
         self, method: str, key: Key, body: Body | None, headers: Headers, options: Options, deadline: Deadline
     ) -> Steps[Answer]:
-        write_id = new_write_id()
-        headers = [*headers, ("Idempotency-Key", write_id)]
         if body is not None:
-            headers += body.attributes.headers()
-        query = options.for_writes + (f"&ttl={options.ttl}" if options.ttl else "")
-        data = b"" if body is None else body.data
-        request = Request(method, path_of(self.bucket, key), query, headers, data, write_id=write_id)
+            headers = [*headers, *body.attributes.headers()]
+        request = self._request(method, key, b"" if body is None else body.data, headers, options)
         answer = yield from self.sender.send(request, deadline)
         if answer.status != 204 and not (method == "PATCH" and answer.is_missing):
-            why = "which comes from no node: is there a proxy, or another server?"
-            raise Refused(
-                f"{method} {request.path}: {answer.status}, {why}",
-                status=answer.status,
-                request_id=write_id,
-                maybe_applied=True,
-            )
+            raise _from_no_node(request, answer)
         return answer
 
     def _written(self, key: Key, value: T, body: Body, answer: Answer) -> Present[T]:

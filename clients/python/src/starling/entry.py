@@ -131,6 +131,11 @@ class Entry(Generic[T_co]):
         return self.seen.revision
 
     @property
+    def counters(self) -> Mapping[str, int]:
+        """After an edit in an atomic batch, the incremented numbers by their paths. Otherwise empty."""
+        return {}
+
+    @property
     def expires(self) -> datetime | None:
         """From when on the key reads as deleted."""
         text = self.seen.expires
@@ -153,6 +158,29 @@ class Present(Entry[T_co]):
 
     def __bool__(self) -> Literal[True]:
         return True
+
+
+class Edited(Present[T_co]):
+    """The entry of an edit in an atomic batch. The key has a value, but the response does not contain it."""
+
+    __slots__ = ("_counters",)
+
+    def __init__(self, key: str, seen: Seen, counters: Mapping[str, int], values: Values[T_co]) -> None:
+        super().__init__(key, seen, [], values)
+        self._counters = counters
+
+    @property
+    def exists(self) -> bool:
+        return True
+
+    @property
+    def counters(self) -> Mapping[str, int]:
+        return self._counters
+
+    def _merged(self) -> Any:
+        raise ValueError(
+            f"the edit of {self.key!r} returns only counters: add a get to the batch for the value"
+        )
 
 
 class Missing(Entry[T_co]):

@@ -44,10 +44,34 @@ class PutOptions(WriteOptions, total=False):
     """Texts that are stored with the value, by their names."""
 
 
+class EditOperations(TypedDict, total=False):
+    """The operations of an edit. Paths are JSON Pointers, such as `"/address/city"`."""
+
+    increment: Mapping[str, int] | None
+    """Adds to integers. A missing one counts as 0."""
+    add: Mapping[str, Sequence[Any]] | None
+    """Appends elements to arrays, in place of equal ones."""
+    remove: Mapping[str, Sequence[Any]] | None
+    """Takes elements out of arrays."""
+    set: Mapping[str, Any] | None
+    """Replaces the values of fields."""
+    delete: Sequence[str] | None
+    """Removes fields."""
+    at_least: Mapping[str, float] | None
+    """In an exact bucket: the edit fails with `Conflict` if a number of the result is less."""
+    at_most: Mapping[str, float] | None
+    """In an exact bucket: the edit fails with `Conflict` if a number of the result is greater."""
+
+
+class EditOptions(EditOperations, WriteOptions, total=False):
+    """The operations and options of `edit`."""
+
+
 # The names of what all reads take, and all writes of values.
 OF_READS = tuple(ReadOptions.__annotations__)
 OF_WRITES = tuple(WriteOptions.__annotations__)
 OF_PUTS = tuple(PutOptions.__annotations__)
+OF_EDITS = tuple(EditOperations.__annotations__)
 
 
 class Selection(ReadOptions, total=False):

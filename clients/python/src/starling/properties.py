@@ -20,7 +20,14 @@ _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
 _DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)")
 
 # Nodes may leave these out while they have this value. The defaults of the others are settings of the nodes.
-_DEFAULTS = {"ttl": None, "group_by": None, "exact": False, "changes": False, "declared": False}
+_DEFAULTS = {
+    "ttl": None,
+    "group_by": None,
+    "exact": False,
+    "documents": False,
+    "changes": False,
+    "declared": False,
+}
 
 
 def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[str, Any]]:

@@ -68,6 +68,7 @@ class Request:
         self.is_repeatable = is_repeatable
         """Whether it has no second effect when it is sent again."""
         self.in_doubt = False
+        self.tries = 0
         self.waits_until = -math.inf
         """Until when a node may wait for a change before it responds."""
 

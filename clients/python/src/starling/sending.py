@@ -6,6 +6,7 @@ import math
 from typing import Callable
 
 from .answers import Answer, Lost, Outcome, refusal_of
+from .edits import SenderNames
 from .history import History
 from .nodes import PROBE_SECONDS, Node, Nodes, Route, Standing
 from .requests import Deadline, Headers, Request
@@ -24,6 +25,7 @@ class Sender:
         self._headers = headers
         self.now = now
         self.turns = Turns(now)
+        self.names = SenderNames()
 
     def send(self, request: Request, deadline: Deadline) -> Steps[Answer]:
         """Returns the answer that settles the request: a success, or that the key holds nothing.
@@ -38,6 +40,7 @@ class Sender:
                 if node is None:
                     history.check_trust()
                     break
+                request.tries += 1
                 answer = history.settle(node, (yield from self._try(node, request, deadline)))
                 if answer is not None:
                     return answer

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
 import starling
+from starling.entry import Edited
 
 from .matching import Names
 
@@ -110,6 +111,7 @@ class Player:
             return self._client.result(self._atomic(step["operations"]).commit(**options))
         if "replaces" in step:
             options["replaces"] = self._seen[step["replaces"]]
+        options.update(step.get("edit", {}))
         if name in ("list", "page"):
             options.update((part, step[part]) for part in ("limit", "cursor") if part in step)
         call = getattr(self._bucket, name)
@@ -119,7 +121,7 @@ class Player:
     def _atomic(self, operations: list[dict[str, Any]]) -> Any:
         batch = self._bucket.atomic()
         for operation in operations:
-            options = dict(operation.get("options", {}))
+            options = {**operation.get("options", {}), **operation.get("edit", {})}
             if "replaces" in operation:
                 options["replaces"] = self._seen[operation["replaces"]]
             arguments = [self._seen[operation["entry"]]] if "entry" in operation else _arguments(operation)
@@ -130,7 +132,7 @@ class Player:
 def _arguments(step: dict[str, Any]) -> list[Any]:
     """The arguments of a call by their place."""
     arguments: list[Any] = []
-    for name in ("key", "value", "ttl", "items", "keys", "prefix"):
+    for name in ("key", "value", "ttl", "items", "keys", "prefix", "path", "by"):
         if f"{name}64" in step:
             arguments.append(base64.b64decode(step[f"{name}64"]))
         elif name in step:
@@ -161,10 +163,11 @@ def _view(result: Any) -> Any:
         return [_view(one) for one in result]
     if not isinstance(result, starling.Entry):
         return result
-    names = ("key", "value", "exists", "siblings", "version", "expires", "revision", "content_type", "meta")
-    view = {name: getattr(result, name) for name in names}
+    names = ("key", "exists", "siblings", "version", "expires", "revision", "content_type", "meta")
+    view = {name: getattr(result, name) for name in (*names, "counters")}
+    view["value"] = None if isinstance(result, Edited) else result.value
     view["key64"] = base64.b64encode(result.key.encode("utf-8", "surrogateescape")).decode()
-    if isinstance(result.value, bytes):
+    if isinstance(view["value"], bytes):
         view["value64"] = base64.b64encode(result.value).decode()
     return view
 

@@ -1,0 +1,82 @@
+"""Edits: their JSON, the counters in their responses, and the names of their senders."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from .forks import renew_after_fork
+from .options import OF_EDITS
+from .values import Json
+
+Counters = dict[str, int]
+
+
+class Edit(NamedTuple):
+    """An edit that is ready to be sent."""
+
+    json: bytes
+    incremented: tuple[str, ...]
+
+    def counters_in(self, response: Any) -> Counters | None:
+        """Reads the counters of a response. Returns `None` if the response can't come from a node."""
+        counters = response.get("counters") if isinstance(response, dict) else None
+        if not isinstance(counters, dict) or not all(map(_is_integer, counters.values())):
+            return None
+        return counters if all(path in counters for path in self.incremented) else None
+
+
+def encode_edit(given: Mapping[str, Any]) -> Edit:
+    """Encodes the operations among a call's arguments. Raises `TypeError` or `ValueError` for wrong ones."""
+    operations = {
+        name: dict(value) if isinstance(value, Mapping) else value
+        for name, value in given.items()
+        if name in OF_EDITS and value is not None
+    }
+    increments = operations.get("increment", {})
+    if not isinstance(increments, dict):
+        raise TypeError(f"increment maps paths to integers, such as {{'/visits': 1}}, not {increments!r}")
+    for path, amount in increments.items():
+        if not _is_integer(amount):
+            raise TypeError(f"the increment of {path!r} must be an integer, not {amount!r}")
+    return Edit(Json().encode(operations), tuple(increments))
+
+
+def _is_integer(value: Any) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool)
+
+
+class SenderName(NamedTuple):
+    """The `Starling-Sender` of one open edit."""
+
+    text: str
+    stack: list[str]
+    """The stack at the time of `take`. A forked child has another, so it never reuses this name."""
+
+    def release(self) -> None:
+        """Lets a later edit use the name. That edit replaces this one's receipt on the nodes."""
+        self.stack.append(self.text)
+
+
+class SenderNames:
+    """The free sender names of a client. Safe for threads.
+
+    A key keeps a receipt for each name, so the client uses as few names as it can.
+    """
+
+    def __init__(self) -> None:
+        self.renew()
+        renew_after_fork(self)
+
+    def renew(self) -> None:
+        """Forgets all names. After a fork, the parent still uses them."""
+        self._stack: list[str] = []
+
+    def take(self) -> SenderName:
+        """Takes the name that was released last, or a new one."""
+        stack = self._stack
+        try:
+            return SenderName(stack.pop(), stack)
+        except IndexError:
+            return SenderName(secrets.token_hex(16), stack)
