@@ -1,7 +1,8 @@
 // Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
 import { toStore } from "./attributes.js";
 import { operation } from "./batches.js";
-import { read } from "./entry.js";
+import { countersIn, encodeEdit } from "./edits.js";
+import { edited, read } from "./entry.js";
 import { Refused } from "./errors.js";
 import { checkOptions, } from "./options.js";
 import { begin, encode } from "./scope.js";
@@ -30,6 +31,20 @@ export class Atomic {
     delete(key, options = {}) {
         checkOptions("delete in an atomic batch", options, ["replaces"]);
         return this.add("DELETE", key, { condition: conditionOf(key, options) });
+    }
+    /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
+    edit(key, edit, options = {}) {
+        checkOptions("edit in an atomic batch", options, ["replaces", "ttl"]);
+        return this.add("POST", key, {
+            condition: conditionOf(key, options),
+            edit: encodeEdit(edit),
+            ttl: options.ttl ?? this.scope.defaults.ttl,
+        });
+    }
+    /** Adds to the integer at a path, as `edit` does. */
+    increment(key, path, by = 1, options = {}) {
+        checkOptions("increment in an atomic batch", options, ["ttl"]);
+        return this.edit(key, { increment: { [path]: by } }, options);
     }
     /** Reads a key. The read sees the operations before it. */
     get(key) {
@@ -69,14 +84,24 @@ export class Atomic {
             ...(id ? { id } : {}),
         };
         const results = resultsOf(await transport.send(request, task));
+        const failure = { requestId: id, maybeApplied: id !== undefined };
+        const fromNoNode = (fault) => new Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
         if (results.length !== planned.length) {
-            const message = `${task.label}: ${results.length} results for ${planned.length} operations; is there a proxy?`;
-            throw new Refused(message, { requestId: id, maybeApplied: id !== undefined });
+            throw fromNoNode(`${results.length} results for ${planned.length} operations`);
         }
-        return planned.map(({ key, stored, attributes }, at) => {
-            const seen = fromListed({ ...results[at], key });
-            return read(kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] });
+        return planned.map((one, at) => {
+            const counters = one.edit ? countersIn(results[at], one.edit) : {};
+            if (!counters)
+                throw fromNoNode(`no counters for the edit of ${one.key}`);
+            // A copy would lose a `value` that throws when it is read.
+            return Object.assign(this.entry(one, results[at]), { counters });
         });
+    }
+    entry({ key, stored, attributes, edit }, result) {
+        const seen = fromListed({ ...result, key });
+        if (edit)
+            return edited(seen);
+        return read(this.scope.kind, stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] });
     }
     store(key, value, condition, options) {
         const { kind, defaults } = this.scope;
@@ -90,11 +115,13 @@ export class Atomic {
         });
     }
     add(method, key, terms) {
-        const { condition, stored, attributes, ttl } = terms;
+        const { condition, stored, attributes, edit, ttl } = terms;
         const { bucket, codec } = this.scope.kind;
         const fields = Object.entries({ ...condition, ...(ttl ? { ttl } : {}) }).map(([name, text]) => `"${name.toLowerCase().replaceAll("-", "_")}":${JSON.stringify(text)}`);
         if (stored !== undefined)
             fields.push(codec.field(stored));
+        if (edit)
+            fields.push(`"edit":${edit.json}`);
         if (attributes && attributes.contentType !== codec.contentType) {
             fields.push(`"content_type":${JSON.stringify(attributes.contentType)}`);
         }
@@ -106,6 +133,7 @@ export class Atomic {
             isWrite: method !== "GET",
             stored,
             attributes,
+            edit,
         });
         return this;
     }

@@ -14,7 +14,7 @@ export interface Result {
     readonly retry_after?: number;
 }
 /** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
-export declare function operation(method: "GET" | "PUT" | "DELETE", bucket: string, key: Key, fields?: readonly string[]): Operation;
+export declare function operation(method: "GET" | "PUT" | "POST" | "DELETE", bucket: string, key: Key, fields?: readonly string[]): Operation;
 /**
  * Divides operations into requests. A key that comes twice goes in two: the later write has to win, however often the
  * earlier one is repeated.

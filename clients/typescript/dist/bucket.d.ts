@@ -1,10 +1,11 @@
 import { Atomic } from "./atomic.js";
 import { type ChangePage } from "./changes.js";
+import { type Counters, type Edit } from "./edits.js";
 import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type Page } from "./lists.js";
 import { type Each } from "./operations.js";
-import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
+import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
@@ -32,6 +33,14 @@ export declare class Bucket<T extends V, V = T> {
      * The value keeps its content type and its metadata.
      */
     update(key: Key, change: (entry: Draft<V, T>) => unknown, options?: WriteOptions): Promise<Entry<V, T>>;
+    /**
+     * Changes parts of a JSON object without reading it, and returns the incremented numbers by their paths. The bucket
+     * needs the property `documents` or `exact`. Throws a `Conflict` if a bound fails, or if the key has changed since the
+     * entry in `replaces`.
+     */
+    edit(key: Key, edit: Edit, options?: EditOptions): Promise<Counters>;
+    /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
+    increment(key: Key, path: string, by?: number, options?: WriteOptions): Promise<number>;
     /**
      * All keys that begin so, with their values. `start` and `end` are whole keys, also beside a prefix:
      * `list("ada/", { start: "ada/2026-12-08" })`.

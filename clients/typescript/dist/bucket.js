@@ -2,6 +2,7 @@
 import { Atomic } from "./atomic.js";
 import { toStore } from "./attributes.js";
 import { changes, wait } from "./changes.js";
+import { sendEdit } from "./edits.js";
 import { read } from "./entry.js";
 import { Conflict } from "./errors.js";
 import { nameOf } from "./keys.js";
@@ -68,6 +69,20 @@ export class Bucket {
      */
     async update(key, change, options = {}) {
         return update(this.scope, this.begin("update", key, options), { key, change, options });
+    }
+    /**
+     * Changes parts of a JSON object without reading it, and returns the incremented numbers by their paths. The bucket
+     * needs the property `documents` or `exact`. Throws a `Conflict` if a bound fails, or if the key has changed since the
+     * entry in `replaces`.
+     */
+    async edit(key, edit, options = {}) {
+        return sendEdit(this.scope, this.begin("edit", key, options), { key, edit, options });
+    }
+    /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
+    async increment(key, path, by = 1, options = {}) {
+        const task = this.begin("increment", key, options);
+        const edit = { increment: { [path]: by } };
+        return (await sendEdit(this.scope, task, { key, edit, options }))[path];
     }
     /**
      * All keys that begin so, with their values. `start` and `end` are whole keys, also beside a prefix:

@@ -45,3 +45,5 @@ export interface Kind<T, V> {
 export declare function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T>;
 /** The entry of a key that has this value. */
 export declare function existing<T>(details: EntryDetails<T>, value: T): ExistingEntry<T>;
+/** The entry of an edit in an atomic batch. The key has a value, but the response does not contain it. */
+export declare function edited<T>(seen: Seen): ExistingEntry<T>;

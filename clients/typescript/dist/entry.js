@@ -1,9 +1,8 @@
 // A value with what was seen beside it.
 import { InvalidValue, Siblings } from "./errors.js";
 import { nameOf } from "./keys.js";
-/** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */
-export function read(kind, seen) {
-    const details = {
+function detailsOf(seen) {
+    return {
         key: seen.key,
         siblings: [],
         version: seen.version,
@@ -12,6 +11,10 @@ export function read(kind, seen) {
         ...seen.attributes,
         ...(seen.revision === undefined ? {} : { revision: seen.revision }),
     };
+}
+/** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */
+export function read(kind, seen) {
+    const details = detailsOf(seen);
     if (seen.values.length === 0)
         return { ...details, exists: false, value: kind.missing() };
     try {
@@ -33,6 +36,11 @@ export function read(kind, seen) {
 /** The entry of a key that has this value. */
 export function existing(details, value) {
     return { ...details, exists: true, value: value };
+}
+/** The entry of an edit in an atomic batch. The key has a value, but the response does not contain it. */
+export function edited(seen) {
+    const message = `the edit of ${seen.key} returns only counters: add a get to the batch for the value`;
+    return withoutValue(detailsOf(seen), () => new TypeError(message));
 }
 function merged(merge, values) {
     return values.reduce((one, other) => merge(one, other));

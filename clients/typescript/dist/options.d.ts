@@ -36,6 +36,9 @@ export interface CreateOptions extends WriteOptions, Attributes {
 /** What `put` takes. */
 export interface PutOptions extends CreateOptions, DeleteOptions {
 }
+/** The options of `edit`. */
+export interface EditOptions extends WriteOptions, DeleteOptions {
+}
 /** What lists take. */
 export interface ListOptions extends CallOptions {
     /** The least key: a whole one, with the prefix. */
@@ -65,6 +68,8 @@ export declare const TAKEN: {
     readonly update: string[];
     readonly delete: readonly [...string[], "replaces"];
     readonly touch: readonly [...string[], "replaces"];
+    readonly edit: readonly [...string[], "replaces"];
+    readonly increment: string[];
     readonly list: string[];
     readonly keys: string[];
     readonly page: readonly [...string[], "limit", "cursor"];

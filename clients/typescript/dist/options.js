@@ -11,6 +11,8 @@ export const TAKEN = {
     update: WRITE,
     delete: [...CALL, "replaces"],
     touch: [...CALL, "replaces"],
+    edit: [...WRITE, "replaces"],
+    increment: WRITE,
     list: LIST,
     keys: LIST,
     page: [...LIST, "limit", "cursor"],

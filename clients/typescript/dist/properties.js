@@ -12,6 +12,7 @@ const DEFAULTS = {
     ttl: null,
     group_by: null,
     exact: false,
+    documents: false,
     changes: false,
     declared: false,
 };

@@ -32,6 +32,8 @@ export declare class Transport {
     private readonly waits;
     private readonly shared;
     private readonly turns;
+    /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
+    readonly freeSenders: string[];
     constructor(urls: readonly string[], 
     /** Those of every request. */
     headers: Readonly<Record<string, string>>, log: Log, world: World);

@@ -31,6 +31,8 @@ export class Transport {
     waits;
     shared;
     turns = new Turns();
+    /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
+    freeSenders = [];
     constructor(urls, 
     /** Those of every request. */
     headers, log, world) {
@@ -190,6 +192,7 @@ export class Transport {
         const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
         const url = node.url + targetOf(request, ms, waitMs);
         let outcome;
+        task.tries += 1;
         try {
             outcome = await exchange(this.world, url, init, { ms: waitMs + ms, signal: task.signal });
         }

@@ -3,13 +3,15 @@
 import { type Attributes, type StoredAttributes, toStore } from "./attributes.js";
 import { type Operation, operation, type Result } from "./batches.js";
 import type { Answer } from "./core/answer.js";
-import { type Entry, read } from "./entry.js";
+import { type Counters, countersIn, type Edit, type EncodedEdit, encodeEdit } from "./edits.js";
+import { type Entry, edited, read } from "./entry.js";
 import { Refused } from "./errors.js";
 import type { Key } from "./keys.js";
 import {
   type CallOptions,
   checkOptions,
   type DeleteOptions,
+  type EditOptions,
   type PutOptions,
   type Ttl,
 } from "./options.js";
@@ -18,11 +20,15 @@ import { fromListed, type Listed, parseJson } from "./seen.js";
 import { bytesOf, type Encoded } from "./values/codec.js";
 import { type Condition, conditionOf, unchanged } from "./writing.js";
 
+/** The entry of an operation. `counters` is empty, except after an edit with increments. An edit's entry has no `value`. */
+export type AtomicEntry<V, T = V> = Entry<V, T> & { readonly counters: Counters };
+
 interface Planned extends Operation {
   readonly isWrite: boolean;
   /** The value of a PUT. */
   readonly stored: Encoded | undefined;
   readonly attributes: StoredAttributes | undefined;
+  readonly edit: EncodedEdit | undefined;
 }
 
 /** What an operation has beside its key. */
@@ -30,6 +36,7 @@ interface Terms {
   readonly condition?: Condition | undefined;
   readonly stored?: Encoded;
   readonly attributes?: StoredAttributes;
+  readonly edit?: EncodedEdit;
   readonly ttl?: Ttl | undefined;
 }
 
@@ -58,6 +65,22 @@ export class Atomic<T extends V, V = T> {
     return this.add("DELETE", key, { condition: conditionOf(key, options) });
   }
 
+  /** Edits a JSON object. The batch fails if a bound fails. The entry has `counters`, and no value. */
+  edit(key: Key, edit: Edit, options: Pick<EditOptions, "replaces" | "ttl"> = {}): this {
+    checkOptions("edit in an atomic batch", options, ["replaces", "ttl"]);
+    return this.add("POST", key, {
+      condition: conditionOf(key, options),
+      edit: encodeEdit(edit),
+      ttl: options.ttl ?? this.scope.defaults.ttl,
+    });
+  }
+
+  /** Adds to the integer at a path, as `edit` does. */
+  increment(key: Key, path: string, by = 1, options: Pick<EditOptions, "ttl"> = {}): this {
+    checkOptions("increment in an atomic batch", options, ["ttl"]);
+    return this.edit(key, { increment: { [path]: by } }, options);
+  }
+
   /** Reads a key. The read sees the operations before it. */
   get(key: Key): this {
     return this.add("GET", key, {});
@@ -75,7 +98,7 @@ export class Atomic<T extends V, V = T> {
    * Does all operations at one moment, and returns an entry for each. If a condition fails, nothing is written, and the
    * `keys` of the `Conflict` name the keys that have changed.
    */
-  async commit(options: CallOptions = {}): Promise<Entry<V, T>[]> {
+  async commit(options: CallOptions = {}): Promise<AtomicEntry<V, T>[]> {
     const { kind, defaults, transport } = this.scope;
     const task = begin(this.scope, "commit", `atomic batch in ${kind.bucket}`, options);
     const planned = [...this.planned];
@@ -97,17 +120,27 @@ export class Atomic<T extends V, V = T> {
       ...(id ? { id } : {}),
     };
     const results = resultsOf(await transport.send(request, task));
+    const failure = { requestId: id, maybeApplied: id !== undefined };
+    const fromNoNode = (fault: string) =>
+      new Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
     if (results.length !== planned.length) {
-      const message = `${task.label}: ${results.length} results for ${planned.length} operations; is there a proxy?`;
-      throw new Refused(message, { requestId: id, maybeApplied: id !== undefined });
+      throw fromNoNode(`${results.length} results for ${planned.length} operations`);
     }
-    return planned.map(({ key, stored, attributes }, at) => {
-      const seen = fromListed({ ...results[at], key });
-      return read(
-        kind,
-        stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] },
-      );
+    return planned.map((one, at) => {
+      const counters = one.edit ? countersIn(results[at], one.edit) : {};
+      if (!counters) throw fromNoNode(`no counters for the edit of ${one.key}`);
+      // A copy would lose a `value` that throws when it is read.
+      return Object.assign(this.entry(one, results[at]), { counters });
     });
+  }
+
+  private entry({ key, stored, attributes, edit }: Planned, result?: Listed): Entry<V, T> {
+    const seen = fromListed({ ...result, key });
+    if (edit) return edited(seen);
+    return read(
+      this.scope.kind,
+      stored === undefined ? seen : { ...seen, attributes, values: [{ bytes: bytesOf(stored) }] },
+    );
   }
 
   private store(key: Key, value: T, condition: Condition | undefined, options: PutOptions): this {
@@ -122,13 +155,14 @@ export class Atomic<T extends V, V = T> {
     });
   }
 
-  private add(method: "GET" | "PUT" | "DELETE", key: Key, terms: Terms): this {
-    const { condition, stored, attributes, ttl } = terms;
+  private add(method: "GET" | "PUT" | "POST" | "DELETE", key: Key, terms: Terms): this {
+    const { condition, stored, attributes, edit, ttl } = terms;
     const { bucket, codec } = this.scope.kind;
     const fields = Object.entries({ ...condition, ...(ttl ? { ttl } : {}) }).map(
       ([name, text]) => `"${name.toLowerCase().replaceAll("-", "_")}":${JSON.stringify(text)}`,
     );
     if (stored !== undefined) fields.push(codec.field(stored));
+    if (edit) fields.push(`"edit":${edit.json}`);
     if (attributes && attributes.contentType !== codec.contentType) {
       fields.push(`"content_type":${JSON.stringify(attributes.contentType)}`);
     }
@@ -140,6 +174,7 @@ export class Atomic<T extends V, V = T> {
       isWrite: method !== "GET",
       stored,
       attributes,
+      edit,
     });
     return this;
   }

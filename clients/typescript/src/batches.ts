@@ -28,7 +28,7 @@ export interface Result {
 
 /** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
 export function operation(
-  method: "GET" | "PUT" | "DELETE",
+  method: "GET" | "PUT" | "POST" | "DELETE",
   bucket: string,
   key: Key,
   fields: readonly string[] = [],

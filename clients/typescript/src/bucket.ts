@@ -4,6 +4,7 @@ import { Atomic } from "./atomic.js";
 import { toStore } from "./attributes.js";
 import { type ChangePage, changes, wait } from "./changes.js";
 import type { Task } from "./core/task.js";
+import { type Counters, type Edit, sendEdit } from "./edits.js";
 import { type Entry, read } from "./entry.js";
 import { Conflict } from "./errors.js";
 import { type Key, nameOf } from "./keys.js";
@@ -17,6 +18,7 @@ import {
   checkKind,
   type DeleteOptions,
   type Duration,
+  type EditOptions,
   type ListOptions,
   type PageOptions,
   type Patience,
@@ -94,6 +96,22 @@ export class Bucket<T extends V, V = T> {
   }
 
   /**
+   * Changes parts of a JSON object without reading it, and returns the incremented numbers by their paths. The bucket
+   * needs the property `documents` or `exact`. Throws a `Conflict` if a bound fails, or if the key has changed since the
+   * entry in `replaces`.
+   */
+  async edit(key: Key, edit: Edit, options: EditOptions = {}): Promise<Counters> {
+    return sendEdit(this.scope, this.begin("edit", key, options), { key, edit, options });
+  }
+
+  /** Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number. */
+  async increment(key: Key, path: string, by = 1, options: WriteOptions = {}): Promise<number> {
+    const task = this.begin("increment", key, options);
+    const edit = { increment: { [path]: by } };
+    return (await sendEdit(this.scope, task, { key, edit, options }))[path] as number;
+  }
+
+  /**
    * All keys that begin so, with their values. `start` and `end` are whole keys, also beside a prefix:
    * `list("ada/", { start: "ada/2026-12-08" })`.
    */
@@ -165,7 +183,7 @@ export class Bucket<T extends V, V = T> {
   }
 
   private begin(
-    call: "get" | "put" | "create" | "delete" | "touch" | "update",
+    call: "get" | "put" | "create" | "delete" | "touch" | "update" | "edit" | "increment",
     key: Key,
     options: object,
   ): Task {

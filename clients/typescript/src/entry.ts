@@ -52,9 +52,8 @@ export interface Kind<T, V> {
   readonly merge: ((a: T, b: T) => T) | undefined;
 }
 
-/** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */
-export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> {
-  const details = {
+function detailsOf<T>(seen: Seen) {
+  return {
     key: seen.key,
     siblings: [] as readonly T[],
     version: seen.version,
@@ -63,6 +62,11 @@ export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> 
     ...seen.attributes,
     ...(seen.revision === undefined ? {} : { revision: seen.revision }),
   };
+}
+
+/** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */
+export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> {
+  const details = detailsOf<T>(seen);
   if (seen.values.length === 0) return { ...details, exists: false, value: kind.missing() };
   try {
     details.siblings = decode(kind, seen);
@@ -81,6 +85,12 @@ export function read<T extends V, V>(kind: Kind<T, V>, seen: Seen): Entry<V, T> 
 /** The entry of a key that has this value. */
 export function existing<T>(details: EntryDetails<T>, value: T): ExistingEntry<T> {
   return { ...details, exists: true, value: value as Defined<T> };
+}
+
+/** The entry of an edit in an atomic batch. The key has a value, but the response does not contain it. */
+export function edited<T>(seen: Seen): ExistingEntry<T> {
+  const message = `the edit of ${seen.key} returns only counters: add a get to the batch for the value`;
+  return withoutValue(detailsOf<T>(seen), () => new TypeError(message));
 }
 
 function merged<T>(merge: (a: T, b: T) => T, values: readonly T[]): T {

@@ -1,11 +1,12 @@
 // What users import.
 
-export type { Atomic } from "./atomic.js";
+export type { Atomic, AtomicEntry } from "./atomic.js";
 export type { Attributes } from "./attributes.js";
 export type { Bucket } from "./bucket.js";
 export type { ChangePage } from "./changes.js";
 export { type BucketOptions, Client, type ClientOptions, type WithDefault } from "./client.js";
 export type { Log } from "./core/nodes.js";
+export type { Counters, Edit } from "./edits.js";
 export type { Entry, ExistingEntry, MissingEntry } from "./entry.js";
 export {
   Conflict,
@@ -26,6 +27,7 @@ export type {
   CreateOptions,
   DeleteOptions,
   Duration,
+  EditOptions,
   Level,
   ListOptions,
   PageOptions,

@@ -47,6 +47,9 @@ export interface CreateOptions extends WriteOptions, Attributes {}
 /** What `put` takes. */
 export interface PutOptions extends CreateOptions, DeleteOptions {}
 
+/** The options of `edit`. */
+export interface EditOptions extends WriteOptions, DeleteOptions {}
+
 /** What lists take. */
 export interface ListOptions extends CallOptions {
   /** The least key: a whole one, with the prefix. */
@@ -84,6 +87,8 @@ export const TAKEN = {
   update: WRITE,
   delete: [...CALL, "replaces"],
   touch: [...CALL, "replaces"],
+  edit: [...WRITE, "replaces"],
+  increment: WRITE,
   list: LIST,
   keys: LIST,
   page: [...LIST, "limit", "cursor"],

@@ -15,6 +15,7 @@ const DEFAULTS: Properties = {
   ttl: null,
   group_by: null,
   exact: false,
+  documents: false,
   changes: false,
   declared: false,
 };
@@ -23,6 +24,8 @@ const DEFAULTS: Properties = {
 export interface Properties {
   /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
   readonly exact?: boolean;
+  /** Values are JSON objects that merge by themselves, and the bucket takes edits. Fixed once the bucket has keys. */
+  readonly documents?: boolean;
   /** The changes of the bucket can be followed. */
   readonly changes?: boolean;
   readonly [other: string]: unknown;

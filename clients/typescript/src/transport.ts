@@ -62,6 +62,8 @@ export class Transport {
   private readonly waits: Connections;
   private readonly shared: SharedConnections | undefined;
   private readonly turns = new Turns();
+  /** A stack of the `Starling-Sender` names that no edit uses now. A key keeps a receipt for each name, so few are best. */
+  readonly freeSenders: string[] = [];
 
   constructor(
     urls: readonly string[],
@@ -220,6 +222,7 @@ export class Transport {
     const waitMs = Math.max(0, Math.ceil((request.waitsUntil ?? began) - began));
     const url = node.url + targetOf(request, ms, waitMs);
     let outcome: Outcome;
+    task.tries += 1;
     try {
       outcome = await exchange(this.world, url, init, { ms: waitMs + ms, signal: task.signal });
     } catch (error) {

@@ -38,6 +38,17 @@ console.log(todo?.text, count);
   "an optional member may be undefined": `
 await todos.put("a", { text: "x", note: undefined });
 `,
+  "edits give numbers, and the entries of a batch are still entries": `
+const views: number = await todos.increment("a", "/views");
+const counters = await todos.edit("a", { add: { "/tags": ["new"] }, delete: ["/note"] }, { ttl: "1h" });
+// @ts-expect-error Elements come in a list.
+await todos.edit("a", { add: { "/tags": "new" } });
+const results = await todos.atomic().increment("a", "/views").get("a").commit();
+const entries: Entry<Todo | undefined, Todo>[] = results;
+const [first, second] = results;
+if (second?.exists) console.log(second.value.text);
+console.log(views, counters["/views"], first?.counters["/views"], entries);
+`,
   "what was written for 0.2.0": `
 const first: Entry<Todo | undefined, Todo> = await todos.get("a");
 let last = await todos.put("a", first.value ?? { text: "x" });

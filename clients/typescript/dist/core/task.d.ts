@@ -7,6 +7,8 @@ export declare class Task {
     readonly signal?: AbortSignal | undefined;
     /** Whether a write may have been done though no answer says so. */
     isInDoubt: boolean;
+    /** How often its requests were sent. Probes of nodes don't count. */
+    tries: number;
     private endsAt;
     constructor(
     /** What it does, for messages: `PUT carts/ada`. */

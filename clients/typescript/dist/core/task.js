@@ -10,6 +10,8 @@ export class Task {
     signal;
     /** Whether a write may have been done though no answer says so. */
     isInDoubt = false;
+    /** How often its requests were sent. Probes of nodes don't count. */
+    tries = 0;
     endsAt;
     constructor(
     /** What it does, for messages: `PUT carts/ada`. */

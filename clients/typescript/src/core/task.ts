@@ -10,6 +10,8 @@ const LEAST_SHARE = 0.02;
 export class Task {
   /** Whether a write may have been done though no answer says so. */
   isInDoubt = false;
+  /** How often its requests were sent. Probes of nodes don't count. */
+  tries = 0;
   private endsAt: number;
 
   constructor(

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
-import type { Atomic, Bucket, Client, Duration, Entry } from "starling-client";
+import type { Atomic, Bucket, Client, Duration, Edit, Entry } from "starling-client";
 import { Conflict, InvalidValue, Siblings, SomeFailed, StarlingError } from "starling-client";
 import { keyBytes } from "../../dist/keys.js";
 import { type Change, change, greatest } from "./functions.js";
@@ -30,6 +30,8 @@ export interface Step {
   readonly value64?: string;
   readonly ttl?: string;
   readonly change?: Change;
+  readonly edit?: Edit;
+  readonly by?: number;
   readonly items?: readonly (readonly [string, unknown])[];
   readonly keys?: readonly string[];
   readonly prefix?: string;
@@ -207,6 +209,8 @@ export class Play {
       const options = { ...optionsOf(step.options), ...replaces } as never;
       if (call === "put" || call === "create") batch[call](key, value, options);
       else if (call === "delete") batch.delete(key, options);
+      else if (call === "edit") batch.edit(key, step.edit ?? {}, options);
+      else if (call === "increment") batch.increment(key, step.path ?? "", step.by, options);
       else if (call === "check") batch.check(this.entries.get(entry) as never);
       else batch.get(key);
     }
@@ -229,6 +233,8 @@ export class Play {
       delete: () => bucket.delete(key, { ...options, ...replaces } as never),
       touch: () => bucket.touch(key, step.ttl as Duration, { ...options, ...replaces } as never),
       update: () => bucket.update(key, change(step.change ?? {}), options),
+      edit: () => bucket.edit(key, step.edit ?? {}, { ...options, ...replaces } as never),
+      increment: () => bucket.increment(key, step.path ?? "", step.by, options),
       put_many: () => bucket.putMany(step.items ?? [], options),
       get_many: () => bucket.getMany(step.keys ?? [], options),
       delete_many: () => bucket.deleteMany(step.keys ?? [], options),
@@ -276,7 +282,10 @@ function viewOf(result: unknown): unknown {
   if (typeof result !== "object" || result === null) return result;
   if ("entries" in result) return { ...result, entries: viewOf(result.entries) };
   if (!("exists" in result && "value" in result)) return result;
-  const { key, value, expires, contentType } = result as Entry<unknown>;
+  const entry = result as Entry<unknown>;
+  const { key, expires, contentType } = entry;
+  const isEdited = entry.exists && entry.siblings.length === 0;
+  const value = isEdited ? undefined : entry.value;
   const value64 = value instanceof Uint8Array ? viewOf(value) : undefined;
   return {
     ...result,

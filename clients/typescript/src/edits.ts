@@ -1,0 +1,130 @@
+// Edits: changes of parts of a JSON object, which need no read.
+
+import { type Answer, describeForeign } from "./core/answer.js";
+import type { Task } from "./core/task.js";
+import { Conflict, Refused } from "./errors.js";
+import { type Key, keyPath } from "./keys.js";
+import type { EditOptions } from "./options.js";
+import type { Scope } from "./scope.js";
+import { parseJson } from "./seen.js";
+import { writeJson } from "./values/json.js";
+import { conditionOf } from "./writing.js";
+
+type ByPath<T> = Readonly<Record<string, T>>;
+
+/** The operations of an edit, named as in the HTTP API. Paths are JSON Pointers, such as `"/address/city"`. */
+export interface Edit {
+  /** Adds to integers. A missing one counts as 0. */
+  readonly increment?: ByPath<number> | undefined;
+  /** Appends elements to arrays, in place of equal ones. */
+  readonly add?: ByPath<readonly unknown[]> | undefined;
+  /** Takes elements out of arrays. */
+  readonly remove?: ByPath<readonly unknown[]> | undefined;
+  /** Replaces the values of fields. */
+  readonly set?: ByPath<unknown> | undefined;
+  /** Removes fields. */
+  readonly delete?: readonly string[] | undefined;
+  /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is less. */
+  readonly at_least?: ByPath<number> | undefined;
+  /** In an exact bucket: the edit fails with a `Conflict` if a number of the result is greater. */
+  readonly at_most?: ByPath<number> | undefined;
+}
+
+/** The incremented numbers, by their paths. Numbers beyond 2^53 are rounded. */
+export type Counters = ByPath<number>;
+
+/** An edit that is ready to be sent. */
+export interface EncodedEdit {
+  readonly json: string;
+  readonly incremented: readonly string[];
+}
+
+const OPERATIONS = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"];
+
+/** Encodes an edit. Throws a `TypeError` for a wrong one. */
+export function encodeEdit(edit: Edit): EncodedEdit {
+  if (!isObject(edit)) {
+    throw new TypeError(`an edit is an object such as { increment: { "/n": 1 } }, not ${edit}`);
+  }
+  const unknown = Object.keys(edit).find((name) => !OPERATIONS.includes(name));
+  if (unknown !== undefined) {
+    throw new TypeError(`an edit has no operation ${unknown}; it takes ${OPERATIONS.join(", ")}`);
+  }
+  const amounts = Object.entries(edit.increment ?? {});
+  for (const [path, amount] of amounts) {
+    if (!Number.isSafeInteger(amount)) {
+      throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
+    }
+  }
+  // `-count` may be -0, which nodes may not read as an integer.
+  const increment = Object.fromEntries(amounts.map(([path, amount]) => [path, amount + 0]));
+  const json = writeJson(amounts.length > 0 ? { ...edit, increment } : edit);
+  return { json, incremented: Object.keys(increment) };
+}
+
+/** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
+export function countersIn(response: unknown, { incremented }: EncodedEdit): Counters | undefined {
+  const counters = (response as { counters?: Counters } | null | undefined)?.counters;
+  if (!isObject(counters) || !Object.values(counters).every(Number.isInteger)) return undefined;
+  return incremented.every((path) => path in counters) ? counters : undefined;
+}
+
+/**
+ * Sends an edit, and releases its sender's name only if the first try has settled it. Otherwise a try may still be under
+ * way, and the nodes need the receipt to count it once.
+ */
+export async function sendEdit<T, V>(
+  { transport, kind, defaults }: Scope<T, V>,
+  task: Task,
+  what: { readonly key: Key; readonly edit: Edit; readonly options: EditOptions },
+): Promise<Counters> {
+  const { key, options } = what;
+  const edit = encodeEdit(what.edit);
+  const condition = conditionOf(key, options);
+  const path = keyPath(kind.bucket, key);
+  const id = transport.world.id();
+  const sender = transport.freeSenders.pop() ?? transport.world.id();
+  const release = () => {
+    if (task.tries === 1) transport.freeSenders.push(sender);
+  };
+  const request = {
+    method: "POST",
+    path,
+    parameters: {
+      consistency: options.consistency ?? defaults.consistency,
+      ttl: options.ttl ?? defaults.ttl,
+      timeout: true,
+    } as const,
+    headers: {
+      "Content-Type": "application/json",
+      "Idempotency-Key": id,
+      "Starling-Sender": sender,
+      ...condition,
+    },
+    body: edit.json,
+    id,
+  };
+  const answer = await transport.send(request, task).catch((error: unknown) => {
+    if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied) release();
+    throw error;
+  });
+  const counters = countersOf(answer, edit);
+  if (counters === undefined) {
+    const failure = { status: answer.status, requestId: id, maybeApplied: true };
+    throw new Refused(`${task.label}: ${describeForeign(answer)}`, failure);
+  }
+  release();
+  return counters;
+}
+
+function countersOf(answer: Answer, edit: EncodedEdit): Counters | undefined {
+  try {
+    return answer.status === 200 ? countersIn(parseJson(answer), edit) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function isObject(value: unknown): value is object {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
