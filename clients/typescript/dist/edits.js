@@ -21,10 +21,7 @@ export function encodeEdit(edit) {
             throw new TypeError(`the increment of ${path} must be a safe integer, not ${String(amount)}`);
         }
     }
-    // `-count` may be -0, which nodes may not read as an integer.
-    const increment = Object.fromEntries(amounts.map(([path, amount]) => [path, amount + 0]));
-    const json = writeJson(amounts.length > 0 ? { ...edit, increment } : edit);
-    return { json, incremented: Object.keys(increment) };
+    return { json: writeJson(edit), incremented: amounts.map(([path]) => path) };
 }
 /** Reads the counters of a response. Returns `undefined` if the response can't come from a node. */
 export function countersIn(response, { incremented }) {

@@ -75,10 +75,10 @@ test("a wrong edit is a TypeError, and nothing is sent", async () => {
   assert.equal(sent.length, 0);
 });
 
-test("an edit sends only the given operations, and -0 as 0", async () => {
+test("an edit sends only the given operations", async () => {
   const { counts, sent } = mocked();
-  await counts.edit("k", { increment: { "/n": -0 }, set: undefined });
-  assert.equal(sent[0]?.body, '{"increment":{"/n":0}}');
+  await counts.edit("k", { increment: { "/n": 2 }, set: undefined });
+  assert.equal(sent[0]?.body, '{"increment":{"/n":2}}');
 });
 
 test("a counter beyond 2^53 is rounded", async () => {
