@@ -1,11 +1,11 @@
-"""A cart whose concurrent changes merge: what was added is never lost, and never there twice.
+"""A cart that several devices change at the same time: an added item is never lost, and never there twice.
 
-Each line of a cart has an id of its own, so two carts are merged by putting their lines together. A line that
-was taken out leaves `None`: it does not come back with an old copy of the cart.
+Each change is an edit that names one item. A device sends no copy of the cart, so it can't undo the changes
+of another device.
 
+Needs: a document bucket.
 Levels: quorum, the default. Each device sees all that was done before, with one node of three down.
-Gives up: what somebody else has just added may be a surprise, and lines that were taken out keep their place
-until the cart is deleted.
+Gives up: if one device adds an item while another removes it, the item stays.
 
     ./scripts/example.sh cart
 """
@@ -13,41 +13,24 @@ until the cart is deleted.
 import secrets
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from typing import Optional
 
 import starling
-
-Lines = dict[str, Optional[str]]
-
-
-def merge(a: Lines, b: Lines) -> Lines:
-    """The lines of both carts. What was taken out of one of them stays out."""
-    out = [line for cart in (a, b) for line, item in cart.items() if item is None]
-    return a | b | dict.fromkeys(out)
 
 
 class Carts:
     def __init__(self, db: starling.Client) -> None:
-        self.bucket: starling.Bucket[Lines] = db.json("carts", default={}, merge=merge)
+        self.bucket: starling.Bucket[dict[str, list[str]]] = db.json("shopping-carts", default={"items": []})
+        self.bucket.configure(documents=True)
 
-    def add(self, owner: str, item: str, line: Optional[str] = None) -> str:
-        """Adds an item, and returns its line. Called again with that line, it adds nothing."""
-        line = line or secrets.token_hex(8)
+    def add(self, owner: str, item: str) -> None:
+        """Adds an item, unless the cart has it. After an error, call it again."""
+        self.bucket.edit(owner, add={"/items": [item]})
 
-        def change(cart: starling.Draft[Lines]) -> None:
-            cart.value.setdefault(line, item)
-
-        self.bucket.update(owner, change)
-        return line
-
-    def remove(self, owner: str, line: str) -> None:
-        def change(cart: starling.Draft[Lines]) -> None:
-            cart.value[line] = None
-
-        self.bucket.update(owner, change)
+    def remove(self, owner: str, item: str) -> None:
+        self.bucket.edit(owner, remove={"/items": [item]})
 
     def items(self, owner: str) -> list[str]:
-        return sorted(item for item in self.bucket.get(owner).value.values() if item)
+        return sorted(self.bucket.get(owner).value["items"])
 
 
 def main() -> None:
@@ -55,16 +38,12 @@ def main() -> None:
     carts, ada = Carts(starling.Client(nodes)), f"ada-{secrets.token_hex(4)}"
 
     with ThreadPoolExecutor() as devices:
-        lines = list(devices.map(lambda item: carts.add(ada, item), ["bread", "milk", "tea"]))
-    print("three devices at once:", *carts.items(ada))
+        list(devices.map(lambda item: carts.add(ada, item), ["bread", "milk", "tea"]))
+        print("three devices at once:", *carts.items(ada))
 
-    # The phone goes on with its copy while it is offline. Its context says what it had seen.
-    phone = carts.bucket.get(ada)
-    carts.remove(ada, lines[0])
-    carts.bucket.put(ada, phone.value | {secrets.token_hex(8): "cake"}, context=phone.seen.context)
-
-    print("copies that stand beside each other:", len(carts.bucket.get(ada).siblings))
-    print("no bread, says the laptop; cake, says the phone:", *carts.items(ada))
+        for change in [devices.submit(carts.remove, ada, "bread"), devices.submit(carts.add, ada, "cake")]:
+            change.result()
+        print("no bread, says the laptop; cake, says the phone:", *carts.items(ada))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
 """Limited stock: each item is sold once, and each sale has its order.
 
-One atomic batch takes an item from the stock and writes the order. It fails if another buyer was faster.
+One atomic batch takes an item from the stock and writes the order. It fails if no item is left.
 
 Needs: an exact bucket.
-Gives up: buyers of one item take turns, and nobody can buy while most replicas of the bucket are down.
+Gives up: nobody can buy while most replicas of the bucket are down.
 
     ./scripts/example.sh stock
 """
@@ -18,30 +18,26 @@ import starling
 
 class Stock:
     def __init__(self, db: starling.Client) -> None:
-        self.bucket: starling.Bucket[Any] = db.json("stock", default=0)
+        self.bucket: starling.Bucket[Any] = db.json("stock", default={"left": 0})
         self.bucket.configure(exact=True)
 
     def offer(self, item: str, count: int) -> None:
-        self.bucket.create(f"left/{item}", count)
+        self.bucket.create(f"items/{item}", {"left": count})
 
     def buy(self, item: str, order: str) -> bool:
         """Returns whether the order has got an item. After an error, call it again with the same order."""
         order_key = f"orders/{item}/{order}"
-        while True:
-            left, placed = self.bucket.atomic().get(f"left/{item}").get(order_key).commit()
-            if placed or left.value == 0:
-                return placed.exists
-            sale = self.bucket.atomic()
-            sale.put(left.key, left.value - 1, replaces=left)
-            sale.create(order_key, {"item": item})
-            try:
-                sale.commit()
-                return True
-            except starling.Conflict:
-                continue  # Another buyer was faster. Nothing was written.
+        sale = self.bucket.atomic()
+        sale.create(order_key, {"item": item})
+        sale.edit(f"items/{item}", increment={"/left": -1}, at_least={"/left": 0})
+        try:
+            sale.commit()
+            return True
+        except starling.Conflict as conflict:
+            return order_key in conflict.keys  # Either the order exists already, or the item is sold out.
 
     def left(self, item: str) -> int:
-        return int(self.bucket.get(f"left/{item}").value)
+        return int(self.bucket.get(f"items/{item}").value["left"])
 
     def orders(self, item: str) -> list[str]:
         return [order.key.rpartition("/")[2] for order in self.bucket.list(f"orders/{item}/")]

@@ -6,6 +6,7 @@ import contextlib
 import socket
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 import cache
@@ -14,6 +15,7 @@ import starling
 from cart import Carts
 from conftest import TIMEOUT_SECONDS, WAVE, Load
 from consumer import Accounts, Payment
+from counter import Views
 from outbox import Shop
 from saga import SERVICES, Services, Trips
 from sessions import Sessions
@@ -28,20 +30,29 @@ def test_a_cart_has_each_item_once_and_none_that_was_taken_out(db: starling.Clie
 
     def change(number: int) -> None:
         cart = f"cart-{number % 4}"
-        if number % 3 == 0:  # A device that was offline writes its old copy.
-            copy = carts.bucket.get(cart)
-            carts.add(cart, f"meanwhile-{number}")
-            carts.bucket.put(cart, copy.value | {f"line-{number}": f"{number}"}, context=copy.seen.context)
-            return
-        line = carts.add(cart, f"{number}")
-        assert carts.add(cart, f"{number}", line) == line
+        carts.add(cart, f"{number}")
+        if number % 3 == 0:  # One device adds an item while another device removes one.
+            carts.add(cart, f"unwanted-{number}")
+            with ThreadPoolExecutor(1) as other_device:
+                adding = other_device.submit(carts.add, cart, f"meanwhile-{number}")
+                carts.remove(cart, f"unwanted-{number}")
+                adding.result()
+        carts.add(cart, f"{number}")
         if number % 3 == 1:
-            carts.remove(cart, line)
+            carts.remove(cart, f"{number}")
 
     calls = load(change)
     items = Counter(item for cart in range(4) for item in carts.items(f"cart-{cart}"))
     kept = [f"{number}" for number in range(calls) if number % 3 != 1]
     assert items == Counter(kept + [f"meanwhile-{number}" for number in range(0, calls, 3)])
+
+
+def test_each_view_counts_once(db: starling.Client, load: Load) -> None:
+    views, pages = Views(db), ["page-0", "page-1", "page-2"]
+    share = load(lambda number: views.count(pages[number % 3])) // 3
+    assert [views.total(page) for page in pages] == [share] * 3
+    assert views.count(pages[0]) == share + 1
+    assert views.total("never-seen") == 0
 
 
 def test_a_session_lives_on_while_it_is_used_and_ends_for_good(db: starling.Client) -> None:

@@ -45,6 +45,7 @@ def test_all_patterns_are_shown() -> None:
         "cache",
         "cart",
         "consumer",
+        "counter",
         "lock",
         "names",
         "outbox",
