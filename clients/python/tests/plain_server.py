@@ -13,7 +13,7 @@ from typing import Any
 
 
 class PlainServer(ThreadingHTTPServer):
-    """Answers each request with its own path, as JSON."""
+    """Answers each request with its own path, as JSON. An edit gets a counter."""
 
     daemon_threads = True
     block_on_close = False
@@ -32,6 +32,7 @@ class PlainServer(ThreadingHTTPServer):
         self.most_connections = 0
         self.all_connections = 0
         self.paths: list[str] = []
+        self.senders: list[str] = []
         self.lock = threading.Lock()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -62,9 +63,12 @@ class _Handler(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("content-length", 0)))
         with self.server.lock:
             self.server.paths.append(self.path)
+            self.server.senders += self.headers.get_all("starling-sender", [])
         time.sleep(self.server.delay_seconds)
         self.server.is_open.wait()
         body = b"" if self.command == "PUT" else f'"{self.path.partition("?")[0]}"'.encode()
+        if self.command == "POST":
+            body = b'{"counters":{"/n":1}}'
         self.send_response(204 if self.command == "PUT" else 200)
         self.send_header("ETag", '"e1"')
         if body:
@@ -72,7 +76,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    do_GET = do_PUT = _answer
+    do_GET = do_PUT = do_POST = _answer
 
 
 @contextmanager

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from types import MappingProxyType
 from typing import Any
 
@@ -13,9 +15,14 @@ import pytest
 import starling
 from starling.answers import Outcome
 from starling.atomic import Atomic
-from starling.steps import Outgoing, Steps, Try
+from starling.blocking import Driver
+from starling.pool import MOST_CONNECTIONS
+from starling.steps import Ask, Outgoing, Steps, Try
 
+from .plain_server import serve
 from .test_core import World, answer, silence, unavailable
+
+BURST = 300
 
 
 def counted(world: World, outgoing: Outgoing) -> Outcome:
@@ -45,6 +52,46 @@ def test_open_edits_have_different_senders_and_the_last_released_is_taken_first(
     finish(second)
     finish(first)
     assert [begin(world)[1], begin(world)[1]] == [one, other]
+
+
+def test_a_burst_of_threads_uses_no_more_senders_than_connections() -> None:
+    with serve() as server, starling.Client(server.url, timeout=120) as db, ThreadPoolExecutor(BURST) as pool:
+        server.is_open.clear()
+        edits = [pool.submit(db.json("counts").increment, "k", "/n") for _ in range(BURST)]
+        server.is_open.set()
+        assert [edit.result() for edit in edits] == [1] * BURST
+    assert len(server.senders) == BURST
+    assert len(set(server.senders)) <= MOST_CONNECTIONS
+
+
+def test_a_burst_of_tasks_uses_no_more_senders_than_connections() -> None:
+    async def burst(url: str) -> list[int]:
+        async with starling.AsyncClient(url, timeout=120) as db:
+            return await asyncio.gather(*(db.json("counts").increment("k", "/n") for _ in range(BURST)))
+
+    with serve() as server:
+        assert asyncio.run(burst(server.url)) == [1] * BURST
+    assert len(server.senders) == BURST
+    assert len(set(server.senders)) <= MOST_CONNECTIONS
+
+
+def test_an_edit_keeps_its_slot_until_its_next_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("starling.blocking.MOST_CONNECTIONS", 1)
+    driver = Driver({})
+
+    def other_call() -> Steps[bool]:
+        prepared: list[bool] = []
+        yield Try(lambda: prepared.append(True), until=0)
+        return bool(prepared)
+
+    def edit() -> Steps[None]:
+        step = next(World(counted).calls.increment("k", "/n", 1, {}))
+        assert isinstance(step, Try)
+        yield step._replace(prepare=lambda: None)
+        assert not driver.run(other_call())
+        assert (yield Ask(driver.run, other_call()))
+
+    driver.run(edit())
 
 
 def test_a_cancelled_edit_drops_its_sender() -> None:

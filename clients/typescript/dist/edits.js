@@ -40,10 +40,15 @@ export async function sendEdit({ transport, kind, defaults }, task, what) {
     const condition = conditionOf(key, options);
     const path = keyPath(kind.bucket, key);
     const id = transport.world.id();
-    const sender = transport.freeSenders.pop() ?? transport.world.id();
+    let name;
+    // An edit that waits for its first connection has no name yet, so a burst needs few names.
+    const sender = () => {
+        name ??= transport.freeSenders.pop() ?? transport.world.id();
+        return name;
+    };
     const release = () => {
-        if (task.tries === 1)
-            transport.freeSenders.push(sender);
+        if (name !== undefined && task.tries === 1)
+            transport.freeSenders.push(name);
     };
     const request = {
         method: "POST",
@@ -56,11 +61,11 @@ export async function sendEdit({ transport, kind, defaults }, task, what) {
         headers: {
             "Content-Type": "application/json",
             "Idempotency-Key": id,
-            "Starling-Sender": sender,
             ...condition,
         },
         body: edit.json,
         id,
+        sender,
     };
     const answer = await transport.send(request, task).catch((error) => {
         if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied)

@@ -14,6 +14,8 @@ export interface Request {
     readonly body?: Encoded | undefined;
     /** Names a write, for all its tries. Reads have none: a header of ours would cost browsers a preflight. */
     readonly id?: string;
+    /** Returns the `Starling-Sender` of an edit. It is called for each try, once that try has a connection. */
+    readonly sender?: () => string;
     /** Whether it may have a second effect if it is sent again: then it is not, once a node may have got it. */
     readonly isOnce?: boolean;
     /** Until when a node may wait for a change before it responds. The task's time has to include that. */

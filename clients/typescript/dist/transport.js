@@ -186,6 +186,7 @@ export class Transport {
             headers: {
                 ...this.headersBeside(request.headers, request.id),
                 ...request.headers,
+                ...(request.sender ? { "Starling-Sender": request.sender() } : {}),
             },
             ...(request.body === undefined ? {} : { body: request.body }),
         };

@@ -80,9 +80,14 @@ export async function sendEdit<T, V>(
   const condition = conditionOf(key, options);
   const path = keyPath(kind.bucket, key);
   const id = transport.world.id();
-  const sender = transport.freeSenders.pop() ?? transport.world.id();
+  let name: string | undefined;
+  // An edit that waits for its first connection has no name yet, so a burst needs few names.
+  const sender = () => {
+    name ??= transport.freeSenders.pop() ?? transport.world.id();
+    return name;
+  };
   const release = () => {
-    if (task.tries === 1) transport.freeSenders.push(sender);
+    if (name !== undefined && task.tries === 1) transport.freeSenders.push(name);
   };
   const request = {
     method: "POST",
@@ -95,11 +100,11 @@ export async function sendEdit<T, V>(
     headers: {
       "Content-Type": "application/json",
       "Idempotency-Key": id,
-      "Starling-Sender": sender,
       ...condition,
     },
     body: edit.json,
     id,
+    sender,
   };
   const answer = await transport.send(request, task).catch((error: unknown) => {
     if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied) release();

@@ -40,6 +40,15 @@ test("open edits have different senders, and the last released is taken first", 
   assert.deepEqual(senders(), [one, one, other, other]);
 });
 
+test("a burst of edits uses no more senders than connections", async () => {
+  const { counts, senders } = mocked();
+  await Promise.all(Array.from({ length: 300 }, () => counts.increment("k", "/n")));
+  assert.equal(senders().length, 300);
+  assert.ok(!senders().includes(undefined));
+  const { size } = new Set(senders());
+  assert.ok(size <= 32, `${size} senders`);
+});
+
 test("two clients share no sender", async () => {
   const [one, other] = [mocked(), mocked()];
   await one.counts.increment("k", "/n");

@@ -99,6 +99,7 @@ class AsyncDriver:
         try:
             return await self._exchange(pool, step.prepare())
         finally:
+            # Nothing is awaited from here to the call's next step, as `Try.is_edit` requires.
             slots.release()
 
     async def _exchange(

@@ -6,7 +6,7 @@ import math
 import threading
 import weakref
 from concurrent.futures import wait
-from contextlib import closing
+from contextlib import ExitStack, closing
 from time import monotonic, sleep
 from typing import Any, TypeVar
 
@@ -60,17 +60,18 @@ class Driver:
         """Goes through the steps of a call to its result."""
         came: Any = None
         # However it ends, the steps have to know.
-        with closing(steps):
+        with closing(steps), ExitStack() as held:
             while True:
                 try:
                     step = steps.send(came)
                 except StopIteration as end:
                     return end.value  # type: ignore[no-any-return]
-                came = self._do(step)
+                held.close()
+                came = self._do(step, held)
 
-    def _do(self, step: Step) -> Any:
+    def _do(self, step: Step, held: ExitStack) -> Any:
         if isinstance(step, Try):
-            return self._try(step)
+            return self._try(step, held)
         if isinstance(step, Ask):
             return step.function(step.argument)
         if isinstance(step, Until):
@@ -78,7 +79,8 @@ class Driver:
         self._sleep(step.seconds)
         return None
 
-    def _try(self, step: Try) -> Outcome:
+    def _try(self, step: Try, held: ExitStack) -> Outcome:
+        """Sends one try. An edit leaves its slot in `held`: see `Try.is_edit`."""
         if step.is_wait:
             return self._exchange(self._waits, step.prepare())
         if not self._slots.acquire(timeout=max(step.until - self.now(), 0)):
@@ -86,7 +88,10 @@ class Driver:
         try:
             return self._exchange(self._pool, step.prepare())
         finally:
-            self._slots.release()
+            if step.is_edit:
+                held.callback(self._slots.release)
+            else:
+                self._slots.release()
 
     def _exchange(self, pool: Pool[httpcore.ConnectionInterface], outgoing: Outgoing | None) -> Outcome:
         if outgoing is None:

@@ -9,7 +9,7 @@ from typing import Any, Callable, Generic, TypeVar
 
 from .answers import Answer
 from .attributes import check_attributes
-from .edits import Counters, Edit, encode_edit
+from .edits import Counters, Edit, SenderName, encode_edit
 from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, attributes_of
 from .errors import Conflict, Refused, Unavailable
 from .keys import Key, check_bucket, path_of, to_bytes, to_text
@@ -173,9 +173,9 @@ class Calls(Generic[T]):
 
         Otherwise a try may still be under way, and the nodes need the receipt to count it once.
         """
-        name = self.sender.names.take()
-        headers = [*conditions, ("Content-Type", "application/json"), ("Starling-Sender", name.text)]
+        headers = [*conditions, ("Content-Type", "application/json")]
         request = self._request("POST", key, edit.json, headers, options)
+        name = request.sender_name = SenderName(self.sender.names)
         try:
             answer = yield from self.sender.send(request, self.deadline(options))
         except (Conflict, Refused) as refusal:

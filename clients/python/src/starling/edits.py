@@ -47,23 +47,8 @@ def _is_integer(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)
 
 
-class SenderName(NamedTuple):
-    """The `Starling-Sender` of one open edit."""
-
-    text: str
-    stack: list[str]
-    """The stack at the time of `take`. A forked child has another, so it never reuses this name."""
-
-    def release(self) -> None:
-        """Lets a later edit use the name. That edit replaces this one's receipt on the nodes."""
-        self.stack.append(self.text)
-
-
 class SenderNames:
-    """The free sender names of a client. Safe for threads.
-
-    A key keeps a receipt for each name, so the client uses as few names as it can.
-    """
+    """The free sender names of a client. A key keeps a receipt for each name, so few are best."""
 
     def __init__(self) -> None:
         self.renew()
@@ -71,12 +56,29 @@ class SenderNames:
 
     def renew(self) -> None:
         """Forgets all names. After a fork, the parent still uses them."""
-        self._stack: list[str] = []
+        self.stack: list[str] = []
 
-    def take(self) -> SenderName:
-        """Takes the name that was released last, or a new one."""
-        stack = self._stack
-        try:
-            return SenderName(stack.pop(), stack)
-        except IndexError:
-            return SenderName(secrets.token_hex(16), stack)
+
+class SenderName:
+    """The `Starling-Sender` of one edit. The edits of many threads may share their `SenderNames`."""
+
+    def __init__(self, names: SenderNames) -> None:
+        self._names = names
+        self._taken: tuple[str, list[str]] | None = None
+        """The name and its stack. A forked child has another stack, so it never reuses this name."""
+
+    def take(self) -> str:
+        """Returns the edit's name. The first call takes the name that was released last, or a new one."""
+        if self._taken is None:
+            stack = self._names.stack
+            try:
+                self._taken = stack.pop(), stack
+            except IndexError:
+                self._taken = secrets.token_hex(16), stack
+        return self._taken[0]
+
+    def release(self) -> None:
+        """Lets a later edit use the name. That edit replaces this one's receipt on the nodes."""
+        if self._taken is not None:
+            text, stack = self._taken
+            stack.append(text)

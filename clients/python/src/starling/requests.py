@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from .answers import Answer, Refusal
+from .edits import SenderName
 
 # A try gets this part of the deadline, so that there is time for others.
 _SHARE = 1 / 3
@@ -69,6 +70,8 @@ class Request:
         """Whether it has no second effect when it is sent again."""
         self.in_doubt = False
         self.tries = 0
+        self.sender_name: SenderName | None = None
+        """Set for an edit. The name is taken only when the first try has a connection."""
         self.waits_until = -math.inf
         """Until when a node may wait for a change before it responds."""
 

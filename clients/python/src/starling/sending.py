@@ -76,10 +76,13 @@ class Sender:
             until = min(deadline.of_try(waited), began + longest)
             general = [header for header in self._headers if header[0].lower() not in request.named]
             headers = general + request.headers
+            if request.sender_name is not None:
+                headers.append(("Starling-Sender", request.sender_name.take()))
             target = request.target(until - waited, waited - began)
             return Outgoing(node.address, request.method, target, headers, request.body, until)
 
-        outcome: Outcome = yield Try(prepare, deadline.end, is_wait=math.isfinite(request.waits_until))
+        is_wait = math.isfinite(request.waits_until)
+        outcome: Outcome = yield Try(prepare, deadline.end, is_wait, is_edit=request.sender_name is not None)
         if isinstance(outcome, Lost):
             self._nodes.lost(node, began, outcome.reason)
         elif isinstance(outcome, Answer):

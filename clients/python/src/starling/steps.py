@@ -39,6 +39,11 @@ class Try(NamedTuple):
     """How long to wait for a connection."""
     is_wait: bool = False
     """Set for `wait` and `changes`. They hold their connections for long, so they have their own."""
+    is_edit: bool = False
+    """Set for edits. No other call may get the connection before the edit's next step, or its end.
+
+    Otherwise the next edit could come before this one has released its sender's name, and take a new name.
+    """
 
 
 class Wait(NamedTuple):
