@@ -34,8 +34,8 @@ export async function request(origin, method, path, options) {
         }),
         body,
         ...(isRead ? {} : { id }),
-        // The same again may be done twice.
-        isOnce: verb === "POST",
+        // A repeated POST may be done twice, except an edit, which has an `Idempotency-Key`.
+        isOnce: verb === "POST" && !KEYS.test(path),
     }, task);
     const headers = new Headers();
     answer.headers.forEach((value, name) => {

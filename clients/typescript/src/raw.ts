@@ -58,8 +58,8 @@ export async function request(
       }),
       body,
       ...(isRead ? {} : { id }),
-      // The same again may be done twice.
-      isOnce: verb === "POST",
+      // A repeated POST may be done twice, except an edit, which has an `Idempotency-Key`.
+      isOnce: verb === "POST" && !KEYS.test(path),
     },
     task,
   );

@@ -51,7 +51,8 @@ def send_raw(sender: Sender, options: Options, method: str, path: str, parts: Pa
             sent["Content-Type"] = "application/json"
     write_id = None if method in _READING else new_write_id()
     has_own_id = "idempotency-key" in named
-    if write_id and method != "POST" and path.startswith(_OF_KEYS) and not has_own_id:
+    is_of_key = path.startswith(_OF_KEYS)
+    if write_id and is_of_key and not has_own_id:
         sent["Idempotency-Key"] = write_id
     request = Request(
         method,
@@ -61,8 +62,8 @@ def send_raw(sender: Sender, options: Options, method: str, path: str, parts: Pa
         content,
         write_id=write_id,
         takes_timeout=path.startswith(_TAKING_TIMEOUT) and "timeout=" not in query,
-        # The same again may be done twice.
-        is_repeatable=method != "POST",
+        # A repeated POST may be done twice, except an edit, which has an `Idempotency-Key`.
+        is_repeatable=method != "POST" or is_of_key,
     )
     seconds = options.having({"timeout": parts.get("timeout")}).timeout
     answer = yield from sender.send(request, Deadline(seconds, sender.now()))
