@@ -11,8 +11,8 @@ use crate::calls::scope::Scope;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{
-    Atomic, Changes, Delete, Entry, Error, Format, Get, GetMany, Key, Keys, List, PageOf, Put,
-    Request, Touch, Ttl, Update, Wait, WriteMany,
+    Atomic, Changes, Delete, Edit, Entry, Error, Format, Get, GetMany, Increment, Key, Keys, List,
+    PageOf, Put, Request, Touch, Ttl, Update, Wait, WriteMany,
 };
 
 /// All nodes have to agree on a change of properties, so it has at least this much time.
@@ -68,6 +68,19 @@ impl<F: Format> Bucket<F> {
         change: impl FnMut(&mut Option<F::Value>) -> R + Send + 'a,
     ) -> Update<'a, F> {
         Update::new(self.scope.clone(), self.values.clone(), key.into(), change)
+    }
+
+    /// Has the server change fields of a JSON value, and returns the incremented numbers. The bucket must hold documents, or be
+    /// exact. An edit is an object such as `json!({"increment": {"/visits": 1}, "add": {"/tags": ["new"]}})`.
+    ///
+    /// If the result is outside `at_least` or `at_most`, it fails with [`Error::Conflict`].
+    pub fn edit(&self, key: impl Into<Key>, edit: &impl Serialize) -> Edit {
+        Edit::new(self.scope.clone(), key.into(), edit)
+    }
+
+    /// An [`edit`](Self::edit) that adds to the number at a JSON Pointer, and returns the result.
+    pub fn increment(&self, key: impl Into<Key>, path: &str, by: i64) -> Increment {
+        Increment::new(self.scope.clone(), key.into(), path, by)
     }
 
     /// Replaces whatever is there. With `.replaces(&entry)` only what that entry has seen, else it fails with

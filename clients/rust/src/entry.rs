@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::content::{Content, META_PREFIX};
-use crate::{Answer, Error, Key};
+use crate::{Answer, Counters, Error, Key};
 
 /// A key's value, with what was seen beside it. Where there is no value, such as after a write, `V` is `()`.
 #[derive(Clone, Debug)]
@@ -30,6 +30,8 @@ pub struct Entry<V = ()> {
     pub expires: Option<SystemTime>,
     /// In an exact bucket, the number of the write. A later write of the bucket has a greater one.
     pub revision: Option<u64>,
+    /// After an edit in an atomic batch: the incremented numbers.
+    pub counters: Counters,
     /// What the node said of the key.
     pub seen: Seen,
 }
@@ -87,8 +89,8 @@ impl<V> Entry<V> {
 
     /// The same entry with another value.
     pub(crate) fn with<W>(self, value: W) -> Entry<W> {
-        let Self { key, value: _, exists, version, expires, revision, seen } = self;
-        Entry { key, value, exists, version, expires, revision, seen }
+        let Self { key, value: _, exists, version, expires, revision, counters, seen } = self;
+        Entry { key, value, exists, version, expires, revision, counters, seen }
     }
 
     /// The values that stand beside one another; deleted versions have none.
@@ -108,6 +110,7 @@ impl Entry {
             version: own("starling-version"),
             expires: answer.header("starling-expires").and_then(parse_date),
             revision: answer.header("starling-revision").and_then(|text| text.parse().ok()),
+            counters: Counters::new(),
             seen: Seen { versions, etag: own("etag"), context: own("starling-context") },
         }
     }
@@ -156,6 +159,7 @@ pub(crate) struct Listed {
     context: Option<String>,
     expires: Option<String>,
     revision: Option<u64>,
+    counters: Option<Counters>,
     versions: Option<Vec<Version>>,
     version: Option<String>,
     content_type: Option<String>,
@@ -198,8 +202,15 @@ impl Listed {
             version: self.version,
             expires: self.expires.as_deref().and_then(parse_date),
             revision: self.revision,
+            counters: self.counters.unwrap_or_default(),
             seen: Seen { versions, etag: self.etag, context: self.context },
         }
+    }
+
+    /// The entry of a key that was edited; `None` if this is no result of an edit.
+    pub(crate) fn into_edited<V>(self, key: Key) -> Option<Entry<Option<V>>> {
+        self.counters.as_ref()?;
+        Some(Entry { exists: true, ..self.into_entry(key).with(None) })
     }
 }
 

@@ -41,6 +41,7 @@ pub use answer::Answer;
 pub use bucket::Bucket;
 pub use calls::atomic::Atomic;
 pub use calls::changes::{ChangePage, Changes, Wait};
+pub use calls::edit::{Counters, Edit, Increment};
 pub use calls::get::Get;
 pub use calls::list::{Keys, List, Page, PageOf};
 pub use calls::many::{GetMany, WriteMany};

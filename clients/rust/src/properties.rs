@@ -36,7 +36,7 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
     let is_same = |(name, wanted): (&String, &Value)| match (name.as_str(), of(name)) {
         ("ttl", ttl) => ttl == wanted || length(ttl).is_some_and(|it| length(wanted) == Some(it)),
         ("group_by", separator) => separator == wanted,
-        ("exact" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
+        ("exact" | "documents" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
             matches!(wanted, Value::Null | Value::Bool(false))
         }
         // The defaults of the others are settings of the nodes, so `null` may be a change.

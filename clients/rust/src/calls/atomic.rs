@@ -1,9 +1,12 @@
 //! Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
 
+use bytes::Bytes;
 use http::{Method, StatusCode};
+use serde::Serialize;
 
 use super::awaited;
 use super::batch::{Action, operation_json, results_of};
+use super::edit::{check_key, encode, increment_of};
 use super::scope::{Condition, Scope};
 use crate::content::Content;
 use crate::entry::Listed;
@@ -28,6 +31,7 @@ struct Planned {
     action: Action,
     key: Key,
     content: Option<Content>,
+    edit: Option<Bytes>,
     ttl: Option<Ttl>,
     condition: Option<Condition>,
 }
@@ -53,6 +57,21 @@ impl<F: Format> Atomic<F> {
         self.put(key, value).amend(|put| put.require(Condition::IfAbsent))
     }
 
+    /// Edits a JSON value, as [`Bucket::edit`](crate::Bucket::edit) does. The batch fails if the result is outside the edit's
+    /// bounds. The entry has the [`counters`](Entry::counters), and no value.
+    pub fn edit(self, key: impl Into<Key>, edit: &impl Serialize) -> Self {
+        let ttl = self.scope.options.ttl;
+        self.add(Action::Edit, key.into()).amend(|last| {
+            (last.edit, last.ttl) = (Some(encode(edit)?), ttl);
+            Ok(())
+        })
+    }
+
+    /// An [`edit`](Self::edit) that adds to the number at a JSON Pointer.
+    pub fn increment(self, key: impl Into<Key>, path: &str, by: i64) -> Self {
+        self.edit(key, &increment_of(path, by))
+    }
+
     /// Deletes a key.
     pub fn delete(self, key: impl Into<Key>) -> Self {
         self.add(Action::Delete, key.into())
@@ -70,12 +89,9 @@ impl<F: Format> Atomic<F> {
 
     /// A condition of the last operation: the batch fails if its key has changed since this entry.
     pub fn replaces<V>(self, entry: &Entry<V>) -> Self {
-        self.amend(|last| match last.key == entry.key {
-            true => last.require(Condition::unchanged(entry)?),
-            false => Err(Error::Invalid(format!(
-                "replaces has the entry of {:?}, but follows an operation on {:?}",
-                entry.key, last.key
-            ))),
+        self.amend(|last| {
+            check_key(&last.key, entry)?;
+            last.require(Condition::unchanged(entry)?)
         })
     }
 
@@ -84,8 +100,8 @@ impl<F: Format> Atomic<F> {
         self.amend(|last| {
             last.ttl = Some(ttl.into());
             match last.action {
-                Action::Put => Ok(()),
-                _ => Err(Error::Invalid("ttl has to follow a put or a create".into())),
+                Action::Put | Action::Edit => Ok(()),
+                _ => Err(Error::Invalid("ttl has to follow a put, a create or an edit".into())),
             }
         })
     }
@@ -102,7 +118,14 @@ impl<F: Format> Atomic<F> {
 
     fn add(mut self, action: Action, key: Key) -> Self {
         if let Ok(planned) = &mut self.planned {
-            planned.push(Planned { action, key, content: None, ttl: None, condition: None });
+            planned.push(Planned {
+                action,
+                key,
+                content: None,
+                edit: None,
+                ttl: None,
+                condition: None,
+            });
         }
         self
     }
@@ -140,6 +163,11 @@ impl<F: Format> Atomic<F> {
             )));
         }
         let read = |(one, result): (Planned, Listed)| {
+            if one.action == Action::Edit {
+                let no_counters =
+                    || unreadable("an edit's result has no counters: is there a proxy?".into());
+                return result.into_edited(one.key).ok_or_else(no_counters);
+            }
             let entry = self.values.read(one.into_entry(result));
             entry.map_err(|error| unreadable(format!("the batch was done, but {error}")))
         };
@@ -168,7 +196,13 @@ impl Planned {
             Condition::IfMatch(etag) => ("if_match", etag),
         });
         let fields = condition.into_iter().chain(self.ttl.map(|ttl| ("ttl", ttl.to_string())));
-        operation_json(self.action, bucket, &self.key, fields, self.content.as_ref())
+        let mut json =
+            operation_json(self.action, bucket, &self.key, fields, self.content.as_ref())?;
+        if let Some(edit) = &self.edit {
+            json.pop();
+            json.extend([&b",\"edit\":"[..], edit, b"}"].concat());
+        }
+        Ok(json)
     }
 
     fn into_entry(self, result: Listed) -> Entry {

@@ -35,6 +35,7 @@ pub(super) struct Operation {
 pub(super) enum Action {
     Get,
     Put,
+    Edit,
     Delete,
 }
 
@@ -109,6 +110,7 @@ pub(super) fn operation_json(
     let method = match action {
         Action::Get => "GET",
         Action::Put => "PUT",
+        Action::Edit => "POST",
         Action::Delete => "DELETE",
     };
     let name = match key.as_str() {

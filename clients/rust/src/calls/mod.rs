@@ -3,6 +3,7 @@
 pub(crate) mod atomic;
 mod batch;
 pub(crate) mod changes;
+pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod list;
 pub(crate) mod many;

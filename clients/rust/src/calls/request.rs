@@ -146,11 +146,11 @@ fn outgoing(method: &str, target: &str) -> Result<Outgoing, Error> {
     let takes_timeout = begins(&TAKING_TIMEOUT) && !query.contains("&timeout=");
     let mut request = Outgoing::new(method, path.into(), query);
     request.takes_timeout = takes_timeout;
-    // The same again may be done twice.
-    request.is_repeatable = !is_post;
+    // A POST that is sent again may be done twice, except an edit, which gets an `Idempotency-Key`.
+    request.is_repeatable = !is_post || begins(&OF_KEYS);
     if !is_read {
         request = request.writing();
-        if begins(&OF_KEYS) && !is_post {
+        if begins(&OF_KEYS) {
             let id = request.write_id.clone().unwrap_or_default();
             request.set("idempotency-key", &id)?;
         }

@@ -97,7 +97,12 @@ impl Scope {
     }
 
     /// A write without its content.
-    fn writing(&self, method: Method, key: &Key, change: &Change) -> Result<Outgoing, Error> {
+    pub(super) fn writing(
+        &self,
+        method: Method,
+        key: &Key,
+        change: &Change,
+    ) -> Result<Outgoing, Error> {
         let mut query = self.options.for_writes();
         if let Some(ttl) = change.ttl {
             query += &format!("&ttl={ttl}");
@@ -119,14 +124,15 @@ impl Scope {
 
 /// Refuses a success that no node has sent: nobody knows what became of the write.
 fn refuse_stranger(request: &Outgoing, answer: &Answer) -> Result<(), Error> {
-    if answer.status == StatusCode::NO_CONTENT {
-        return Ok(());
-    }
+    if answer.status == StatusCode::NO_CONTENT { Ok(()) } else { Err(stranger(request, answer)) }
+}
+
+pub(super) fn stranger(request: &Outgoing, answer: &Answer) -> Error {
     let status = answer.status.as_u16();
     let message =
         format!("{status}, which comes from no node: is there a proxy, or another server?");
     let (maybe_applied, request_id) = (true, request.write_id.clone());
-    Err(Error::Refused(Failure { message, maybe_applied, request_id, ..Failure::default() }))
+    Error::Refused(Failure { message, maybe_applied, request_id, ..Failure::default() })
 }
 
 fn written(key: &Key, content: Option<Content>, answer: &Answer) -> Entry {

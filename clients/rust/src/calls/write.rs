@@ -8,7 +8,7 @@ use crate::{Entry, Error, Failure, Format, Key};
 
 /// The condition of a write.
 macro_rules! condition {
-    () => {
+    ($($check_key:path)?) => {
         /// Writes only if nothing has changed since that entry was read or written, else fails with
         /// [`Error::Conflict`].
         pub fn replaces<V>(mut self, entry: &Entry<V>) -> Self {
@@ -17,6 +17,7 @@ macro_rules! condition {
                     let why = "a write has one condition: create and replaces exclude each other";
                     return Err(Error::Invalid(why.into()));
                 }
+                $($check_key(&self.key, entry)?;)?
                 change.condition = Some(Condition::unchanged(entry)?);
                 Ok(change)
             });

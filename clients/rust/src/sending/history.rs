@@ -67,6 +67,7 @@ impl History {
     ) -> Result<(), Error> {
         let Refusal { reason, maybe_applied, retry_after, answer, silence } = refusal;
         tracing::debug!("{} at {node} has to be repeated: {reason}", request.method);
+        request.failed_tries += 1;
         match silence {
             Some(silence) => self.silent.insert(node.clone(), silence),
             None => self.silent.remove(&node),

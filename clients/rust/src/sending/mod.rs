@@ -2,6 +2,7 @@
 
 pub(crate) mod deadline;
 mod history;
+mod names;
 pub(crate) mod nodes;
 pub(crate) mod request;
 mod sender;

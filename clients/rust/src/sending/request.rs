@@ -36,6 +36,10 @@ pub(crate) struct Outgoing {
     /// Whether it is given up once all nodes were asked.
     pub(crate) goes_once: bool,
     pub(crate) is_in_doubt: bool,
+    pub(crate) failed_tries: u32,
+    /// Whether it is an edit, which gets a [`Self::sender_name`] with its first connection. Edits that wait hold no name.
+    pub(crate) needs_sender: bool,
+    pub(crate) sender_name: Option<String>,
     /// Until when a node may wait for a change before it responds.
     pub(crate) waits_until: Option<Instant>,
 }
@@ -53,6 +57,9 @@ impl Outgoing {
             is_repeatable: true,
             goes_once: false,
             is_in_doubt: false,
+            failed_tries: 0,
+            needs_sender: false,
+            sender_name: None,
             waits_until: None,
         }
     }

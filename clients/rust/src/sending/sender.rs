@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::deadline::Deadline;
 use super::history::{History, refusal_of, refused};
+use super::names::SenderNames;
 use super::nodes::{Node, Nodes, PROBE_TIME, Route, Standing};
 use super::request::Outgoing;
 use super::turns::Turns;
@@ -43,13 +44,21 @@ pub(crate) struct Sender {
     /// Go with each request.
     headers: HeaderMap,
     pub(crate) turns: Turns,
+    pub(crate) names: SenderNames,
 }
 
 impl Sender {
     pub(crate) fn new(nodes: Nodes, connector: Connector, headers: HeaderMap) -> Self {
         let connector = Arc::new(connector);
         let (calls, waits) = (Pool::for_calls(connector.clone()), Pool::for_waits(connector));
-        Self { nodes, calls, waits, headers, turns: Turns::default() }
+        Self {
+            nodes,
+            calls,
+            waits,
+            headers,
+            turns: Turns::default(),
+            names: SenderNames::default(),
+        }
     }
 
     /// Returns the answer that settles the request: a success, or that the key holds nothing.
@@ -128,7 +137,7 @@ impl Sender {
     async fn is_back(&self, node: &Node, deadline: Deadline) -> Result<bool, Error> {
         let mut question = Outgoing::new(http::Method::GET, "/readyz".into(), String::new());
         question.takes_timeout = false;
-        let outcome = self.ask(node, &question, deadline, PROBE_TIME).await?;
+        let outcome = self.ask(node, &mut question, deadline, PROBE_TIME).await?;
         Ok(matches!(outcome, Outcome::Answer(answer) if refusal_of(&answer).is_none()))
     }
 
@@ -136,7 +145,7 @@ impl Sender {
     async fn ask(
         &self,
         node: &Node,
-        request: &Outgoing,
+        request: &mut Outgoing,
         deadline: Deadline,
         longest: Duration,
     ) -> Result<Outcome, Error> {
@@ -148,6 +157,11 @@ impl Sender {
         let began = Instant::now();
         if deadline.has_passed(began) {
             return Ok(Outcome::NoConnection);
+        }
+        if request.needs_sender && request.sender_name.is_none() {
+            let name = self.names.take();
+            request.set("starling-sender", &name)?;
+            request.sender_name = Some(name);
         }
         let waited = request.waits_until.map_or(began, |until| until.max(began));
         let time = deadline.of_try(waited).saturating_duration_since(waited).min(longest);

@@ -221,3 +221,33 @@ async fn a_call_goes_on_to_a_node_with_a_trusted_certificate() {
     let notes = client.timeout(Duration::from_secs(60)).build().unwrap().text("notes");
     assert!(notes.get("a").await.unwrap().exists);
 }
+
+#[tokio::test]
+async fn a_burst_of_edits_uses_about_as_many_senders_as_connections() {
+    const EDITED: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 21\r\n\r\n{\"counters\":{\"/n\":1}}";
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let names = Arc::new(std::sync::Mutex::new(std::collections::BTreeSet::new()));
+    let seen = names.clone();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let (seen, mut buffer) = (seen.clone(), [0; 4096]);
+            tokio::spawn(async move {
+                while let Ok(length @ 1..) = stream.read(&mut buffer).await {
+                    let request = String::from_utf8_lossy(&buffer[..length]).into_owned();
+                    let name =
+                        request.lines().find_map(|line| line.strip_prefix("starling-sender: "));
+                    seen.lock().unwrap().extend(name.map(String::from));
+                    if request.ends_with('}') {
+                        stream.write_all(EDITED).await.unwrap();
+                    }
+                }
+            });
+        }
+    });
+    let client = Client::builder(url).timeout(Duration::from_secs(60)).build().unwrap();
+    let counts = client.text("counts");
+    let calls = join_all((0..300).map(|_| counts.increment("k", "/n", 1).into_future())).await;
+    assert!(calls.into_iter().all(|call| call.unwrap() == 1));
+    assert!((1..=32).contains(&names.lock().unwrap().len()));
+}

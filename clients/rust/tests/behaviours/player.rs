@@ -253,6 +253,7 @@ impl<F: Held> Player<F> {
                 let time = duration(&step["seconds"]).expect("seconds");
                 with_options!(bucket.wait(&known, time), step).await?.unwrap_or(known)
             }
+            "edit" | "increment" => return self.edit(step, key(), seen).await.map(Given::Other),
             "changes" => return self.changes(step).await.map(Given::Other),
             "update" => {
                 let change = |value: &mut Option<F::Value>| F::change(value, &step["change"]);
@@ -261,6 +262,23 @@ impl<F: Held> Player<F> {
             _ => return self.call_with_many(step).await.map(Given::Other),
         };
         Ok(Given::Entry(entry))
+    }
+
+    async fn edit(
+        &self,
+        step: &Value,
+        key: Key,
+        seen: Option<Seen<F::Value>>,
+    ) -> Result<Value, Error> {
+        let mut bucket = self.bucket.clone();
+        if let Some(ttl) = ttl(&step["options"]["ttl"]) {
+            bucket = bucket.ttl(ttl);
+        }
+        if let Some(edit) = step.get("edit") {
+            return Ok(json!(replacing!(with_options!(bucket.edit(key, edit), step), seen).await?));
+        }
+        let increment = bucket.increment(key, &text(&step["path"]), amount(step)?);
+        Ok(replacing!(with_options!(increment, step), seen).await?.into())
     }
 
     async fn call_with_many(&self, step: &Value) -> Result<Value, Error> {
@@ -366,6 +384,10 @@ impl<F: Held> Player<F> {
             batch = match (text(&operation["call"]).as_str(), self.named(&operation["entry"])) {
                 ("put", _) => batch.put(key(), std::borrow::Borrow::borrow(&value()?)),
                 ("create", _) => batch.create(key(), std::borrow::Borrow::borrow(&value()?)),
+                ("edit", _) => batch.edit(key(), &operation["edit"]),
+                ("increment", _) => {
+                    batch.increment(key(), &text(&operation["path"]), amount(operation)?)
+                }
                 ("delete", _) => batch.delete(key()),
                 ("get", _) => batch.get(key()),
                 ("check", Some(Seen::Read(entry))) => batch.check(&entry),
@@ -394,6 +416,11 @@ impl<F: Held> Player<F> {
 /// A value of a step, or the error that stands for what the compiler refuses.
 fn given<F: Held>(value: &Value) -> Result<F::Value, Error> {
     F::given(value).ok_or_else(|| Error::Invalid("the compiler refuses such a value".into()))
+}
+
+fn amount(step: &Value) -> Result<i64, Error> {
+    let by = step.get("by").map_or(Some(1), Value::as_i64);
+    by.ok_or_else(|| Error::Invalid("the compiler refuses such an amount".into()))
 }
 
 fn text(value: &Value) -> String {

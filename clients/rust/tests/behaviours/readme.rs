@@ -28,6 +28,7 @@ fn all_examples_of_the_readme_are_compiled() {
 /// Runs all examples, and checks what they find.
 pub async fn run(db: &Client) -> Result<(), Error> {
     calls(db).await?;
+    edits(db).await?;
     jobs(db).await?;
     options(db).await?;
     many_keys(db).await?;
@@ -53,6 +54,17 @@ async fn calls(db: &Client) -> Result<(), Error> {
     let home = visits.update("home", |count| *count.get_or_insert(0) += 1).await?;
     println!("{:?}", home.value);
     assert_eq!(home.value, Some(1));
+    Ok(())
+}
+
+async fn edits(db: &Client) -> Result<(), Error> {
+    let posts = db.json::<serde_json::Value>("posts");
+    posts.configure(&serde_json::json!({"documents": true})).await?; // before the first write
+    let views = posts.increment("hello", "/views", 1).await?;
+    let edit = serde_json::json!({"increment": {"/views": 2}, "add": {"/tags": ["new"]}});
+    println!("{views} {:?}", posts.edit("hello", &edit).await?);
+    let expected = serde_json::json!({"tags": ["new"], "views": 3});
+    assert_eq!((views, posts.get("hello").await?.value), (1, Some(expected)));
     Ok(())
 }
 

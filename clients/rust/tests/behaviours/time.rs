@@ -178,10 +178,15 @@ async fn a_request_that_goes_once_ends_when_all_nodes_were_asked() {
 
     // Whether a write was done is worth a few more tries.
     let world = World::new("http://a", |_| Some((504, json!({"maybe_applied": true}))));
-    for (method, tries) in [("GET", 1), ("PUT", 3), ("POST", 1)] {
+    for (method, path, tries) in [
+        ("GET", "/v1/kv/b/k", 1),
+        ("PUT", "/v1/kv/b/k", 3),
+        ("POST", "/v1/kv/b/k", 3),
+        ("POST", "/v1/repair", 1),
+    ] {
         let before = world.asked().len();
-        assert!(world.client.request(method, "/v1/kv/b/k").once().await.is_err());
-        assert_eq!(world.asked().len() - before, tries, "{method}");
+        assert!(world.client.request(method, path).once().await.is_err());
+        assert_eq!(world.asked().len() - before, tries, "{method} {path}");
     }
     assert!(began.elapsed() < Duration::from_secs(1));
 }

@@ -87,7 +87,7 @@ pub fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) 
         "exists": entry.exists,
         "siblings": siblings.iter().map(F::view).collect::<Vec<_>>(),
         "version": entry.version,
-        "revision": entry.revision,
+        "revision": entry.revision, "counters": entry.counters,
         "content_type": entry.content_type(),
         "meta": entry.meta(),
         "expires": entry.expires.as_ref().map(|date| since(date).as_millis().to_string()),

@@ -1,0 +1,123 @@
+//! `edit` and `increment`: changes of a JSON value that the server makes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use serde::{Deserialize, Serialize};
+
+use super::awaited;
+use super::scope::{Change, Condition, Scope, stranger};
+use super::write::condition;
+use crate::options::{call_options, ttl_option};
+use crate::values::JSON;
+use crate::{Entry, Error, Failure, Key};
+
+/// The numbers that an edit has incremented, by their paths.
+pub type Counters = BTreeMap<String, i64>;
+
+#[derive(Deserialize)]
+struct Edited {
+    counters: Counters,
+}
+
+/// The JSON of an edit.
+pub(super) fn encode(edit: &impl Serialize) -> Result<Bytes, Error> {
+    let json = serde_json::to_vec(edit).map_err(|error| Error::Invalid(error.to_string()))?;
+    if json.starts_with(b"{") {
+        return Ok(json.into());
+    }
+    Err(Error::Invalid(r#"an edit is an object, such as {"increment": {"/visits": 1}}"#.into()))
+}
+
+/// The edit that increments one number.
+pub(crate) fn increment_of(path: &str, by: i64) -> serde_json::Value {
+    serde_json::json!({"increment": {path: by}})
+}
+
+/// Refuses a condition that comes from another key's entry.
+pub(super) fn check_key<V>(key: &Key, entry: &Entry<V>) -> Result<(), Error> {
+    if *key == entry.key {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "replaces has the entry of {:?}, but follows an operation on {key:?}",
+        entry.key
+    )))
+}
+
+/// An edit; see [`Bucket::edit`](crate::Bucket::edit).
+#[must_use = "it begins with `.await`"]
+pub struct Edit {
+    scope: Scope,
+    key: Key,
+    json: Result<Bytes, Error>,
+    change: Result<Change, Error>,
+}
+
+impl Edit {
+    pub(crate) fn new(scope: Scope, key: Key, edit: &impl Serialize) -> Self {
+        Self { scope, key, json: encode(edit), change: Ok(Change::default()) }
+    }
+
+    call_options!();
+    ttl_option!();
+    condition!(check_key);
+
+    async fn run(self) -> Result<Counters, Error> {
+        let Self { scope, key, json, change } = self;
+        let (change, deadline) =
+            (Change { ttl: scope.options.ttl, ..change? }, scope.options.deadline()?);
+        let mut request = scope.writing(Method::POST, &key, &change)?;
+        request.body = json?;
+        request.set("content-type", JSON)?;
+        request.needs_sender = true;
+        let outcome = scope.sender.send(&mut request, deadline).await.and_then(|answer| {
+            let edited = answer.json::<Edited>().ok().filter(|_| answer.status == StatusCode::OK);
+            edited.map(|edited| edited.counters).ok_or_else(|| stranger(&request, &answer))
+        });
+        let is_settled = outcome.as_ref().err().is_none_or(|error| {
+            matches!(error, Error::Conflict(_) | Error::Refused(_)) && !error.maybe_applied()
+        });
+        if let Some(name) = request.sender_name.filter(|_| request.failed_tries == 0 && is_settled)
+        {
+            scope.sender.names.give_back(name);
+        }
+        outcome
+    }
+}
+
+awaited!([] Edit => 'static Counters);
+
+/// An increment; see [`Bucket::increment`](crate::Bucket::increment).
+#[must_use = "it begins with `.await`"]
+pub struct Increment {
+    scope: Scope,
+    key: Key,
+    path: String,
+    by: i64,
+    change: Result<Change, Error>,
+}
+
+impl Increment {
+    pub(crate) fn new(scope: Scope, key: Key, path: &str, by: i64) -> Self {
+        Self { scope, key, path: path.into(), by, change: Ok(Change::default()) }
+    }
+
+    call_options!();
+    ttl_option!();
+    condition!(check_key);
+
+    async fn run(self) -> Result<i64, Error> {
+        let Self { scope, key, path, by, change } = self;
+        let edit = Edit { change, ..Edit::new(scope, key, &increment_of(&path, by)) };
+        edit.run().await?.remove(&path).ok_or_else(|| {
+            let message = format!(
+                "the response has no number for {path}: is there a proxy, or another server?"
+            );
+            Error::Refused(Failure { message, maybe_applied: true, ..Failure::default() })
+        })
+    }
+}
+
+awaited!([] Increment => 'static i64);
