@@ -14,6 +14,7 @@ use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
+use super::edits::EditBody;
 use super::siblings::Sibling;
 
 /// The most operations of a batch.
@@ -61,6 +62,10 @@ pub struct BatchOperation<'a> {
     #[serde(borrow, default, deserialize_with = "read_json")]
     #[schemars(with = "serde_json::Value")]
     pub json: Option<&'a RawValue>,
+    /// The edit of a POST.
+    #[serde(borrow, default)]
+    #[schemars(with = "EditBody")]
+    pub edit: Option<&'a RawValue>,
     /// The value's type. Where it is absent, a `json` has `application/json`, and a `text` `text/plain; charset=utf-8`.
     #[serde(borrow, default)]
     pub content_type: Option<Str<'a>>,
@@ -85,6 +90,9 @@ pub struct BatchOperation<'a> {
     /// Names the write, so that it has no second effect where it is sent again.
     #[serde(borrow, default)]
     pub idempotency_key: Option<Str<'a>>,
+    /// The `Starling-Sender` of a write.
+    #[serde(borrow, default)]
+    pub sender: Option<Str<'a>>,
 }
 
 /// What an operation does.
@@ -98,6 +106,8 @@ pub enum BatchMethod {
     Put,
     /// Deletes a value.
     Delete,
+    /// Edits a JSON value.
+    Post,
 }
 
 /// A text that stays where it was read, unless it has escapes.
@@ -256,7 +266,7 @@ pub struct FailedOperation<'a> {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct DoneOperation<'a> {
-    /// 204, or 304.
+    /// 204; 200 for an edit; or 304.
     pub status: u16,
     /// The version that was written.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -279,6 +289,10 @@ pub struct DoneOperation<'a> {
     /// Whether the write had been done before; where the operation has an `idempotency_key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
+    /// For an edit: the incremented numbers, by their paths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "BTreeMap<String, i64>")]
+    pub counters: Option<BTreeMap<String, i64>>,
 }
 
 /// A key with one value.

@@ -72,6 +72,9 @@ pub struct BucketView<Policy = Resolve> {
     /// Whether all of its keys share one history. Absent: they don't.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exact: bool,
+    /// Whether its values are JSON objects whose concurrent edits merge. Absent: they are not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub documents: bool,
     /// Whether it was declared. Absent: it was not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub declared: bool,
@@ -217,6 +220,11 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub exact: Option<bool>,
+    /// Whether its values are JSON objects whose concurrent edits merge. Left out: as it is. Can change only while the
+    /// bucket is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub documents: Option<bool>,
     /// Whether it is declared. Left out: as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
@@ -266,6 +274,10 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub exact: Option<Option<bool>>,
+    /// Whether its values are JSON objects whose concurrent edits merge. Can change only while the bucket is empty.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<bool>")]
+    pub documents: Option<Option<bool>>,
     /// Whether it is declared.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
@@ -280,13 +292,29 @@ impl BucketPatch {
     pub fn is_exact(&self) -> Option<bool> {
         self.exact.map(Option::unwrap_or_default)
     }
+
+    /// Whether the bucket is to hold documents; `None` leaves that as it is.
+    pub fn has_documents(&self) -> Option<bool> {
+        self.documents.map(Option::unwrap_or_default)
+    }
 }
 
-/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact` and `declared`.
+/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents` and `declared`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
-        let BucketChange { n, r, w, resolve, sloppy, changes, ttl, group_by, exact, declared } =
-            change;
+        let BucketChange {
+            n,
+            r,
+            w,
+            resolve,
+            sloppy,
+            changes,
+            ttl,
+            group_by,
+            exact,
+            documents,
+            declared,
+        } = change;
         Self {
             n: Some(n),
             r: Some(r),
@@ -297,6 +325,7 @@ impl From<BucketChange> for BucketPatch {
             ttl: Some(ttl),
             group_by,
             exact: exact.map(Some),
+            documents: documents.map(Some),
             declared: declared.map(Some),
             min_revision: None,
         }

@@ -69,6 +69,10 @@ pub enum Code {
     UpgradeUnfinished,
     /// The bucket does not list its changes.
     ChangesOff,
+    /// The bucket takes no edits.
+    DocumentsOff,
+    /// An edit does not fit the stored value.
+    WrongType,
     /// The cluster state is not the one that the call names.
     EpochChanged,
     /// There is no transition to act on.

@@ -16,6 +16,7 @@ pub mod changes;
 pub mod checkpoints;
 pub mod cluster;
 pub mod codes;
+pub mod edits;
 pub mod explain;
 pub mod feed;
 pub mod health;

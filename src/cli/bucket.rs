@@ -100,6 +100,9 @@ struct ChangeArgs {
     /// Whether all keys share one history, with true compare-and-set and atomic batches. The bucket must be empty
     #[arg(long)]
     exact: Option<bool>,
+    /// Whether its values are JSON objects that take edits, and whose concurrent writes merge. The bucket must be empty
+    #[arg(long)]
+    documents: Option<bool>,
     /// Store keys with the same prefix up to this separator (such as `/`) together and in order; an empty text turns it off.
     /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
@@ -161,8 +164,19 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
 }
 
 async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow::Result<()> {
-    let ChangeArgs { n, r, w, resolve, sloppy, changes, exact, ttl, group_by, min_revision } =
-        change;
+    let ChangeArgs {
+        n,
+        r,
+        w,
+        resolve,
+        sloppy,
+        changes,
+        exact,
+        documents,
+        ttl,
+        group_by,
+        min_revision,
+    } = change;
     let patch = BucketPatch {
         n: n.map(Some),
         r: r.map(Some),
@@ -173,6 +187,7 @@ async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow:
         ttl,
         group_by,
         exact: exact.map(Some),
+        documents: documents.map(Some),
         declared: declared.map(Some),
         min_revision,
     };
@@ -205,12 +220,13 @@ impl BucketArgs {
     }
 }
 
-/// A line for each bucket. `exact`, `changes`, `declared` and `ttl` have a column only if some bucket uses them.
+/// A line for each bucket. `exact`, `documents`, `changes`, `declared` and `ttl` have a column only if some bucket uses them.
 fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<String>)>) -> String {
     type Column = (&'static str, fn(&BucketView<String>) -> Option<String>, &'static str);
     let buckets: Vec<_> = buckets.into_iter().collect();
     let mut optional: Vec<Column> = vec![
         ("EXACT", |view| view.exact.then(|| "true".into()), "false"),
+        ("DOCUMENTS", |view| view.documents.then(|| "true".into()), "false"),
         ("CHANGES", |view| view.changes.then(|| "true".into()), "false"),
         ("DECLARED", |view| view.declared.then(|| "true".into()), "false"),
         ("TTL", |view| view.ttl.map(|ttl| ttl.to_string()), "none"),

@@ -22,6 +22,7 @@ mod csv_export;
 mod delete;
 mod dev;
 mod dump;
+mod edit;
 mod exact_groups;
 mod exit;
 mod export;
@@ -73,6 +74,8 @@ enum Command {
     Get(get::GetArgs),
     /// Write a value
     Put(put::PutArgs),
+    /// Change fields of a JSON value: count, add, remove, set, delete
+    Edit(edit::EditArgs),
     /// Set how long a value lives, and keep the value
     Touch(touch::TouchArgs),
     /// Delete a value
@@ -143,6 +146,7 @@ async fn run_command(cli: Cli) -> ExitCode {
         Command::Dev(args) => dev::run(args).await,
         Command::Get(args) => get::run(args).await,
         Command::Put(args) => put::run(args).await,
+        Command::Edit(args) => edit::run(args).await,
         Command::Touch(args) => touch::run(args).await,
         Command::Delete(args) => delete::run(args).await,
         Command::List(args) => list::run(args).await,

@@ -16,6 +16,7 @@ use super::client::{
 use super::exit::Outcome;
 use super::{level, output};
 use crate::output::tell;
+use starling_api::edits::Edited;
 use starling_types::{Level, Lifespan};
 
 /// Writes a value.
@@ -86,7 +87,8 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Outcome> {
     Ok(outcome)
 }
 
-fn value(argument: Option<OsString>) -> anyhow::Result<Vec<u8>> {
+/// The bytes of an argument, or those of stdin.
+pub(super) fn value(argument: Option<OsString>) -> anyhow::Result<Vec<u8>> {
     if let Some(value) = argument.filter(|value| value != "-") {
         return Ok(value.into_vec());
     }
@@ -141,15 +143,25 @@ impl WriteArgs {
         if self.show_etag {
             show_etag(&answer);
         }
-        if answer.status == StatusCode::PRECONDITION_FAILED {
+        // An edit without a condition has failed for its bounds.
+        let has_condition =
+            self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
+        if answer.status == StatusCode::PRECONDITION_FAILED && has_condition {
             return Err(anyhow!("{}; {LOOK_AGAIN}", problem(&answer)));
         }
         if !answer.status.is_success() {
             let why = problem(&answer);
             return Err(if is_in_doubt { anyhow!("{why}; {IN_DOUBT}") } else { why });
         }
+        let edited: Option<Edited> = serde_json::from_slice(&answer.body).ok();
         if self.json {
-            output::write_json(&describe(&answer))?;
+            let mut described = describe(&answer);
+            edited.into_iter().for_each(|edited| described["counters"] = json!(edited.counters));
+            output::write_json(&described)?;
+        } else {
+            for (path, number) in edited.into_iter().flat_map(|edited| edited.counters) {
+                output::write_line(&format!("{path}={number}"))?;
+            }
         }
         Ok(Outcome::Done)
     }

@@ -10,6 +10,7 @@
 //! This crate must never be part of a build for users.
 
 mod clients;
+mod documents;
 mod mutate;
 mod peers;
 mod run;
@@ -46,7 +47,11 @@ pub struct Target {
 
 /// All targets.
 pub fn targets() -> impl Iterator<Item = &'static Target> {
-    clients::TARGETS.iter().chain(&tokens::TARGETS).chain(&peers::TARGETS)
+    clients::TARGETS
+        .iter()
+        .chain(&tokens::TARGETS)
+        .chain(&peers::TARGETS)
+        .chain(&documents::TARGETS)
 }
 
 /// Names a way of reading.

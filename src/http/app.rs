@@ -532,7 +532,9 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
 /// Whether a request reads or writes a key.
 fn class_of(group: Option<Group>, method: &Method) -> Option<Class> {
     match (group?, method) {
-        (Group::Keys, &Method::PUT | &Method::PATCH | &Method::DELETE) => Some(Class::Write),
+        (Group::Keys, &Method::PUT | &Method::POST | &Method::PATCH | &Method::DELETE) => {
+            Some(Class::Write)
+        }
         (Group::Keys, &Method::GET | &Method::HEAD) => Some(Class::Read),
         _ => None,
     }
@@ -545,6 +547,7 @@ fn operation(group: Option<Group>, method: &Method) -> &'static str {
             Method::GET => "get",
             Method::HEAD => "head",
             Method::PUT => "put",
+            Method::POST => "edit",
             Method::PATCH => "patch",
             Method::DELETE => "delete",
             _ => "other",

@@ -24,7 +24,7 @@ pub const MAX_WAIT: Duration = Duration::from_secs(50);
 pub enum Kind {
     /// GET and HEAD.
     Read,
-    /// PUT, PATCH and DELETE.
+    /// PUT, POST, PATCH and DELETE.
     Write,
     /// A batch of both.
     Batch,
@@ -64,6 +64,7 @@ pub struct RawParameters<'a> {
     ttl: Option<Given<'a>>,
     version: Option<Cow<'a, str>>,
     context: Option<&'a str>,
+    sender: Option<Given<'a>>,
     meta: Vec<(&'a str, &'a str)>,
     /// `r` and `w` may come together.
     is_for_batch: bool,
@@ -122,11 +123,12 @@ impl<'a> RawParameters<'a> {
                 asked.take_header(name, text, kind)?;
             }
         }
-        let of_operations =
-            asked.context.is_some() || !asked.meta.is_empty() || asked.ttl.is_some();
+        let of_operations = asked.context.is_some()
+            || !asked.meta.is_empty()
+            || asked.ttl.is_some()
+            || asked.sender.is_some();
         if asked.is_for_batch && of_operations {
-            let detail =
-                "contexts, metadata and ttl belong to the operations of a batch; send them there";
+            let detail = "contexts, metadata, senders and ttl belong to the operations of a batch; send them there";
             return Err(Failure::new(Code::InvalidParameter, detail));
         }
         Ok(asked)
@@ -152,7 +154,7 @@ impl<'a> RawParameters<'a> {
         let takes = match kind {
             Kind::Read => "reads take consistency, r, timeout, sloppy, version, wait",
             Kind::Write => {
-                "writes take consistency, w, timeout, sloppy, and PUT and PATCH take ttl"
+                "writes take consistency, w, timeout, sloppy, and PUT, POST and PATCH take ttl"
             }
             Kind::Batch => "batches take consistency, r, w, timeout, sloppy",
             Kind::List => {
@@ -171,6 +173,9 @@ impl<'a> RawParameters<'a> {
         }
         if name == "context" {
             return self.take_context(value);
+        }
+        if name == "sender" {
+            return give(&mut self.sender, "Starling-Sender", Cow::Borrowed(value));
         }
         match self.slot(name) {
             Some((slot, [_, name])) => give(slot, name, Cow::Borrowed(value)),
@@ -204,6 +209,11 @@ impl<'a> RawParameters<'a> {
         self.context
     }
 
+    /// `Starling-Sender`.
+    pub fn sender(&self) -> Option<&str> {
+        self.sender.as_ref().map(|given| &*given.text)
+    }
+
     /// `Starling-Meta-*`: the rest of the name, and the value.
     pub fn meta(&self) -> &[(&'a str, &'a str)] {
         &self.meta
@@ -220,7 +230,7 @@ impl<'a> RawParameters<'a> {
         }
     }
 
-    /// Refuses `ttl`, which goes with PUT and PATCH alone.
+    /// Refuses `ttl`, which only writes of a value take.
     ///
     /// # Errors
     /// `invalid-parameter`.
@@ -371,7 +381,7 @@ pub fn parse_wait(given: Option<&Given<'_>>) -> Result<Duration, Failure> {
 fn headers(kind: Kind) -> &'static str {
     match kind {
         Kind::Read | Kind::Write => {
-            "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Ttl, -Context, -Meta-<name>, -Request-Id"
+            "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Ttl, -Context, -Sender, -Meta-<name>, -Request-Id"
         }
         Kind::Batch => "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Request-Id",
         Kind::List => {
@@ -394,7 +404,7 @@ pub fn lifespan(name: &str, text: &str) -> Result<Lifespan, Failure> {
 
 /// The error for a `ttl` that stores no value.
 pub fn ttl_of_no_put(name: &str) -> Failure {
-    let detail = format!("{name} says how long a value lives; it goes with PUT and PATCH");
+    let detail = format!("{name} says how long a value lives; it goes with PUT, POST and PATCH");
     Failure::new(Code::InvalidParameter, detail)
 }
 

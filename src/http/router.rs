@@ -106,6 +106,7 @@ const KEY: &[Operation] = &[
     (PUT, TO_WRITE, |app, call, body| Box::pin(kv::put(app, call, body))),
     (DELETE, TO_WRITE, |app, call, _| Box::pin(kv::delete(app, call))),
     (PATCH, TO_WRITE, |app, call, body| Box::pin(kv::touch(app, call, body))),
+    (POST, TO_WRITE, |app, call, body| Box::pin(kv::edit(app, call, body))),
 ];
 const BUCKET: &[Operation] = &[
     (READ, Need::Known, |app, call, _| Box::pin(buckets::show(app, call, call.rest()))),

@@ -25,8 +25,8 @@ use super::router;
 use starling_types::{Epoch, RequestId};
 
 /// Methods that a key takes, each with its own text.
-const METHODS: [Method; 5] =
-    [Method::GET, Method::HEAD, Method::PUT, Method::PATCH, Method::DELETE];
+const METHODS: [Method; 6] =
+    [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::PATCH, Method::DELETE];
 
 /// A placeholder for the request id, as long as the ids that a node makes.
 const SOME_ID: &str = "________________________________";
@@ -202,7 +202,7 @@ mod tests {
             "GET /v1/kv/b/k HTTP/1.1\r\nIdempotency-Key: a\r\n\r\n",
             "GET /v1/kv/b/k HTTP/1.1\r\nOrigin: https://shop.example\r\n\r\n",
             "GET /v1/kv/b/k HTTP/1.0\r\n\r\n",
-            "POST /v1/kv/b/k HTTP/1.1\r\n\r\n",
+            "OPTIONS /v1/kv/b/k HTTP/1.1\r\n\r\n",
             "GET /healthz HTTP/1.1\r\n\r\n",
         ] {
             assert_eq!(method(came), None, "{came:?}");

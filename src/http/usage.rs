@@ -8,7 +8,7 @@ use super::error::{Code, Failure};
 use starling_node::operation::{
     AuditEntry, Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
 };
-use starling_node::operation::{ChangesPage, KeyChange};
+use starling_node::operation::{ChangesPage, KeyChange, WriteKind};
 use starling_protocol::causality::{Content, Shown, Version};
 use starling_types::{Bucket, KeyPath};
 
@@ -84,6 +84,7 @@ pub(super) struct BegunWrite<'a> {
     path: KeyPath,
     /// `None` for a deletion.
     value_bytes: Option<u64>,
+    is_edit: bool,
 }
 
 impl<'a> BegunWrite<'a> {
@@ -92,7 +93,8 @@ impl<'a> BegunWrite<'a> {
             Content::Value(value) => Some(value.body.len() as u64),
             Content::Tombstone => None,
         };
-        Self { app, call, outcome: "unknown", path: write.mutation.path.clone(), value_bytes }
+        let (path, is_edit) = (write.mutation.path.clone(), write.kind == WriteKind::Edit);
+        Self { app, call, outcome: "unknown", path, value_bytes, is_edit }
     }
 
     /// Reports a write that has failed for a reason which the node does not name.
@@ -131,6 +133,7 @@ impl Drop for BegunWrite<'_> {
             time: &answer::rfc3339(self.app.service.wall_ms()),
             operation: match self.value_bytes {
                 None => "delete",
+                Some(_) if self.is_edit => "edit",
                 Some(_) if self.call.head.method == Method::PATCH => "patch",
                 Some(_) => "put",
             },

@@ -115,9 +115,16 @@ impl Requests {
         values.write(key, size, rng, &mut self.bytes);
         &self.bytes
     }
-}
 
-impl Requests {
+    /// Adds 1 to the field `n` of a key.
+    pub fn increment(&mut self, key: u64) -> &[u8] {
+        const EDIT: &str = r#"{"increment":{"/n":1}}"#;
+        begin(&mut self.bytes, "POST", &self.path, key, &self.write_end);
+        write!(self.bytes, "Content-Length: {}\r\n\r\n{EDIT}", EDIT.len())
+            .expect("memory takes all");
+        &self.bytes
+    }
+
     /// Writes new values under this key and those that follow it.
     pub fn write_batch(&mut self, first: u64, values: &Values, rng: &mut StdRng) -> &[u8] {
         self.body.clear();

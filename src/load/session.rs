@@ -151,6 +151,7 @@ impl Session {
             Operation::Batch | Operation::InsertBatch => self.write_batch(key, rng).await,
             Operation::BatchRead => self.read_batch(key).await,
             Operation::List => self.list(key).await,
+            Operation::Increment => self.increment(key).await,
             Operation::ReadModifyWrite => {
                 let found = self.read(key).await?;
                 self.write(key, rng, true).await?;
@@ -178,6 +179,13 @@ impl Session {
             404 if answer.error == b"not-found" => Ok(RequestOutcome::Missing),
             _ => Err(refusal(&answer)),
         }
+    }
+
+    async fn increment(&mut self, key: u64) -> Result<RequestOutcome, Failure> {
+        self.connect().await?;
+        let connection = self.connection.as_mut().ok_or(Failure::Unreadable)?;
+        let answer = connection.exchange(self.requests.increment(key)).await?;
+        if answer.status == 200 { Ok(RequestOutcome::Done) } else { Err(refusal(&answer)) }
     }
 
     async fn write(

@@ -28,6 +28,8 @@ pub enum Operation {
     BatchRead,
     /// Lists [`PAGE_KEYS`] keys of a group, without their values.
     List,
+    /// Adds 1 to a number of a document.
+    Increment,
 }
 
 /// How many keys a batch reads or writes.
@@ -41,7 +43,7 @@ const TTL: &str = "ttl=1m";
 
 impl Operation {
     /// All of them.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Read,
         Self::Write,
         Self::Insert,
@@ -50,6 +52,7 @@ impl Operation {
         Self::InsertBatch,
         Self::BatchRead,
         Self::List,
+        Self::Increment,
     ];
 
     /// Its name in results.
@@ -63,6 +66,7 @@ impl Operation {
             Self::InsertBatch => "insert-batch",
             Self::BatchRead => "batch-read",
             Self::List => "list",
+            Self::Increment => "increment",
         }
     }
 
@@ -113,7 +117,7 @@ pub enum UnknownWorkload {
 }
 
 /// The workloads that have names. `mixed` takes its share of reads from the plan.
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 14] = [
     "read",
     "write",
     "mixed",
@@ -122,6 +126,7 @@ pub const NAMES: [&str; 13] = [
     "batch-read",
     "list",
     "ttl",
+    "counter",
     "ycsb-a",
     "ycsb-b",
     "ycsb-c",
@@ -141,7 +146,7 @@ impl Workload {
     /// # Errors
     /// An unknown name, and that of YCSB E.
     pub fn named(name: &str, percent_reads: u8) -> Result<Self, UnknownWorkload> {
-        use Operation::{Batch, BatchRead, Insert, List, Read, ReadModifyWrite, Write};
+        use Operation::{Batch, BatchRead, Increment, Insert, List, Read, ReadModifyWrite, Write};
         let zipfian = Distribution::Scrambled;
         let percent_reads = percent_reads.min(100);
         let (shares, distribution) = match name {
@@ -155,6 +160,7 @@ impl Workload {
             "batch-read" => (vec![(BatchRead, 100)], Distribution::Uniform),
             "list" => (vec![(List, 100)], Distribution::Uniform),
             "ttl" => (vec![(Write, 100)], Distribution::Uniform),
+            "counter" => (vec![(Increment, 100)], Distribution::Uniform),
             "ycsb-a" => (vec![(Read, 50), (Write, 50)], zipfian),
             "ycsb-b" => (vec![(Read, 95), (Write, 5)], zipfian),
             "ycsb-c" => (vec![(Read, 100)], zipfian),
@@ -185,6 +191,11 @@ impl Workload {
     /// Whether its keys must lie together, in a bucket with `group_by`.
     pub fn needs_a_group(&self) -> bool {
         self.shares.iter().any(|(operation, _)| *operation == Operation::List)
+    }
+
+    /// Whether its bucket must take edits.
+    pub fn needs_edits(&self) -> bool {
+        self.shares.iter().any(|(operation, _)| *operation == Operation::Increment)
     }
 
     /// What it adds to the query of writes.

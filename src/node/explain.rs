@@ -94,7 +94,7 @@ impl Node {
         };
         let held = |version: &Version| HeldVersion {
             dot: version.dot(),
-            is_deleted: version.is_tombstone() || version.head().has_expired(now_ms),
+            is_deleted: version.head().is_deletion() || version.head().has_expired(now_ms),
             value_bytes: version.value().map_or(0, |value| value.body.len() as u64),
             stamp: version.stamp(),
         };

@@ -221,7 +221,7 @@ impl Node {
             Request::Turn { path, table, is_over } => {
                 self.answer_turn(&self.layout.place(path, table)?, is_over, &terms).await
             }
-            write @ (Request::Write(_) | Request::Mint(_)) => {
+            write @ (Request::Write(_) | Request::Mint(_) | Request::MintDocument(_)) => {
                 Box::pin(self.answer_writes(vec![write], &terms)).await.swap_remove(0)
             }
             Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))

@@ -17,9 +17,10 @@ use crate::memory::Growing;
 use crate::operation::{Terms, Write};
 use crate::peers::calls::CallTerms;
 use starling_peer::messages::{
-    Answer, Carried, ForwardedWrite, Mint, Minted, Part, Refusal, Reply, Request,
+    Answer, Carried, DocumentMint, ForwardedWrite, Mint, Minted, Part, Refusal, Reply, Request,
 };
 use starling_protocol::causality::{DecodeError, Record, Summary};
+use starling_protocol::document::WriteKind;
 use starling_types::{KeyPath, Lifespan, NodeId, RequestId};
 
 /// The most bytes of records in the answer to a batch, about.
@@ -115,7 +116,9 @@ impl Node {
             Request::Turn { path, table, is_over: false } => {
                 sorted.turns.push(at, place(path, table)?)
             }
-            write @ (Request::Write(_) | Request::Mint(_)) => sorted.writes.push(at, write),
+            write @ (Request::Write(_) | Request::Mint(_) | Request::MintDocument(_)) => {
+                sorted.writes.push(at, write)
+            }
             _ => return Err(Refusal::Malformed),
         }
         Ok(())
@@ -250,7 +253,7 @@ impl Node {
         let mut writes = Vec::with_capacity(requests.len());
         // For each request: whether it is a `Mint`, or why it is refused.
         let take = |request: Request| {
-            let is_mint = matches!(request, Request::Mint(_));
+            let is_mint = !matches!(request, Request::Write(_));
             writes.push(self.forwarded_write(request, terms)?);
             Ok(is_mint)
         };
@@ -266,6 +269,13 @@ impl Node {
     /// A forwarded write, unless its deadline has passed by this node's clock: its client may have written something
     /// else since.
     fn forwarded_write(&self, request: Request, terms: &CallTerms) -> Result<Write, Refusal> {
+        let (request, kind, sender) = match request {
+            Request::MintDocument(document) => {
+                let DocumentMint { mint, kind, sender } = *document;
+                (Request::Mint(Box::new(mint)), kind, sender)
+            }
+            other => (other, WriteKind::Whole, None),
+        };
         let (write, intent, lifespan, deadline) = match request {
             Request::Write(write) => (*write, None, Lifespan::default(), terms.deadline),
             Request::Mint(mint) => {
@@ -286,7 +296,7 @@ impl Node {
         let drawn = || RequestId::from_random(self.runtime.random.u128());
         let request_id = terms.request_id.clone().unwrap_or_else(drawn);
         let terms = Terms { level: Some(level), sloppy: Some(sloppy), deadline, request_id };
-        Ok(Write { mutation, intent, lifespan, terms })
+        Ok(Write { mutation, kind, intent, sender, lifespan, terms })
     }
 }
 
@@ -313,11 +323,13 @@ fn outline_of(record: &Record) -> Answer {
     Answer::Outline((!record.is_absent()).then(|| (bare.to_stored_bytes(), lengths)))
 }
 
-fn answer_of(outcome: WriteOutcome, is_mint: bool) -> Answer {
+fn answer_of(mut outcome: WriteOutcome, is_mint: bool) -> Answer {
     if !is_mint {
         return Answer::Written(Box::new(outcome));
     }
     let is_replay = outcome.as_ref().is_ok_and(|answer| answer.is_replay);
     let expires_ms = outcome.as_ref().ok().and_then(|answer| answer.expires_ms);
-    Answer::Minted(Box::new(Minted { outcome, is_replay, expires_ms }))
+    let counters = outcome.as_mut().map(|it| std::mem::take(&mut it.counters)).unwrap_or_default();
+    let minted = Box::new(Minted { outcome, is_replay, expires_ms });
+    if counters.is_empty() { Answer::Minted(minted) } else { Answer::Counted(minted, counters) }
 }

@@ -35,6 +35,7 @@ pub use starling_api::cluster::ClusterPatch;
 use starling_protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
 use starling_protocol::cluster::StateStamp;
 pub use starling_protocol::cluster::{InvitationError, Invited};
+pub use starling_protocol::document::{Sender, WriteKind};
 pub use starling_protocol::operation::{
     Acks, Condition, EtagSet, ExactFailure, Mutation, OperationError, Reached, ReplicaOutcome,
     ReplicaReport, Seen, WriteAnswer,
@@ -91,13 +92,17 @@ pub struct Get {
     pub terms: Terms,
 }
 
-/// A PUT or a DELETE of one key.
+/// A write of one key.
 #[derive(Clone, Debug)]
 pub struct Write {
     /// What is to change.
     pub mutation: Mutation,
+    /// Says whether the mutation's value is a whole value or an edit.
+    pub kind: WriteKind,
     /// What it was sent as, if it had an `Idempotency-Key`.
     pub intent: Option<Intent>,
+    /// Its `Starling-Sender`. Only document buckets use it.
+    pub sender: Option<Sender>,
     /// How long the value lives.
     pub lifespan: Lifespan,
     /// Level, deadline, request id.
@@ -105,6 +110,12 @@ pub struct Write {
 }
 
 impl Write {
+    /// A PUT or a DELETE without an `Idempotency-Key`, with the bucket's `ttl`.
+    pub fn new(mutation: Mutation, terms: Terms) -> Self {
+        let (kind, lifespan) = (WriteKind::Whole, Lifespan::OfBucket);
+        Self { mutation, kind, intent: None, sender: None, lifespan, terms }
+    }
+
     /// From when on the value counts as deleted, in ms since 1970; 0: never. `replaced` are the versions that it replaces.
     pub(super) fn expires_ms(
         &self,

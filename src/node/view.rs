@@ -3,6 +3,7 @@
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::layout::of_documents;
 pub use starling_api::buckets::{
     BucketView, DroppingView, GroupMemberView, GroupView, LevelView, MemberRole,
 };
@@ -44,6 +45,8 @@ pub(super) fn view_of(
         resolve: Resolve::Siblings,
         sloppy: false,
     };
+    let documents = features.has_documents(bucket);
+    let settings = if documents { of_documents(settings) } else { settings };
     let BucketSettings { r, w, resolve, sloppy } = if exact { of_exact } else { settings };
     let group_by = features.separator(bucket).cloned().map(String::from);
     let ttl = features.ttls().get(bucket).copied();
@@ -58,6 +61,7 @@ pub(super) fn view_of(
         ttl,
         group_by,
         exact,
+        documents,
         declared: features.is_declared(bucket),
         dropping: None,
         group: None,

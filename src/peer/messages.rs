@@ -52,7 +52,7 @@ pub use exact::{
 };
 pub use holdings::Holdings;
 pub use list::ListAsk;
-pub use mint::{Mint, Minted};
+pub use mint::{DocumentMint, Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport};
@@ -307,6 +307,8 @@ pub enum Request {
     Witness(Witness),
     /// Have you removed the bucket that is being dropped? Since version 14.
     Dropped,
+    /// Takes the place of [`Request::Mint`] in a document bucket. Since version 14.
+    MintDocument(Box<DocumentMint>),
 }
 
 impl Request {
@@ -315,6 +317,7 @@ impl Request {
         match self {
             Self::Write(write) => Some(write),
             Self::Mint(mint) => Some(&mint.write),
+            Self::MintDocument(document) => Some(&document.mint.write),
             _ => None,
         }
     }

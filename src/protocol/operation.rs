@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::causality::{Content, Context, Dot};
+use crate::document::{Counters, DocumentError};
 use starling_types::text::Hex;
 use starling_types::{Bucket, Epoch, KeyPath, LevelError, NodeId};
 
@@ -118,6 +119,9 @@ pub struct WriteAnswer {
     /// In an exact bucket: the revision of the write.
     #[serde(skip)]
     pub revision: Option<u64>,
+    /// The numbers that an edit has incremented. Told between nodes beside this.
+    #[serde(skip)]
+    pub counters: Counters,
 }
 
 /// How one replica answered.
@@ -275,6 +279,9 @@ pub enum OperationError {
          the same only to send that very write again"
     )]
     KeyReused,
+    /// An edit or a document was refused. Nothing was written. Since feature level 3.
+    #[error(transparent)]
+    Document(#[from] DocumentError),
     /// Not all nodes support what was asked for. Nothing was sent. Never sent to another node: like the next
     /// one, it stays behind those that are.
     #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]
@@ -312,8 +319,8 @@ pub enum ExactFailure {
     NotExact(Bucket),
     /// Nothing was written.
     #[error(
-        "the GETs of an atomic batch return at most 8 MiB together, so nothing of it was done; read large values \
-         before the batch, and name their ETags in it"
+        "the GETs and edits of an atomic batch read at most 8 MiB together, so nothing of it was done; read large \
+         values before the batch, and name their ETags in it"
     )]
     TooLarge,
     /// No leader has taken the request. Nothing was written.

@@ -480,7 +480,7 @@ impl ToWrite {
         };
         let Sending { content, conditions, lifespan, name, .. } = sending;
         let mutation = Mutation { path, content, seen, conditions };
-        node.write(Write { mutation, intent: name, lifespan, terms }).await
+        node.write(Write { intent: name, lifespan, ..Write::new(mutation, terms) }).await
     }
 }
 

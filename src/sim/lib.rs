@@ -20,6 +20,7 @@ mod client;
 pub mod command;
 mod describe;
 mod disk;
+mod editors;
 mod evidence;
 pub mod exact;
 mod followers;

@@ -14,6 +14,7 @@ use self::inspection::{
 };
 use super::client::Client;
 use super::disk::DiskFaults;
+use super::editors::Editors;
 use super::evidence::{KeyEvidence, Violation};
 use super::followers::Followers;
 use super::machine::Machine;
@@ -56,7 +57,7 @@ const BOUNDED: &str = "P11 bounded";
 const NO_FALSE_ALARM: &str = "no false alarm";
 
 /// Plays a whole scenario; returns what was broken while it ran, and the last state of the keys.
-pub async fn play(world: &Arc<World>) -> (Vec<Violation>, Vec<KeyEvidence>) {
+pub async fn play(world: &Arc<World>, editors: &mut Editors) -> (Vec<Violation>, Vec<KeyEvidence>) {
     for number in 0..world.machines.len() {
         let world = Arc::clone(world);
         tokio::spawn(async move { world.power_on(number).await });
@@ -83,12 +84,14 @@ pub async fn play(world: &Arc<World>) -> (Vec<Violation>, Vec<KeyEvidence>) {
         Ok(done) => done.into_iter().for_each(|client| client.expect("a client does not panic")),
         Err(_) => violations.push(Violation::new(CONVERGES, "a client was never answered")),
     }
+    editors.stop().await;
     sleep(LONGEST_OPERATION).await;
     if violations.is_empty() {
         converge(world, &mut violations).await;
     }
     if violations.is_empty() {
         violations = followers.finish(world).await;
+        violations.extend(editors.finish().await);
     }
     false_alarms(world, &mut violations);
     (violations, last_state(world))

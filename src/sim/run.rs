@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::Once;
 
+use super::editors::Editors;
 use super::evidence::{Evidence, Violation};
 use super::followers::plots;
 use super::history::ClientOutcome;
@@ -99,9 +100,10 @@ async fn play(world: &Arc<World>) -> RunOutcome {
             ..RunOutcome::default()
         };
     }
-    let (mut violations, keys) = phases::play(world).await;
+    let mut editors = Editors::start(world);
+    let (mut violations, keys) = phases::play(world, &mut editors).await;
     let recorded = world.history.recorded();
-    let operations = recorded.attempts.len();
+    let operations = recorded.attempts.len() + editors.writes();
     let has_succeeded = |told: &ClientOutcome| {
         matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
     };

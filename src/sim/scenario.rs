@@ -7,6 +7,7 @@ mod clocks;
 mod copies;
 mod crowds;
 mod damage;
+mod editors;
 mod faults;
 mod followers;
 mod identity;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+pub use self::editors::EDITORS_FROM;
 pub use self::faults::{Fault, PlannedFault, Weather};
 pub use self::followers::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM};
 pub use self::levels::{LEVELS_PLAYED_FOR, Levels, Situation};
@@ -75,6 +77,8 @@ pub struct Scenario {
     pub has_least_tokens: bool,
     /// Whether clients follow changes.
     pub following: Following,
+    /// The keys are documents, and editors take the place of the clients.
+    pub has_editors: bool,
     /// Lists read few records at once, and skip short runs of deleted keys.
     pub has_short_lists: bool,
     /// The peers always notice a disk that is put back, because nothing else fails.
@@ -132,6 +136,7 @@ impl Scenario {
             // Not drawn, so that the rest of each seed's scenario stays the same.
             has_least_tokens: seed % 2 == 1,
             following: Following::Nobody,
+            has_editors: false,
             has_short_lists: false,
             are_snapshots_noticed: false,
         };
@@ -151,6 +156,7 @@ impl Scenario {
         crowds::turn_some(&mut scenario);
         identity::turn_some(&mut scenario);
         followers::turn_some(&mut scenario);
+        editors::turn_some(&mut scenario);
         scenario
     }
 

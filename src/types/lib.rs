@@ -35,8 +35,8 @@ pub use level::{Level, LevelError, ReadLevel, WriteLevel};
 pub use names::{Bucket, NameError, NodeId, Zone};
 pub use range::{KeyRange, Order};
 pub use release::{
-    ACCESS_SINCE, ATTEMPTS_SINCE, CENSUS_SINCE, CHANGES_SINCE, DROPS_SINCE, ERAS_SINCE,
-    EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel, MessageVersions,
+    ACCESS_SINCE, ATTEMPTS_SINCE, CENSUS_SINCE, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE,
+    ERAS_SINCE, EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel, MessageVersions,
     MessageVersionsError, RENEWAL_SINCE, Release, STARTS_SINCE, WITNESSES_SINCE,
 };
 pub use ring::{

@@ -137,17 +137,19 @@ impl Lifespan {
         of_bucket: Option<Ttl>,
         replaced: impl Iterator<Item = impl Expiring>,
     ) -> u64 {
+        let live = replaced.filter_map(|version| version.live_until_ms(now_ms));
+        // No expiry counts as the latest.
+        let kept = (self == Self::Kept).then(|| live.max_by_key(|ms| ms.wrapping_sub(1)));
+        kept.flatten().unwrap_or_else(|| self.first_end_ms(now_ms, of_bucket))
+    }
+
+    /// The same for a value that replaces none.
+    pub fn first_end_ms(self, now_ms: u64, of_bucket: Option<Ttl>) -> u64 {
         let after = |ttl: Ttl| now_ms.saturating_add(ttl.ms());
-        let default = of_bucket.map_or(0, after);
         match self {
-            Self::OfBucket => default,
+            Self::OfBucket | Self::Kept => of_bucket.map_or(0, after),
             Self::Endless => 0,
             Self::Limited(ttl) => after(ttl),
-            Self::Kept => {
-                let live = replaced.filter_map(|version| version.live_until_ms(now_ms));
-                // No expiry counts as the latest.
-                live.max_by_key(|ms| ms.wrapping_sub(1)).unwrap_or(default)
-            }
         }
     }
 }

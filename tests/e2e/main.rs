@@ -25,6 +25,7 @@ mod crashes;
 mod directories;
 mod disk_faults;
 mod disk_space;
+mod edits;
 mod exact;
 mod exact_commands;
 mod examples;

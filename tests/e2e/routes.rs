@@ -12,9 +12,8 @@ async fn wrong_paths_methods_and_types_say_what_is_right() {
         cluster.ask(0, Request::get(target)).await.expect_problem(404, "no-such-route");
     }
     for (method, target, allow) in [
-        ("POST", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("TRACE", "/v1/kv64/b/aw", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
+        ("TRACE", "/v1/kv64/b/aw", "GET, HEAD, PUT, DELETE, PATCH, POST"),
+        ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH, POST"),
         ("PUT", "/v1/cluster", "GET, HEAD, PATCH"),
         ("GET", "/v1/cluster/plan", "POST"),
         ("DELETE", "/healthz", "GET, HEAD"),

@@ -94,10 +94,9 @@ async fn targets_of_16_kib_are_read_and_longer_ones_are_414() {
 async fn other_methods_are_405_with_allow() {
     let server = Server::start().await;
     for (method, target, allow) in [
-        ("POST", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("OPTIONS", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("TRACE", "/v1/kv64/b/aw", "GET, HEAD, PUT, DELETE, PATCH"),
-        ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH"),
+        ("OPTIONS", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH, POST"),
+        ("TRACE", "/v1/kv64/b/aw", "GET, HEAD, PUT, DELETE, PATCH, POST"),
+        ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH, POST"),
         ("PUT", "/v1/cluster", "GET, HEAD, PATCH"),
         ("GET", "/v1/cluster/plan", "POST"),
         ("DELETE", "/v1/repair", "GET, HEAD, POST"),

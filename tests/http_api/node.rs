@@ -118,6 +118,7 @@ pub fn wrote() -> Step {
         is_replay: false,
         expires_ms: None,
         revision: None,
+        counters: <_>::default(),
     })
 }
 
@@ -410,6 +411,7 @@ impl Service for Script {
             ttl: None,
             group_by: None,
             exact: false,
+            documents: false,
             group: None,
             declared: false,
             dropping: None,

@@ -149,7 +149,7 @@ async fn a_page_that_is_let_in_reads_every_answer() {
         ("GET", "/openapi.json", 200),
         // Errors too.
         ("GET", "/nowhere", 404),
-        ("POST", "/v1/kv/b/k", 405),
+        ("TRACE", "/v1/kv/b/k", 405),
         ("OPTIONS", "/v1/kv/b/k", 405),
         ("GET", "/v1/kv/.b/k", 400),
         ("PUT", "/v1/kv/b/k?foo=1", 400),

@@ -2,6 +2,7 @@
 //! what fuzzes the parsers. `starling-sim` checks that no seed fails.
 
 mod determinism;
+mod editors;
 mod exact_plots;
 mod followers;
 mod levels;

@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 50] = [
+pub static ABOUT: [About; 52] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -338,6 +338,26 @@ pub static ABOUT: [About; 50] = [
         [
             "Clients can follow a bucket only if its property `changes` is true.",
             "Run `starling bucket set BUCKET --changes true`.",
+        ],
+    ),
+    about(
+        Code::DocumentsOff,
+        "documents-off",
+        StatusCode::CONFLICT,
+        "The bucket takes no edits",
+        [
+            "Only document buckets and exact buckets take edits. Nothing was written.",
+            "Run `starling bucket set BUCKET --documents true` on an empty bucket, or store whole values with PUT.",
+        ],
+    ),
+    about(
+        Code::WrongType,
+        "wrong-type",
+        StatusCode::CONFLICT,
+        "The edit does not fit the value",
+        [
+            "A path meets another type, a number would overflow, or the value is not a JSON object. Nothing was written.",
+            "Read the key. Correct the path, or replace the field with `set`.",
         ],
     ),
     about(

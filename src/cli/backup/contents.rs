@@ -18,6 +18,7 @@ use super::workspace::Workspace;
 use crate::exit::WrongUsage;
 use starling_api::buckets::Resolve;
 use starling_api::checkpoints::Manifest;
+use starling_server::backup::ReadPolicy;
 use starling_server::backup::merged::{MergedCheckpoints, Version};
 use starling_types::{Bucket, GroupId, Key, NodeId, PartitionId};
 
@@ -145,8 +146,13 @@ impl BackupContents {
         bucket: &'a Bucket,
         partition: PartitionId,
     ) -> impl Iterator<Item = anyhow::Result<(Key, Vec<Version>)>> {
-        let policy =
-            Resolve::deserialize(&self.plan.properties(bucket)["resolve"]).unwrap_or_default();
+        let properties = self.plan.properties(bucket);
+        let policy = match properties["documents"] == true {
+            true => ReadPolicy::Document,
+            false => ReadPolicy::Versions(
+                Resolve::deserialize(&properties["resolve"]).unwrap_or_default(),
+            ),
+        };
         let keys = self.merged.keys((bucket, partition), policy, self.at_ms);
         keys.filter(|found| {
             found.as_ref().ok().is_none_or(|(key, _)| key.as_bytes().starts_with(&self.prefix))

@@ -7,11 +7,37 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::output::tell;
-use starling_api::checkpoints::{SavedGroup, SavedMember, SavedTable};
+use starling_api::checkpoints::{Manifest, SavedGroup, SavedMember, SavedTable};
 use starling_types::{BackupId, Bucket, NodeId};
 
 /// The format of these files.
 const FORMAT: u32 = 1;
+
+/// The format of a plan with document buckets. Commands of release 0.3.0 refuse it: they would restore the stored states
+/// instead of the JSON.
+const FORMAT_WITH_DOCUMENTS: u32 = 2;
+
+/// The content of one of these files.
+pub(super) trait Sealed: Serialize {
+    fn format(&self) -> u32 {
+        FORMAT
+    }
+}
+
+impl Sealed for Manifest {}
+
+impl Sealed for BackupPlan {
+    fn format(&self) -> u32 {
+        let has_documents = self.buckets.values().any(|properties| properties["documents"] == true);
+        if has_documents { FORMAT_WITH_DOCUMENTS } else { FORMAT }
+    }
+}
+
+impl Sealed for Completion {
+    fn format(&self) -> u32 {
+        self.plan.format()
+    }
+}
 
 /// What a backup is made of. It is stored once the nodes have their checkpoints.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -137,8 +163,8 @@ struct Formatted<T> {
 }
 
 /// The bytes of a file with this content.
-pub(super) fn seal(content: &impl Serialize) -> Vec<u8> {
-    let content = serde_json::to_vec(&Formatted { format: FORMAT, content });
+pub(super) fn seal(content: &impl Sealed) -> Vec<u8> {
+    let content = serde_json::to_vec(&Formatted { format: content.format(), content });
     wrap(&content.expect("the keys of its maps are texts"))
 }
 
@@ -157,7 +183,8 @@ pub(super) fn unseal<T: DeserializeOwned>(file: &[u8]) -> anyhow::Result<Documen
         return Ok(Document::Damaged);
     };
     let content: Value = serde_json::from_slice(content)?;
-    anyhow::ensure!(content["format"] == FORMAT, "a newer release has written it; use that one");
+    let is_known = content["format"] == FORMAT || content["format"] == FORMAT_WITH_DOCUMENTS;
+    anyhow::ensure!(is_known, "a newer release has written it; use that one");
     Ok(Document::Sound(serde_json::from_value(content)?))
 }
 
@@ -184,6 +211,8 @@ mod tests {
 
     use super::*;
 
+    impl Sealed for Value {}
+
     #[test]
     fn each_flipped_bit_and_each_cut_is_damage() {
         let file = seal(&json!({"name": "a"}));
@@ -198,6 +227,6 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_an_error_and_no_damage() {
-        assert!(unseal::<Value>(&wrap(br#"{"format":2}"#)).is_err());
+        assert!(unseal::<Value>(&wrap(br#"{"format":3}"#)).is_err());
     }
 }

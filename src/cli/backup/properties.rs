@@ -105,7 +105,7 @@ impl ClusterBuckets {
 impl PropertyChange {
     /// Whether only an empty bucket can take this change.
     pub(super) fn needs_empty_bucket(&self) -> bool {
-        ["exact", "group_by"].iter().any(|name| self.changes.contains_key(*name))
+        ["exact", "documents", "group_by"].iter().any(|name| self.changes.contains_key(*name))
     }
 
     /// Changes the properties, and waits until the bucket's data has moved.
@@ -117,7 +117,9 @@ impl PropertyChange {
             Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
             Some(PropertyStep::Reset { declares: true }) => (
                 "PUT",
-                Some(json!({"declared": true, "changes": false, "exact": false, "group_by": null})),
+                Some(
+                    json!({"declared": true, "changes": false, "exact": false, "documents": false, "group_by": null}),
+                ),
             ),
             Some(PropertyStep::Declare) => ("PATCH", Some(json!({"declared": true}))),
         };
@@ -130,9 +132,11 @@ impl PropertyChange {
 async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
     let patch = async || anyhow::Ok(difference(&client.get_patiently(&path).await?, saved));
-    // An exact bucket can't have its own value for some properties. So `exact` changes first, and resets those.
-    if let Some(exact) = patch().await?.remove("exact") {
-        let first = json!({"exact": exact, "r": null, "w": null, "resolve": null, "sloppy": null});
+    // These kinds of bucket can't have their own values for some properties. So the kind changes first, and resets those.
+    let mut first = patch().await?;
+    first.retain(|name, _| ["exact", "documents"].contains(&name.as_str()));
+    if !first.is_empty() {
+        first.extend(["r", "w", "resolve", "sloppy"].map(|name| (name.into(), Value::Null)));
         change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
     }
     let rest = patch().await?;
@@ -156,7 +160,7 @@ async fn change(
         }
         ensure!(
             answer.header("starling-error") != Some("bucket-not-empty"),
-            "it differs from the backup in exact or group_by, and it has been written to. Stop its clients, run \
+            "it differs from the backup in exact, documents or group_by, and it has been written to. Stop its clients, run \
              `starling bucket drop {bucket} --yes`, and restore again. Or restore it under another name with --as"
         );
         let wanted = json_of(&answer)
@@ -174,7 +178,9 @@ async fn change(
 pub(super) fn describe(properties: &Map<String, Value>) -> String {
     let one = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
-        Value::Null if ["exact", "declared"].contains(&name.as_str()) => format!("{name}=false"),
+        Value::Null if ["exact", "documents", "declared"].contains(&name.as_str()) => {
+            format!("{name}=false")
+        }
         Value::Null => format!("{name}=none"),
         other => format!("{name}={other}"),
     };

@@ -37,7 +37,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
     /// read, write, mixed, rmw (read-modify-write), batch and batch-read (100 keys a request), list (pages
-    /// of 1,000 keys), ttl (writes that live for a minute), ycsb-a, -b, -c, -d or -f
+    /// of 1,000 keys), ttl (writes that live for a minute), counter (increments), ycsb-a, -b, -c, -d or -f
     #[arg(default_value = "mixed")]
     workload: String,
     /// A node to ask; several share the connections
@@ -49,7 +49,8 @@ pub(crate) struct BenchArgs {
         value_delimiter = ','
     )]
     node: Vec<String>,
-    /// The bucket of the keys [default: bench; for list bench-list, which gets a group_by]
+    /// The bucket of the keys [default: bench; for list bench-list, which gets a group_by; for counter bench-counter,
+    /// which gets documents unless it is exact]
     #[arg(long)]
     bucket: Option<String>,
     /// How many keys there are
@@ -131,6 +132,7 @@ const EXAMPLES: &str = "Examples:
   starling bench write --connections 16 --duration 30
   starling bench batch --keys 100000 --connections 4      each request writes 100 keys
   starling bench list --keys 100000 --connections 4       each request lists 1,000 keys
+  starling bench counter --keys 1                         all connections increment one counter
   starling bench ycsb-b --keys 1000000 --rate 5000 --chart report.html
   starling bench read --consistency one --node http://a:7070,http://b:7070
   starling bench mixed --verify --save after.json
@@ -159,7 +161,16 @@ impl BenchArgs {
             Some(text) => text.parse::<Distribution>().map_err(wrong)?,
             None => workload.distribution,
         };
-        let default = if workload.needs_a_group() { "bench-list" } else { "bench" };
+        if workload.needs_edits() && self.value_bytes.is_some() {
+            return Err(
+                WrongUsage("--value-bytes: counter sends no values; leave it out".into()).into()
+            );
+        }
+        let default = match (workload.needs_a_group(), workload.needs_edits()) {
+            (true, _) => "bench-list",
+            (_, true) => "bench-counter",
+            _ => "bench",
+        };
         let bucket = Bucket::new(self.bucket.as_deref().unwrap_or(default)).map_err(wrong)?;
         if self.keys < BATCH_KEYS && workload.name == "batch-read" {
             return Err(
@@ -212,7 +223,9 @@ impl BenchArgs {
         set("nodes", plan.nodes.len().to_string());
         set("keys", self.keys.to_string());
         set("distribution", plan.distribution.to_string());
-        set("value bytes", plan.values.sizes().to_string());
+        if !plan.workload.needs_edits() {
+            set("value bytes", plan.values.sizes().to_string());
+        }
         set("connections", self.connections.to_string());
         set("threads", self.threads.to_string());
         if let Some(rate) = self.rate {

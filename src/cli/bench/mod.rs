@@ -42,6 +42,9 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     if plan.workload.needs_a_group() {
         group_keys(&args.client()?, &plan.target.bucket).await?;
     }
+    if plan.workload.needs_edits() {
+        allow_edits(&args.client()?, &plan.target.bucket).await?;
+    }
     if let Some((first, count)) = args.keys_to_load(&plan) {
         let loads = match has_batches(&args.client()?).await {
             true => plan.to_load_in_batches(first, count),
@@ -101,6 +104,17 @@ async fn group_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         return Ok(());
     }
     json(&send(client.request("PUT", &path).json(&properties)).await?).map(drop)
+}
+
+/// Makes a bucket a document bucket, unless it takes edits already.
+async fn allow_edits(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
+    let path = format!("/v1/buckets/{bucket}");
+    let properties: Value = client.get(&path).await?;
+    if properties["documents"] == true || properties["exact"] == true {
+        return Ok(());
+    }
+    let patch = serde_json::json!({"documents": true});
+    json(&send(client.request("PATCH", &path).json(&patch)).await?).map(drop)
 }
 
 /// Whether a node takes batches. Those of 0.1.0 don't. If it can't be reached, the load says so.

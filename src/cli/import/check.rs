@@ -9,6 +9,7 @@ use crate::dump::Entry;
 use crate::pages::send_again;
 use starling_api::batch::MOST_META_BYTES;
 use starling_api::cluster::LimitsView;
+use starling_api::edits::check_document;
 use starling_types::{Bucket, Ttl};
 
 /// How far the clocks of this machine and of the nodes may differ.
@@ -24,18 +25,28 @@ pub(crate) struct Limits {
     needs_dates: bool,
     /// The bucket is exact, so a key can have no siblings.
     is_exact: bool,
+    /// Each value has to be a document.
+    has_documents: bool,
 }
 
 impl Limits {
     pub(crate) fn new(node: Option<LimitsView>) -> Self {
-        Self { now: OffsetDateTime::now_utc(), node, needs_dates: false, is_exact: false }
+        Self {
+            now: OffsetDateTime::now_utc(),
+            node,
+            needs_dates: false,
+            is_exact: false,
+            has_documents: false,
+        }
     }
 
     /// Adds what the bucket's properties demand.
     pub(crate) async fn of_bucket(self, client: &Client, bucket: &Bucket) -> anyhow::Result<Self> {
         let path = format!("/v1/buckets/{bucket}");
         let properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
-        Ok(Self { is_exact: properties["exact"] == true, ..self })
+        let (is_exact, has_documents) =
+            (properties["exact"] == true, properties["documents"] == true);
+        Ok(Self { is_exact, has_documents, ..self })
     }
 
     pub(super) fn needing_dates(self, needs_dates: bool) -> Self {
@@ -49,8 +60,9 @@ impl Limits {
         }
         let versions = entry.all_versions();
         ensure!(
-            !self.is_exact || versions.len() == 1,
-            "it has siblings, and a key of an exact bucket has one value; resolve the siblings first"
+            !(self.is_exact || self.has_documents) || versions.len() == 1,
+            "it has siblings, and a key of {} bucket has one value; resolve the siblings first",
+            if self.is_exact { "an exact" } else { "a document" }
         );
         let mut bytes = 0;
         for version in versions {
@@ -60,7 +72,16 @@ impl Limits {
                 left_ms <= Ttl::MOST_MS + CLOCKS_DIFFER_MS,
                 "expires is more than ten years ahead; leave it out of values that stay"
             );
-            let length = version.body()?.map_or(0, |body| body.len()) as u64;
+            let body = version.body()?;
+            let length = body.as_ref().map_or(0, |body| body.len()) as u64;
+            if let Some(body) = body.filter(|_| self.has_documents) {
+                let is_plain = version.meta.is_empty() && version.content_encoding.is_none();
+                ensure!(
+                    is_plain,
+                    "it has metadata or an encoding, which a document can't have; remove them"
+                );
+                check_document(&body)?;
+            }
             bytes += length;
             if let Some(LimitsView { max_value_bytes: most, .. }) = self.node {
                 ensure!(

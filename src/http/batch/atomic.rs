@@ -17,7 +17,7 @@ use starling_node::operation::{Atomic, AtomicAnswer, AtomicOperation, AtomicResu
 /// Carries out an atomic batch, whose body has these bytes.
 ///
 /// # Errors
-/// `precondition-failed` with the result of each operation, `not-exact`, and those of a write. The error of a single
+/// `precondition-failed` or `wrong-type` with the result of each operation, `not-exact`, and those of a write. The error of a single
 /// operation is that of the whole batch.
 pub async fn run(
     app: &App,
@@ -69,16 +69,12 @@ pub async fn run(
             Ok(outcome) => {
                 results.add(EndedOperation { operation, expected, outcome: Ok(outcome) })
             }
-            Err(failure) => {
-                refusals.push(preconditions::explain_tags(failure, expected.0.as_ref()))
-            }
+            Err(failure) => refusals.push(operation.explain(failure, &expected)),
         }
     }
     let replayed = HeaderValue::from_static(if is_replay { "true" } else { "false" });
     if !is_done {
-        let detail =
-            "a condition does not hold, so nothing of the batch was done; results says which";
-        let failure = Failure::new(Code::PreconditionFailed, detail).with_results(refusals);
+        let failure = refusal_of(refusals);
         return Err(if is_replay {
             failure.with(headers::REPLAYED.clone(), replayed)
         } else {
@@ -88,6 +84,23 @@ pub async fn run(
     let mut answer = results.into_answer()?;
     answer.headers_mut().extend(intent.map(|_| (headers::REPLAYED.clone(), replayed)));
     Ok(answer)
+}
+
+/// The failure of a whole batch, from those of its operations.
+fn refusal_of(refusals: Vec<Failure>) -> Failure {
+    let is_uneditable =
+        |it: &&Failure| ![Code::PreconditionFailed, Code::NotApplied].contains(&it.code());
+    let failure = match refusals.iter().enumerate().find(|(_, failure)| is_uneditable(failure)) {
+        Some((index, failure)) => {
+            let place = at_index(index, &failure.detail());
+            Failure::new(failure.code(), format!("nothing of the batch was done: {place}"))
+        }
+        None => Failure::new(
+            Code::PreconditionFailed,
+            "a condition does not hold, so nothing of the batch was done; results says which",
+        ),
+    };
+    failure.with_results(refusals)
 }
 
 fn prepare<'a>(
@@ -131,7 +144,7 @@ fn report(
         }
         AtomicResult::Refused { error, .. } => error.into(),
         AtomicResult::NotApplied => {
-            Failure::new(Code::NotApplied, "the condition of another operation does not hold")
+            Failure::new(Code::NotApplied, "another operation of the batch was refused")
         }
     };
     begun.into_iter().for_each(|write| write.fail(failure.code()));

@@ -43,7 +43,6 @@ pub(super) enum Wanted {
 }
 
 /// What an operation did.
-#[expect(clippy::large_enum_variant, reason = "most are reads, which a box would slow down")]
 pub enum OperationOutcome {
     /// It has read the key.
     Read(GetAnswer),
@@ -55,6 +54,14 @@ impl Operation<'_> {
     /// Whether it is a GET.
     pub fn is_read(&self) -> bool {
         self.said.method == BatchMethod::Get
+    }
+
+    /// Adds to a failure what it means for this operation.
+    pub(super) fn explain(&self, mut failure: Failure, expected: &Both<'_>) -> Failure {
+        if self.said.method == BatchMethod::Post {
+            failure = kv::explain_edit(failure, &self.value);
+        }
+        preconditions::explain_tags(failure, expected.0.as_ref())
     }
 }
 
@@ -124,8 +131,7 @@ impl<'a> Requested<'a> {
                 Some(failure) => Err(failure),
                 None => outcomes.next().expect("each has an outcome").map_err(Failure::from),
             };
-            let explain = |failure| preconditions::explain_tags(failure, expected.0.as_ref());
-            let outcome = outcome.map_err(explain);
+            let outcome = outcome.map_err(|failure| operation.explain(failure, &expected));
             EndedOperation { operation, expected, outcome }
         });
         ended.collect()
@@ -160,8 +166,8 @@ impl<'a> Requested<'a> {
     ) -> Result<Wanted, Failure> {
         let said = &operation.said;
         let lifespan = lifespan(said)?;
-        if operation.is_read() && said.idempotency_key.is_some() {
-            let detail = "idempotency_key is for PUT and DELETE; leave it out of a GET";
+        if operation.is_read() && (said.idempotency_key.is_some() || said.sender.is_some()) {
+            let detail = "idempotency_key and sender are for writes; leave them out of a GET";
             return Err(Failure::new(Code::InvalidRequest, detail));
         }
         let path = path(operation)?;
@@ -175,22 +181,26 @@ impl<'a> Requested<'a> {
                 "the deadline had passed when it was this operation's turn; nothing was done";
             return Err(Failure::new(Code::Timeout, detail));
         }
-        let content = match said.method {
+        let (method, content) = match said.method {
             BatchMethod::Get => {
                 return Ok(Wanted::Read(Get { path, version: None, with_bodies: true, terms }));
             }
-            BatchMethod::Put => Content::Value(self.value(operation)?),
-            BatchMethod::Delete => Content::Tombstone,
+            BatchMethod::Put => (Method::PUT, Content::Value(self.value(operation)?)),
+            BatchMethod::Post => (Method::POST, Content::Value(self.value(operation)?)),
+            BatchMethod::Delete => (Method::DELETE, Content::Tombstone),
         };
         let seen = kv::seen(self.app, said.context.as_deref(), &path)?;
         let conditions = preconditions::for_write(expected);
-        let method = if said.method == BatchMethod::Put { Method::PUT } else { Method::DELETE };
-        let named = |key: &str| {
-            kv::named(("idempotency_key", key.as_bytes()), &method, (&content, lifespan))
-        };
-        let intent = said.idempotency_key.as_deref().map(named).transpose()?;
+        let sender = kv::sender("sender", said.sender.as_deref())?;
         let mutation = Mutation { path, content, seen, conditions };
-        Ok(Wanted::Write(Box::new(Write { mutation, intent, lifespan, terms })))
+        let mut write = Box::new(Write { sender, lifespan, ..Write::new(mutation, terms) });
+        if said.method == BatchMethod::Post {
+            kv::make_edit(&mut write, operation.value.clone())?;
+        }
+        let sent = (&write.mutation.content, write.lifespan);
+        let named = |key: &str| kv::named(("idempotency_key", key.as_bytes()), &method, sent);
+        write.intent = said.idempotency_key.as_deref().map(named).transpose()?;
+        Ok(Wanted::Write(write))
     }
 
     fn value(&self, operation: &Operation<'_>) -> Result<Value, Failure> {
@@ -227,7 +237,9 @@ pub(super) fn expected_by<'a>(operation: &'a Operation<'a>) -> Result<Both<'a>, 
 fn lifespan(said: &BatchOperation<'_>) -> Result<Lifespan, Failure> {
     match said.ttl.as_deref() {
         None => Ok(Lifespan::default()),
-        Some(ttl) if said.method == BatchMethod::Put => parameters::lifespan("ttl", ttl),
+        Some(ttl) if matches!(said.method, BatchMethod::Put | BatchMethod::Post) => {
+            parameters::lifespan("ttl", ttl)
+        }
         Some(_) => Err(parameters::ttl_of_no_put("ttl")),
     }
 }

@@ -30,7 +30,7 @@ pub enum Form {
 pub struct Operation<'a> {
     pub said: BatchOperation<'a>,
     pub key: Bytes,
-    /// The value of a PUT; else empty.
+    /// The value of a PUT, or the edit of a POST; otherwise empty.
     pub value: Bytes,
 }
 
@@ -97,7 +97,7 @@ pub fn read<'a>(
     }
     let operation =
         |((_, said), (part, key)): ((usize, BatchOperation<'a>), (Range<usize>, Bytes))| {
-            let value = match (&said.text, said.json) {
+            let value = match (&said.text, said.json.or(said.edit)) {
                 (Some(text), _) => shared(body, text),
                 (None, Some(json)) => shared(body, json.get()),
                 (None, None) => decoded.slice(part),
@@ -140,8 +140,14 @@ fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
 fn decode(said: &BatchOperation<'_>, decoded: &mut Vec<u8>) -> Result<Range<usize>, String> {
     let values = [said.value.is_some(), said.text.is_some(), said.json.is_some()];
     let count = values.iter().filter(|is_there| **is_there).count();
+    match (said.method == BatchMethod::Post, said.edit.is_some()) {
+        (true, false) => return Err("a POST needs an edit".into()),
+        (false, true) => return Err("only a POST has an edit".into()),
+        _ => {}
+    }
     match (said.method, count) {
-        (BatchMethod::Put, 1) | (BatchMethod::Get | BatchMethod::Delete, 0) => {}
+        (BatchMethod::Put, 1) | (BatchMethod::Get | BatchMethod::Delete | BatchMethod::Post, 0) => {
+        }
         (BatchMethod::Put, 0) => return Err("a PUT needs a value: value, text or json".into()),
         (BatchMethod::Put, _) => return Err("a PUT has one value: value, text or json".into()),
         (_, _) => return Err("only a PUT has a value".into()),

@@ -96,8 +96,9 @@ impl<'a> Results<'a> {
     }
 
     fn add_write(&mut self, operation: &Operation<'_>, wrote: &WriteAnswer) {
+        let counters = operation.said.edit.map(|_| wrote.counters.clone());
         self.json.put(&DoneOperation {
-            status: 204,
+            status: if counters.is_some() { 200 } else { 204 },
             version: Some(wrote.version.to_string()),
             etag: wrote.set.map(|set| format!("\"{set}\"")),
             context: Cow::Borrowed(&wrote.context),
@@ -105,6 +106,7 @@ impl<'a> Results<'a> {
             expires: wrote.expires_ms.map(answer::rfc3339),
             revision: wrote.revision,
             replayed: operation.said.idempotency_key.as_ref().map(|_| wrote.is_replay),
+            counters,
         });
     }
 
@@ -135,6 +137,7 @@ impl<'a> Results<'a> {
                 expires: got.expires_ms.map(answer::rfc3339),
                 revision: got.exact.map(|read| read.revision),
                 replayed: None,
+                counters: None,
             });
         } else {
             put_found(&mut json, operation, etag, &versions, &got);

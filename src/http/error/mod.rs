@@ -17,6 +17,7 @@ use starling_node::operation::{
     ReplicaReport, TopologyError,
 };
 use starling_protocol::cluster::TokenError;
+use starling_protocol::document::DocumentError;
 use starling_types::{Epoch, RequestId};
 
 pub use page::error_page;
@@ -303,6 +304,12 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Internal { .. } => Code::Internal,
         OperationError::Overloaded => Code::Overloaded,
         OperationError::KeyReused => Code::IdempotencyKeyReused,
+        OperationError::Document(DocumentError::Invalid(_)) => Code::InvalidRequest,
+        OperationError::Document(DocumentError::Off(_)) => Code::DocumentsOff,
+        OperationError::Document(DocumentError::TooLarge(_)) => Code::ValueTooLarge,
+        OperationError::Document(
+            DocumentError::NoObject | DocumentError::WrongType { .. } | DocumentError::Overflow(_),
+        ) => Code::WrongType,
         OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
         OperationError::Undeclared(_) => Code::BucketUndeclared,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,

@@ -5,6 +5,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
 use crate::error::{Code, Failure};
 use starling_protocol::causality::{Content, Intent};
+use starling_protocol::document::Sender;
 use starling_types::Lifespan;
 
 /// The header.
@@ -62,6 +63,14 @@ pub fn named(
     request.update(&content.checksum().to_be_bytes());
     request.update(lifespan.to_string().as_bytes());
     Ok(Intent { key: hashed(name, key)?, request: request.digest() })
+}
+
+/// The sender with this name. `field` is what the client calls it.
+///
+/// # Errors
+/// `invalid-request`, as for [`intent`].
+pub fn sender(field: &str, name: Option<&str>) -> Result<Option<Sender>, Failure> {
+    name.map(|name| hashed(field, name.as_bytes()).map(|hash| Sender(hash as u64))).transpose()
 }
 
 fn unusable(name: &str) -> Failure {

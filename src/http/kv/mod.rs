@@ -1,6 +1,7 @@
-//! GET, HEAD, PUT, PATCH and DELETE of keys. Operations of a batch share what they do with these.
+//! GET, HEAD, PUT, POST, PATCH and DELETE of keys. Operations of a batch share what they do with these.
 
 mod before;
+mod edit;
 mod get;
 mod idempotency;
 mod siblings;
@@ -13,8 +14,9 @@ use crate::parameters::{Kind, RawParameters};
 use starling_node::operation::Terms;
 use starling_types::{Bucket, Level};
 
+pub use edit::{edit, explain_edit, make_edit};
 pub use get::{get, not_found, said, unmodified};
-pub use idempotency::{IDEMPOTENCY_KEY, intent_of_batch, named};
+pub use idempotency::{IDEMPOTENCY_KEY, intent_of_batch, named, sender};
 pub use siblings::{describe, put_into, type_of};
 pub use touch::touch;
 pub use write::{delete, put, seen, value};

@@ -20,7 +20,7 @@ use crate::preconditions;
 use crate::usage::{self, BegunWrite};
 use starling_node::operation::{
     Atomic, AtomicOperation, AtomicResult, Condition, GetAnswer, OperationError, Seen, Write,
-    WriteAnswer,
+    WriteAnswer, WriteKind,
 };
 use starling_protocol::causality::{Content, Shown, Value};
 use starling_types::KeyPath;
@@ -51,9 +51,14 @@ pub async fn touch(
     // The value is no part of it: it may be another one when the request is sent again.
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
     let date_s = preconditions::unmodified_since(&head.headers);
-    if app.service.bucket(&write.mutation.path.bucket)?.exact {
+    let bucket = app.service.bucket(&write.mutation.path.bucket)?;
+    if bucket.exact {
         heed_date(app, &head.headers, &mut write).await?;
         return touch_exact(app, call, write).await.map(done);
+    }
+    if bucket.documents {
+        heed_date(app, &head.headers, &mut write).await?;
+        return touch_document(app, call, write).await.map(done);
     }
     for tries in 1.. {
         let wanted = if tries > TRIES_AT_LEVEL { Wanted::ValueOfAll } else { Wanted::Value };
@@ -90,6 +95,24 @@ async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<Wri
     };
     begun.fail(failure.code());
     Err(failure)
+}
+
+/// The minter of a document does it in one step too, so that edits can't keep it from succeeding.
+async fn touch_document(
+    app: &App,
+    call: &Call<'_>,
+    mut write: Write,
+) -> Result<WriteAnswer, Failure> {
+    (write.kind, write.mutation.content) = (WriteKind::Touch, Content::Value(Value::default()));
+    write.mutation.conditions.push(Condition::SomethingLive);
+    match usage::write(app, call, write.clone()).await {
+        Err(OperationError::PreconditionFailed { set: None, context, reached, epoch }) => {
+            let found = before::read(app, &write, Wanted::Heads).await?;
+            let was_deleted = found.shown != Shown::Nothing { deleted: false };
+            Err(Failure::not_found(was_deleted).with_context(&context).with_answers(reached, epoch))
+        }
+        wrote => Ok(wrote?),
+    }
 }
 
 /// Writes what was found with its new expiry. `None`: another write came first.

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::before::{self, Wanted};
 use super::get::DEFAULT_TYPE;
-use super::idempotency::intent;
+use super::idempotency::{intent, sender};
 use crate::answer::{self, Answer, Payload};
 use crate::app::{App, Call};
 use crate::body::RequestBody;
@@ -41,15 +41,26 @@ pub async fn put(
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
     // The body comes last, so that errors in the head are answered before the client sends it.
     let bytes = body.read(app.limits.max_value_bytes).await?;
+    take_body(call, &mut write, bytes)?;
+    heed_date(app, &head.headers, &mut write).await?;
+    Ok(done(usage::write(app, call, write).await?))
+}
+
+/// Completes a write whose body has arrived.
+pub(super) fn take_body(
+    call: &mut Call<'_>,
+    write: &mut Write,
+    bytes: Bytes,
+) -> Result<(), Failure> {
     if let Content::Value(value) = &mut write.mutation.content {
         value.body = bytes;
     }
     // Time counts from the whole request: a slow upload is not the replicas' fault.
     call.complete = Instant::now();
     write.terms.deadline += call.complete - call.started;
+    let head = call.head;
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
-    heed_date(app, &head.headers, &mut write).await?;
-    Ok(done(usage::write(app, call, write).await?))
+    Ok(())
 }
 
 /// Deletes a value. A body means nothing and is dropped.
@@ -79,7 +90,8 @@ pub(super) fn prepare(
     let seen = seen(app, asked.context(), &path)?;
     let (content, lifespan) = (content(&asked)?, asked.lifespan()?);
     let mutation = Mutation { path, content, seen, conditions };
-    Ok(Write { mutation, intent: None, lifespan, terms })
+    let sender = sender("Starling-Sender", asked.sender())?;
+    Ok(Write { sender, lifespan, ..Write::new(mutation, terms) })
 }
 
 /// Adds the condition that `If-Unmodified-Since` stands for.
@@ -117,7 +129,10 @@ pub fn seen(app: &App, context: Option<&str>, path: &KeyPath) -> Result<Seen, Fa
 }
 
 /// A value without its bytes.
-fn value_head(headers: &HeaderMap, asked: &RawParameters<'_>) -> Result<Content, Failure> {
+pub(super) fn value_head(
+    headers: &HeaderMap,
+    asked: &RawParameters<'_>,
+) -> Result<Content, Failure> {
     let texts = [single(headers, &CONTENT_TYPE)?, single(headers, &CONTENT_ENCODING)?];
     value(texts, asked.meta().to_vec(), Bytes::new()).map(Content::Value)
 }

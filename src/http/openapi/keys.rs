@@ -35,7 +35,7 @@ fn batch() -> Value {
         ]),
         with_errors(
             reply("What became of each operation", "BatchResults"),
-            &[400, 405, 408, 412, 413, 415, 422, 429, 500, 503, 504, 507],
+            &[400, 405, 408, 409, 412, 413, 415, 422, 429, 500, 503, 504, 507],
         ),
     );
     // Generators of clients know no application/x-ndjson in requests.
@@ -73,6 +73,7 @@ fn key_path(id: &str, key: &str) -> Value {
     ));
     let write = write_parameters(key);
     path.insert("put".into(), put(id, write.clone()));
+    path.insert("post".into(), edit(id, write.clone()));
     path.insert("patch".into(), patch(id, write.clone()));
     let delete = operation(
         "keys",
@@ -102,6 +103,7 @@ fn write_parameters(key: &str) -> Value {
         "IfNoneMatch",
         "IfUnmodifiedSince",
         "IdempotencyKey",
+        "Sender",
         "RequestId",
     ])
 }
@@ -126,6 +128,23 @@ fn put(id: &str, write: Value) -> Value {
     // Without a body the value is empty.
     put["requestBody"]["required"] = json!(false);
     put
+}
+
+fn edit(id: &str, write: Value) -> Value {
+    let mut done = reply("Done to the level", "Edited");
+    done["200"]["headers"] = kv_write()["204"]["headers"].take();
+    let mut edit = operation(
+        "keys",
+        &format!("edit{id}"),
+        "Edit a JSON value in a document bucket or an exact bucket. ttl defaults to keep",
+        write,
+        with_errors(done, &[400, 405, 408, 409, 412, 413, 422, 429, 500, 501, 503, 504, 507]),
+    );
+    if let Some(parameters) = edit["parameters"].as_array_mut() {
+        parameters.extend(["Ttl", "TtlHeader"].map(parameter));
+    }
+    edit["requestBody"] = body("The operations", "application/json", schema("Edit"));
+    edit
 }
 
 fn patch(id: &str, write: Value) -> Value {

@@ -310,7 +310,7 @@ fn single_parameters() -> Map<String, Value> {
     all.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn request_headers() -> [(&'static str, Value); 8] {
+fn request_headers() -> [(&'static str, Value); 9] {
     let header = |name: &str, description: &str| {
         let schema = json!({"type": "string"});
         json!({"name": name, "in": "header", "description": description, "schema": schema})
@@ -330,6 +330,14 @@ fn request_headers() -> [(&'static str, Value); 8] {
                 "Idempotency-Key",
                 "1 to 255 visible characters that name this write: sent again with it, the write has no \
                  second effect. Promised from quorum up, for 24 h or 128 later writes with such keys",
+            ),
+        ),
+        (
+            "Sender",
+            header(
+                "Starling-Sender",
+                "A random name of 1 to 255 visible characters. In a document bucket, the Idempotency-Key of this write takes \
+                 the place of the sender's last one. Use it for one write at a time, and take a new name after a retry",
             ),
         ),
         ("ContentEncoding", header("Content-Encoding", "Stored and returned verbatim")),

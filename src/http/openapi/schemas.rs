@@ -10,6 +10,7 @@ use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
 use starling_api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
 use starling_api::checkpoints::{CheckpointView, HoldView};
 use starling_api::cluster::{ClusterPatch, ClusterView, RingView};
+use starling_api::edits::{EditBody, Edited};
 use starling_api::explain::ExplainView;
 use starling_api::feed::ChangesView;
 use starling_api::health::Status;
@@ -39,14 +40,14 @@ pub fn schemas() -> Value {
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();
     define!(requests:
         Batch<'_>, BatchOperation<'_>, BucketChange, BucketPatch, ChangeRequest, NewInvitation, RecoverRequest, Redemption,
-        ClusterPatch, LogChange, TokenRequest,
+        ClusterPatch, EditBody, LogChange, TokenRequest,
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ChangesView, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
         Acknowledged, LogView, Siblings, Status, TasksView, TokensView, TopView, Upgraded,
-        CheckpointView, HoldView,
+        CheckpointView, HoldView, Edited,
     );
     let mut all = requests.take_definitions(true);
     all.extend(answers.take_definitions(true));

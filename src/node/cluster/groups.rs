@@ -1,4 +1,4 @@
-//! Changes how the keys of a bucket lie on the ring: `group_by` and `exact` (`protocol/cluster/groups.rs`).
+//! Changes the properties that need an empty bucket: `group_by`, `exact` and `documents` (`protocol/cluster/groups.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl Recurring for GroupRounds {
                 self.groups.open(bucket).await;
             }
         }
-        Stand::Waiting("the change of a bucket's group_by or exact".into())
+        Stand::Waiting("the change of a bucket's group_by, exact or documents".into())
     }
 }
 
@@ -96,12 +96,13 @@ impl Groups {
         self.runtime.run(GroupRounds { groups: Arc::clone(self), closed_at: None });
     }
 
-    /// Changes `group_by` and `exact` of an empty bucket; `None` leaves one as it is. Other changes of the cluster only hold it up.
+    /// Changes `group_by`, `exact` and `documents` of an empty bucket; `None` leaves one as it is. Other changes of the cluster only hold it up.
     pub(super) async fn change(
         self: &Arc<Self>,
         bucket: &Bucket,
         separator: Option<Option<Separator>>,
         is_exact: Option<bool>,
+        has_documents: Option<bool>,
     ) -> Result<(), TopologyError> {
         let until = Instant::now() + MAKE_WAY;
         loop {
@@ -111,7 +112,15 @@ impl Groups {
             let wanted = Arrangement {
                 separator: separator.clone().unwrap_or_else(|| present.separator.clone()),
                 is_exact: is_exact.unwrap_or(present.is_exact),
+                has_documents: has_documents.unwrap_or(present.has_documents),
             };
+            if wanted.is_exact && wanted.has_documents {
+                return Err(TopologyError::Wrong(
+                    "a bucket is exact or holds documents, not both; an exact bucket takes edits as it is. Set the other \
+                     property to false"
+                        .into(),
+                ));
+            }
             if wanted == present {
                 return Ok(());
             }
@@ -235,7 +244,7 @@ impl Groups {
         match self.exact.count_keys(bucket, &terms).await {
             Ok(0) => Ok(()),
             Ok(_) => Err(TopologyError::NotEmpty(format!(
-                "bucket {bucket} is not empty, so exact and group_by can't change until all of its keys are deleted{}",
+                "bucket {bucket} is not empty, so exact, documents and group_by can't change until all of its keys are deleted{}",
                 drop_advice(bucket)
             ))),
             Err(_) if !self.exact.has(bucket) => Err(TopologyError::EpochChanged),
@@ -264,7 +273,7 @@ impl Groups {
         let grace = self.layout.grace_ms(bucket).div_ceil(60_000);
         let until = if held.has_values {
             format!(
-                "until all of its keys are deleted and purged: some {grace} min (gc_grace, or a day with changes on) after that, and a day \
+                "until all of its keys are deleted and purged: some {grace} min (gc_grace, or a day with changes or documents) after that, and a day \
                  more for keys that were written with an Idempotency-Key"
             )
         } else if held.has_hints {
@@ -275,7 +284,9 @@ impl Groups {
             format!("until its deleted keys are purged, soon after {at}")
         };
         let advice = drop_advice(bucket);
-        format!("bucket {bucket} is not empty, so exact and group_by can't change {until}{advice}")
+        format!(
+            "bucket {bucket} is not empty, so exact, documents and group_by can't change {until}{advice}"
+        )
     }
 }
 

@@ -19,13 +19,15 @@ use crate::operation::{
 use crate::view::view_of;
 use crate::view::{BucketView, PlanView};
 use starling_peer::messages::Candidate;
+use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::{
     BucketProperties, Change, ChangeError, ClusterState, Features, Joiner, edited, with_changes,
     with_declared, with_ttl,
 };
 use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
 use starling_types::{
-    Bucket, CHANGES_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, NodeId, ReplicationFactor, Ttl,
+    Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, Level, NodeId,
+    ReplicationFactor, Ttl,
 };
 
 /// How long a candidate has to say who it is.
@@ -116,11 +118,12 @@ impl Topology {
         // Without properties of its own, a bucket has no groups either, and is not exact.
         let group_by = patch.as_ref().map_or(Some(None), |patch| patch.group_by.clone());
         let is_exact = patch.as_ref().map_or(Some(false), BucketPatch::is_exact);
+        let has_documents = patch.as_ref().map_or(Some(false), BucketPatch::has_documents);
         let min_revision = patch.as_ref().and_then(|patch| patch.min_revision);
         if let Some(revision) = min_revision {
             check_min_revision(&layout.state, &bucket, revision, is_exact)?;
         }
-        self.groups.change(&bucket, group_by, is_exact).await?;
+        self.groups.change(&bucket, group_by, is_exact, has_documents).await?;
         if let Some(revision) = min_revision {
             self.raise_revisions(&bucket, revision).await?;
         }
@@ -148,6 +151,8 @@ impl Topology {
         if (changes.is_some() && patch.is_some())
             || state.features.is_declared_only()
             || is_exact.is_some_and(|is_exact| is_exact || was_exact)
+            || has_documents
+                .is_some_and(|is_on| is_on || layout.state.features.has_documents(&bucket))
         {
             drop(self.access.confirm(&state).await);
         }
@@ -383,6 +388,18 @@ fn change_of(
                 .into(),
         ));
     }
+    let needs_versions = |own: &BucketProperties| {
+        own.resolve == Some(Resolve::Lww) || own.sloppy == Some(true) || own.w == Some(Level::Any)
+    };
+    if patch.and_then(BucketPatch::has_documents).unwrap_or(state.features.has_documents(bucket))
+        && own.as_ref().is_some_and(needs_versions)
+    {
+        return Err(ChangeError::Properties(
+            "a document bucket can't use lww, sloppy or the level any: its documents merge, and only replicas can write \
+             them. Use resolve siblings, sloppy false and another w"
+                .into(),
+        ));
+    }
     let n = own.as_ref().and_then(|own| own.n).unwrap_or(state.replication_factor);
     if state.transition.is_some() && n != state.next_factor_of(bucket) {
         return Err(ChangeError::TransitionRunning);
@@ -397,6 +414,7 @@ fn check_features(state: &ClusterState, patch: Option<&BucketPatch>) -> Result<(
         (patch.ttl.flatten().is_some(), EXPIRY_SINCE, "a bucket can have a ttl"),
         (patch.changes == Some(Some(true)), CHANGES_SINCE, "a bucket can list its changes"),
         (patch.declared == Some(Some(true)), DROPS_SINCE, "a bucket can be declared"),
+        (patch.has_documents() == Some(true), DOCUMENTS_SINCE, "a bucket can hold documents"),
     ] {
         if is_asked && state.features.level() < since {
             return Err(TopologyError::LevelTooLow(what.into()));
@@ -437,6 +455,7 @@ fn keeps_own(patch: &BucketPatch) -> bool {
         ttl: _,
         group_by: _,
         exact: _,
+        documents: _,
         declared: _,
         min_revision: _,
     } = patch;

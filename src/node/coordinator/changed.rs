@@ -10,11 +10,10 @@ use crate::memory::Share;
 use crate::operation::{KeyChange, ListedKey};
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
-use starling_protocol::causality::{
-    BodyLengths, ContextToken, Liveness, Record, Shown, token_cover_for_get,
-};
-use starling_protocol::operation::{EtagSet, OperationError};
+use starling_protocol::causality::{BodyLengths, ContextToken, Record, Shown};
+use starling_protocol::operation::OperationError;
 use starling_protocol::quorum::{Group, Places, RepairMode};
+use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
 /// A record that a majority holds.
@@ -66,18 +65,18 @@ impl Coordinator {
 
     /// What a reader is shown of a changed record.
     pub fn change_of(&self, layout: &Layout, path: KeyPath, read: &ChangedRecord) -> KeyChange {
-        let record = &*read.record.at(read.time_ms);
-        let policy = self.layout.bucket_settings(layout, &path.bucket).resolve;
-        let cover = token_cover_for_get(record, self.runtime.instruments.token_room());
+        let policy = self.layout.read_policy(layout, &path.bucket);
+        let view = RecordView::of(&read.record, policy, read.time_ms);
+        let (cover, set) = (view.cover(self.runtime.instruments.token_room()), view.set());
         let context = ContextToken::seal(&cover, &path, self.layout.token_key_of(layout));
-        match record.shown(policy) {
+        match view.shown {
             Shown::Nothing { .. } => KeyChange::Deleted { key: path.key, context },
             shown => KeyChange::Written(Box::new(ListedKey {
                 key: path.key,
                 shown,
                 lengths: BodyLengths::default(),
-                expires_ms: record.expires_ms(policy),
-                set: EtagSet(record.etag_set()),
+                expires_ms: view.expires_ms,
+                set,
                 revision: None,
                 context,
             })),

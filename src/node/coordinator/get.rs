@@ -17,8 +17,9 @@ use starling_protocol::causality::{
     ContextToken, Liveness, Record, Shown, Value, Version, token_cover_for_get,
     token_cover_for_version,
 };
-use starling_protocol::operation::{EtagSet, OperationError, Reached};
+use starling_protocol::operation::{OperationError, Reached};
 use starling_protocol::quorum::{Places, RepairMode};
+use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
 impl Coordinator {
@@ -103,6 +104,7 @@ impl Coordinator {
         share: &mut Growing,
     ) -> Result<GetAnswer, OperationError> {
         if !get.with_bodies
+            && !layout.state.features.has_documents(&get.path.bucket)
             && let Some(answer) = Box::pin(self.get_without_bodies(layout, get)).await?
         {
             return Ok(answer);
@@ -141,6 +143,14 @@ impl Coordinator {
         instead: Option<Level>,
     ) -> Result<Reading<'a, D>, OperationError> {
         let bucket = self.layout.bucket_settings(layout, &get.path.bucket);
+        if (get.terms.sloppy == Some(true) || get.version.is_some())
+            && layout.state.features.has_documents(&get.path.bucket)
+        {
+            return Err(OperationError::Level(format!(
+                "bucket {} holds documents, which are read whole from replicas; leave out sloppy and version",
+                get.path.bucket
+            )));
+        }
         let mut set = layout.replica_set(&get.path);
         if get.terms.sloppy.unwrap_or(bucket.sloppy) {
             set = layout.with_stand_ins(&set);
@@ -176,17 +186,17 @@ impl Coordinator {
         (record, time_ms): (&Record, u64),
         reached: Reached,
     ) -> Result<GetAnswer, OperationError> {
-        let record = &*record.at(time_ms);
+        let view =
+            RecordView::of(record, self.layout.read_policy(layout, &get.path.bucket), time_ms);
+        let (record, set) = (&*view.current, view.set());
         let key = self.layout.token_key_of(layout);
         let epoch = layout.state.epoch;
-        let policy = self.layout.bucket_settings(layout, &get.path.bucket).resolve;
-        let all = record.shown(policy);
-        let (siblings, expires_ms) = (all.sibling_count(), record.expires_ms(policy));
+        let siblings = view.shown.sibling_count();
         let room = self.runtime.instruments.token_room();
         let named = match &get.version {
             None => {
-                let cover = token_cover_for_get(record, room.beside(header_bytes(&all)));
-                Some((all, cover, expires_ms, record.modified(time_ms)))
+                let cover = view.cover(room.beside(header_bytes(&view.shown)));
+                Some((view.shown, cover, view.expires_ms, record.modified(time_ms)))
             }
             Some(name) => named_version(record, name).and_then(|version| {
                 let shown = Shown::One(version.clone());
@@ -212,7 +222,7 @@ impl Coordinator {
             expires_ms,
             modified,
             siblings,
-            set: EtagSet(record.etag_set()),
+            set,
             context: ContextToken::seal(&cover, &get.path, key),
             reached,
             epoch,

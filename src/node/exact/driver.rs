@@ -299,8 +299,7 @@ impl MemberDriver {
         if let Some(acks) = layout.and_then(|layout| self.lacking_copies(layout)) {
             return Some(ExactAnswer::TooFewCopies(acks));
         }
-        let grows =
-            actions().any(|action| matches!(action, KeyAction::Put(..) | KeyAction::Touch(_)));
+        let grows = actions().any(|action| !matches!(action, KeyAction::Get | KeyAction::Delete));
         let disk = &self.exact.disk;
         let refusal = if grows { disk.refuse_writes() } else { disk.refuse_deletions() }.err()?;
         self.member.hand_over();

@@ -16,7 +16,7 @@ use crate::layout::{Layout, Peer};
 use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, Get, GetAnswer,
-    List, ListAnswer, ListError, ListedKey, Terms, Write,
+    List, ListAnswer, ListError, ListedKey, Terms, Write, WriteKind,
 };
 use crate::runtime::instruments::PlantedBug;
 use crate::view::{
@@ -27,6 +27,7 @@ use starling_protocol::causality::{
     BodyLengths, Content, ContextToken, Intent, New, Shown, Version, VersionHead,
 };
 use starling_protocol::cluster::groups::token_of;
+use starling_protocol::document::Counters;
 use starling_protocol::exact::{
     KeyAction, KeyHead, KeyOperation, KeyState, MemberId, Transaction, TransactionEnd,
     TransactionOutcome,
@@ -35,7 +36,9 @@ use starling_protocol::listing::Cursor;
 use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
-use starling_types::{Bucket, ERAS_SINCE, GroupId, Key, KeyPath, Level, PartitionId};
+use starling_types::{
+    Bucket, DOCUMENTS_SINCE, ERAS_SINCE, GroupId, Key, KeyPath, Level, PartitionId,
+};
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
 const WAIT_AGAIN: Duration = Duration::from_millis(500);
@@ -135,8 +138,13 @@ impl Exact {
         let Atomic { bucket, operations, intent, terms } = atomic;
         let mut call = self.begin(&bucket, &terms, false)?;
         let intent = intent.or_else(|| intent_of_one(&operations));
+        let most_bytes = self.runtime.settings.max_value_bytes as u64;
         let operations: Vec<KeyOperation> =
-            operations.into_iter().map(|it| it.into_key_operation()).collect();
+            operations.into_iter().map(|it| it.into_key_operation(most_bytes)).collect();
+        let is_edit = |operation: &KeyOperation| matches!(operation.action, KeyAction::Edit { .. });
+        if call.layout.state.features.level() < DOCUMENTS_SINCE && operations.iter().any(is_edit) {
+            return Err(OperationError::LevelTooLow("values can be edited".into()));
+        }
         let is_read = |operation: &KeyOperation| matches!(operation.action, KeyAction::Get);
         let keys: Vec<(Key, bool)> =
             operations.iter().map(|it| (it.key.clone(), is_read(it))).collect();
@@ -149,32 +157,7 @@ impl Exact {
             let outcome = call.transact(operations, intent).await?;
             (outcome.end, outcome.is_replay)
         };
-        let (is_done, results) = match end {
-            TransactionEnd::Done(states) if states.len() == keys.len() => {
-                let result = |((key, is_read), state): (&(Key, bool), KeyState)| match is_read {
-                    true => Some(AtomicResult::Read(Box::new(call.found(key, state)))),
-                    false => call.wrote(key, &state.head, is_replay).map(AtomicResult::Wrote),
-                };
-                let results = keys.iter().zip(states).map(result).collect::<Option<_>>();
-                (true, results.ok_or(OperationError::KeyReused)?)
-            }
-            TransactionEnd::Refused(refused) => {
-                let result = |(place, (key, _)): (u32, &(Key, bool))| match refused
-                    .iter()
-                    .find(|it| it.0 == place)
-                {
-                    Some((_, head)) => call.refused(key, head),
-                    None => AtomicResult::NotApplied,
-                };
-                (false, (0..).zip(&keys).map(result).collect())
-            }
-            TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
-            TransactionEnd::ReceiptsFull => return Err(ExactFailure::ReceiptsFull.into()),
-            TransactionEnd::Done(_) | TransactionEnd::KeyReused => {
-                return Err(OperationError::KeyReused);
-            }
-        };
-        Ok(AtomicAnswer { is_done, is_replay, results })
+        call.results(&keys, end, is_replay)
     }
 
     /// How many keys have values, behind all writes that were begun before. In a closed bucket that stays so.
@@ -353,7 +336,7 @@ fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
 }
 
 impl AtomicOperation {
-    fn into_key_operation(self) -> KeyOperation {
+    fn into_key_operation(self, most_bytes: u64) -> KeyOperation {
         let (write, is_touch) = match self {
             Self::Read(key, conditions) => {
                 return KeyOperation { key, conditions, action: KeyAction::Get };
@@ -365,7 +348,10 @@ impl AtomicOperation {
         let mut conditions = mutation.conditions;
         conditions.extend(mutation.seen.as_condition());
         let action = match mutation.content {
-            _ if is_touch => KeyAction::Touch(lifespan),
+            _ if is_touch || write.kind == WriteKind::Touch => KeyAction::Touch(lifespan),
+            Content::Value(value) if write.kind == WriteKind::Edit => {
+                KeyAction::Edit { source: value.body, lifespan, most_bytes }
+            }
             Content::Value(value) => KeyAction::Put(value, lifespan),
             Content::Tombstone => KeyAction::Delete,
         };
@@ -374,6 +360,58 @@ impl AtomicOperation {
 }
 
 impl BucketCall<'_> {
+    /// The result of each operation. `keys` has their keys, and whether they are reads.
+    fn results(
+        &mut self,
+        keys: &[(Key, bool)],
+        end: TransactionEnd,
+        is_replay: bool,
+    ) -> Result<AtomicAnswer, OperationError> {
+        let mut results: Vec<AtomicResult> =
+            keys.iter().map(|_| AtomicResult::NotApplied).collect();
+        let mut refuse = |place: u32, result: &dyn Fn(&Key) -> AtomicResult| {
+            let found = results.iter_mut().zip(keys).nth(place as usize);
+            found.into_iter().for_each(|(it, (key, _))| *it = result(key));
+        };
+        let (states, counted) = match end {
+            TransactionEnd::Done(states) => (states, Vec::new()),
+            TransactionEnd::Counted(states, counted) => (states, counted),
+            TransactionEnd::Refused(refused) => {
+                refused
+                    .iter()
+                    .for_each(|(place, head)| refuse(*place, &|key| self.refused(key, head)));
+                return Ok(AtomicAnswer { is_done: false, is_replay, results });
+            }
+            TransactionEnd::Uneditable(place, error) => {
+                refuse(place, &|_| AtomicResult::Refused {
+                    error: error.clone().into(),
+                    was_deleted: false,
+                });
+                return Ok(AtomicAnswer { is_done: false, is_replay, results });
+            }
+            TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
+            TransactionEnd::ReceiptsFull => return Err(ExactFailure::ReceiptsFull.into()),
+            TransactionEnd::KeyReused => return Err(OperationError::KeyReused),
+        };
+        if states.len() != keys.len() {
+            return Err(OperationError::KeyReused);
+        }
+        for ((result, (key, is_read)), state) in results.iter_mut().zip(keys).zip(states) {
+            *result = match is_read {
+                true => AtomicResult::Read(Box::new(self.found(key, state))),
+                false => AtomicResult::Wrote(
+                    self.wrote(key, &state.head, is_replay).ok_or(OperationError::KeyReused)?,
+                ),
+            };
+        }
+        for (place, counters) in counted {
+            if let Some(AtomicResult::Wrote(wrote)) = results.get_mut(place as usize) {
+                wrote.counters = counters;
+            }
+        }
+        Ok(AtomicAnswer { is_done: true, is_replay, results })
+    }
+
     async fn ask(&mut self, ask: &ExactAsk) -> Result<ExactAnswer, OperationError> {
         let runtime = &self.exact.runtime;
         let _serving = runtime.clients.serve_timed();
@@ -527,6 +565,7 @@ impl BucketCall<'_> {
             is_replay,
             expires_ms: expiry(head),
             revision: Some(head.revision),
+            counters: Counters::new(),
         })
     }
 

@@ -12,11 +12,12 @@ use crate::runtime::watched::Watched;
 use crate::runtime::{Phase, Runtime};
 use starling_config::{BucketSettings, Secret};
 use starling_peer::messages::Refusal;
-use starling_protocol::causality::TokenKey;
+use starling_protocol::causality::{REMEMBERED_MS, Resolve, TokenKey};
 use starling_protocol::cluster::{BucketProperties, ChangeError, StateStamp};
 use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
-use starling_types::{Bucket, KeyPath, ReplicationFactor, Ttl, VnodeId};
+use starling_protocol::view::ReadPolicy;
+use starling_types::{Bucket, KeyPath, Level, ReplicationFactor, Ttl, VnodeId};
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
 const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -42,6 +43,12 @@ impl Layout {
             false => Ok(()),
         }
     }
+}
+
+/// The settings of a document bucket. The nodes' own settings may have values that it can't use.
+pub(crate) fn of_documents(settings: BucketSettings) -> BucketSettings {
+    let w = if settings.w == Level::Any { Level::One } else { settings.w };
+    BucketSettings { w, resolve: Resolve::Siblings, sloppy: false, ..settings }
 }
 
 impl CurrentLayout {
@@ -108,7 +115,16 @@ impl CurrentLayout {
 
     /// A bucket's properties: those in the cluster state, and this node's settings for the rest.
     pub fn bucket_settings(&self, layout: &Layout, bucket: &Bucket) -> BucketSettings {
-        self.settings_with(bucket, layout.state.buckets.get(bucket))
+        let settings = self.settings_with(bucket, layout.state.buckets.get(bucket));
+        if layout.state.features.has_documents(bucket) { of_documents(settings) } else { settings }
+    }
+
+    /// Returns how a bucket shows concurrent versions.
+    pub fn read_policy(&self, layout: &Layout, bucket: &Bucket) -> ReadPolicy {
+        match layout.state.features.has_documents(bucket) {
+            true => ReadPolicy::Document,
+            false => ReadPolicy::Versions(self.bucket_settings(layout, bucket).resolve),
+        }
     }
 
     /// Like [`CurrentLayout::bucket_settings`], with the given properties of the bucket.
@@ -135,6 +151,12 @@ impl CurrentLayout {
             self.get().is_some_and(|layout| layout.state.features.feed(bucket).is_some());
         if has_readers && !self.runtime.instruments.purges_early() {
             grace = grace.max(READERS_AWAY);
+        }
+        // A deleted document has the receipts of its writes.
+        if self.get().is_some_and(|layout| layout.state.features.has_documents(bucket))
+            && !self.runtime.instruments.purges_early()
+        {
+            grace = grace.max(Duration::from_millis(REMEMBERED_MS));
         }
         u64::try_from(grace.as_millis()).unwrap_or(u64::MAX)
     }

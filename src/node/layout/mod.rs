@@ -10,6 +10,7 @@ mod current;
 pub mod latency;
 mod place;
 
+pub(crate) use self::current::of_documents;
 pub use current::CurrentLayout;
 pub use place::Place;
 

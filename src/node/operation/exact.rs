@@ -23,7 +23,7 @@ pub struct Atomic {
 pub enum AtomicOperation {
     /// Reads a key. Its conditions are conditions of all operations.
     Read(Key, Vec<Condition>),
-    /// Writes or deletes a key.
+    /// Writes, edits or deletes a key.
     Write(Box<Write>),
     /// Gives the key's value the lifespan of this write, whose content is ignored.
     Touch(Box<Write>),
@@ -55,14 +55,14 @@ pub enum AtomicResult {
     Read(Box<GetAnswer>),
     /// It has written its key.
     Wrote(WriteAnswer),
-    /// Its condition failed.
+    /// Its condition failed, or it is an edit that can't be applied.
     Refused {
-        /// Always [`OperationError::PreconditionFailed`].
+        /// [`OperationError::PreconditionFailed`] or [`OperationError::Document`].
         error: OperationError,
         /// The key had a value that was deleted.
         was_deleted: bool,
     },
-    /// The condition of another operation failed.
+    /// Another operation was refused.
     NotApplied,
 }
 

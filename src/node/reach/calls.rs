@@ -208,7 +208,8 @@ impl Packing {
             | Request::Turn { is_over: false, .. }
             | Request::Merge { .. }
             | Request::Write(_)
-            | Request::Mint(_) => Some(Self::Batch),
+            | Request::Mint(_)
+            | Request::MintDocument(_) => Some(Self::Batch),
             _ => None,
         }
     }

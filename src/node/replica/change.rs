@@ -140,12 +140,18 @@ impl Replica {
         terms: &ChangeTerms,
         held: &KeyGuard,
     ) -> Result<(Staged, Option<Box<EntryMove>>), E::Refused> {
-        let stored = match known {
-            Some((_, record, imprint)) => {
-                Stored { record: record.clone(), imprint: *imprint, health: Health::Sound }
-            }
+        let mut stored = match known {
+            Some((_, record, imprint)) => Stored {
+                record: record.clone(),
+                imprint: *imprint,
+                health: Health::Sound,
+                actor: None,
+            },
             None => self.stored(place, terms, held).await?,
         };
+        if edit.needs_actor() {
+            stored.actor = Some(Box::pin(self.actor_of(place)).await?);
+        }
         let next = edit.next(&stored)?;
         self.prepare(place, &stored, &next, held).await?;
         let stripped = matches!(next, Next::Strip)
@@ -190,7 +196,7 @@ impl Replica {
                 // look complete.
                 Box::pin(self.put_into_quarantine(place, held)).await?;
                 let (record, imprint) = (Box::default(), Imprint::Absent);
-                return Ok(Stored { record, imprint, health: Health::Damaged });
+                return Ok(Stored { record, imprint, health: Health::Damaged, actor: None });
             }
         };
         let mut health = match self.quarantine.has(place) {
@@ -204,7 +210,7 @@ impl Replica {
                 health = Health::WrongIndexes(indexed);
             }
         }
-        Ok(Stored { record, imprint, health })
+        Ok(Stored { record, imprint, health, actor: None })
     }
 
     /// Adds to a batch all that a change writes.

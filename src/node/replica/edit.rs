@@ -15,7 +15,7 @@ use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Dot, New, Record};
 use starling_protocol::cluster::StateStamp;
 use starling_storage::{BoxFuture, CommitError, Syncing};
-use starling_types::NodeId;
+use starling_types::{ActorId, NodeId};
 
 /// One kind of change. It only computes: it reads no clock and no disk, and never waits.
 pub trait Edit: Send {
@@ -25,6 +25,11 @@ pub trait Edit: Send {
     /// The nodes for which the change is kept as a hint, in the same batch.
     fn hinted(&self) -> &[NodeId] {
         &[]
+    }
+
+    /// Whether [`Stored::actor`] has to be set.
+    fn needs_actor(&self) -> bool {
+        false
     }
 
     /// What to store in place of `now`.
@@ -41,6 +46,8 @@ pub struct Stored {
     pub record: Box<Record>,
     pub imprint: Imprint,
     pub health: Health,
+    /// The actor that mints the next version, if the edit needs it.
+    pub actor: Option<ActorId>,
 }
 
 /// What is wrong with a record.
@@ -131,7 +138,7 @@ impl ChangeTerms {
 }
 
 /// The result of a change, even if there was nothing to change.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Changed {
     pub before: Imprint,
     pub after: Imprint,
@@ -144,7 +151,7 @@ pub struct Changed {
 }
 
 /// A new version.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Wrote {
     pub dot: Dot,
     /// What its writer had seen.

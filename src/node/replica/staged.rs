@@ -14,6 +14,7 @@ use crate::replica::vnodes::{Minter, PurgeStanding};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
+use starling_types::ActorId;
 
 /// What a change does to the stored record.
 pub(super) enum Act {
@@ -32,7 +33,7 @@ pub(super) struct Staged {
 impl Staged {
     /// One that leaves the record as it is.
     fn keeping(stored: Stored) -> Self {
-        let Stored { record, imprint, health } = stored;
+        let Stored { record, imprint, health, .. } = stored;
         let changed =
             Changed { before: imprint, after: imprint, health, record, carried: None, wrote: None };
         Self { changed, act: Act::Nothing, ends_quarantine: false }
@@ -40,7 +41,8 @@ impl Staged {
 
     /// Whether a value is written. Deletions write none.
     pub fn stores_a_value(&self) -> bool {
-        matches!(self.act, Act::Put(_)) && self.changed.record.has_live_value()
+        matches!(self.act, Act::Put(_))
+            && !self.changed.record.heads().all(|head| head.is_deletion())
     }
 
     /// What changes in the indexes.
@@ -133,7 +135,12 @@ impl Replica {
             }
             Next::Quarantine => {
                 let (record, imprint) = (Box::default(), Imprint::Absent);
-                Ok(Staged::keeping(Stored { record, imprint, health: Health::Damaged }))
+                Ok(Staged::keeping(Stored {
+                    record,
+                    imprint,
+                    health: Health::Damaged,
+                    actor: None,
+                }))
             }
             Next::EndQuarantine => {
                 let mut staged = Staged::keeping(stored);
@@ -169,6 +176,14 @@ impl Replica {
         staged.changed.wrote = Some(Wrote { dot, seen, replaced });
         staged.act = Act::Put(bytes);
         Ok(staged)
+    }
+
+    /// The actor of a place's vnode. It is drawn if there is none.
+    pub(super) async fn actor_of(&self, place: &Place) -> Result<ActorId, Refusal> {
+        if self.vnodes.current(place.vnode).is_none() {
+            self.draw_minter(place).await?;
+        }
+        self.vnodes.current(place.vnode).map(|minter| minter.actor).ok_or(Refusal::StoreFailed)
     }
 
     /// Draws and persists a new actor, and one for each other vnode of this node that lacks one. If that fails,

@@ -178,6 +178,10 @@ pub enum PlantedBug {
     RoundSharesContext,
     /// A write joins a round whose read has begun.
     RunningReadJoined,
+    /// A write of a document replaces versions of which its minter has seen only the heads.
+    UnjoinedVersionsReplaced,
+    /// A node goes on in its slot of a document after its actor was retired.
+    SlotKeptByNewActor,
 }
 
 impl PlantedBug {
@@ -227,6 +231,9 @@ impl PlantedBug {
         Self::ReceiptsAgeByWallClock,
         Self::ReadsKeepReceipts,
     ];
+
+    /// The bugs that only runs of a document bucket meet.
+    pub const OF_DOCUMENTS: [Self; 2] = [Self::UnjoinedVersionsReplaced, Self::SlotKeptByNewActor];
 
     /// All others.
     pub const ALL: [Self; 35] = [

@@ -38,7 +38,7 @@ fn plain(path: &KeyPath, value: &'static str) -> Write {
     let (path, seen, conditions) = (path.clone(), Seen::OwnRead, Vec::new());
     let mutation = Mutation { path, content, seen, conditions };
     let (intent, lifespan) = (None, Lifespan::default());
-    Write { mutation, intent, lifespan, terms: terms(Some(Level::Quorum)) }
+    Write { intent, lifespan, ..Write::new(mutation, terms(Some(Level::Quorum))) }
 }
 
 async fn write(world: &World, through: usize, keys: &[KeyPath], value: &'static str) -> Outcomes {

@@ -13,7 +13,7 @@ use starling_protocol::operation::{
     Condition, Mutation, OperationError, ReplicaOutcome, Seen, WriteAnswer,
 };
 use starling_storage::CommitFault;
-use starling_types::{KeyPath, Level, Lifespan, NodeId};
+use starling_types::{KeyPath, Level, NodeId};
 
 fn intent(key: u128) -> Option<Intent> {
     Some(Intent { key, request: 1 })
@@ -58,7 +58,7 @@ fn write(
     let value = Value { body: body.to_owned().into(), ..Value::default() };
     let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
     let mutation = Mutation { path, content, seen, conditions };
-    Write { mutation, intent, lifespan: Lifespan::default(), terms: terms(None) }
+    Write { intent, ..Write::new(mutation, terms(None)) }
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ mod changes;
 mod clocks;
 mod comparing;
 mod deletes;
+mod documents;
 mod drops;
 mod duplicates;
 mod durability;

@@ -12,7 +12,7 @@ use crate::operation::{Service, Write};
 use starling_protocol::causality::{Content, Intent, Value};
 use starling_protocol::operation::{Mutation, OperationError, Seen, WriteAnswer};
 use starling_storage::{CommitFault, Space, Store};
-use starling_types::{KeyPath, Level, Lifespan};
+use starling_types::{KeyPath, Level};
 
 const HOP: Duration = Duration::from_millis(2);
 
@@ -43,7 +43,7 @@ fn named_write(key: &KeyPath, name: u128) -> Write {
     let (path, content, seen) = (key.clone(), Content::Value(value), Seen::OwnRead);
     let mutation = Mutation { path, content, seen, conditions: Vec::new() };
     let intent = Some(Intent { key: name, request: 1 });
-    Write { mutation, intent, lifespan: Lifespan::default(), terms: terms(None) }
+    Write { intent, ..Write::new(mutation, terms(None)) }
 }
 
 #[tokio::test(start_paused = true)]

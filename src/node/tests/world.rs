@@ -23,7 +23,7 @@ use starling_storage::schema::record_key;
 use starling_storage::{Cached, Durability, MemoryStore, Space, Store};
 use starling_telemetry::Metrics;
 use starling_types::{
-    Bucket, Key, KeyPath, Level, Lifespan, NodeId, PartitionCount, Release, RequestId, Weight, Zone,
+    Bucket, Key, KeyPath, Level, NodeId, PartitionCount, Release, RequestId, Weight, Zone,
 };
 
 /// One running node.
@@ -410,17 +410,15 @@ impl World {
         Request {
             world: self,
             through,
-            write: Write {
-                mutation: Mutation {
+            write: Write::new(
+                Mutation {
                     path: key.clone(),
                     content,
                     seen: Seen::OwnRead,
                     conditions: Vec::new(),
                 },
-                intent: None,
-                lifespan: Lifespan::default(),
-                terms: terms(None),
-            },
+                terms(None),
+            ),
         }
     }
 

@@ -122,6 +122,8 @@ pub enum Answer {
     /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have given out, or
     /// `None` if the node has not confirmed. Since version 14.
     Dropped(Option<u64>),
+    /// Takes the place of [`Answer::Minted`] for an edit that has incremented numbers. Since version 14.
+    Counted(Box<Minted>, starling_protocol::document::Counters),
 }
 
 /// A node's keys in some leaves of a vnode.

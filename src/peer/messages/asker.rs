@@ -63,6 +63,7 @@ impl Request {
             | Self::Progress
             | Self::Upgrade(_)
             | Self::Mint(_)
+            | Self::MintDocument(_)
             | Self::Batch(_)
             | Self::List(_)
             | Self::Changes(_)

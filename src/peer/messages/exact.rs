@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Lane;
 use starling_protocol::exact::{
-    CopyOffer, EraHead, GroupMembers, KeyAction, KeyState, LogPosition, MemberId, Packet,
-    PacketBody, SeatReport, Transaction, TransactionOutcome,
+    CopyOffer, EraHead, GroupMembers, KeyAction, KeyOperation, KeyState, LogPosition, MemberId,
+    Packet, PacketBody, SeatReport, Transaction, TransactionOutcome,
 };
 use starling_protocol::operation::Acks;
 use starling_types::{Bucket, Key, KeyRange, Order};
@@ -251,8 +251,10 @@ impl ExactAsk {
     }
 
     /// The first version of the peer protocol that can say this.
-    pub(super) const fn since(&self) -> u8 {
+    pub(super) fn since(&self) -> u8 {
+        let is_edit = |it: &KeyOperation| matches!(it.action, KeyAction::Edit { .. });
         match self {
+            Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,
             Self::Relay(_)
             | Self::Read(ExactQuery { keys: QueriedKeys::Each(_), .. })
             | Self::Packet(Packet { body: PacketBody::Summary(..), .. }) => 14,
@@ -275,6 +277,7 @@ impl ExactAsk {
     pub fn value_bytes(&self) -> usize {
         let of = |action: &KeyAction| match action {
             KeyAction::Put(value, _) => value.body.len(),
+            KeyAction::Edit { source, .. } => source.len(),
             _ => 0,
         };
         match self {

@@ -9,7 +9,7 @@ impl Request {
         match self {
             Self::Read { .. } => ("read", Lane::Data),
             Self::Merge { .. } => ("merge", Lane::Data),
-            Self::Write(_) | Self::Mint(_) => ("write", Lane::Data),
+            Self::Write(_) | Self::Mint(_) | Self::MintDocument(_) => ("write", Lane::Data),
             Self::Inspect { .. } => ("inspect", Lane::Data),
             Self::Page { .. } => ("page", Lane::Background),
             Self::Hint { .. } => ("hint", Lane::Data),

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ForwardedWrite, WriteFailure};
 use starling_protocol::causality::Intent;
+use starling_protocol::document::{Sender, WriteKind};
 use starling_protocol::operation::WriteAnswer;
 use starling_types::Lifespan;
 
@@ -30,4 +31,15 @@ pub struct Minted {
     pub is_replay: bool,
     /// From when on the key reads as deleted, in ms since 1970.
     pub expires_ms: Option<u64>,
+}
+
+/// A [`Mint`] in a document bucket. Since version 14.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DocumentMint {
+    /// The write.
+    pub mint: Mint,
+    /// Says whether its value is a whole document or an edit.
+    pub kind: WriteKind,
+    /// Its `Starling-Sender`.
+    pub sender: Option<Sender>,
 }

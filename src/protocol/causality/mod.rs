@@ -36,7 +36,7 @@ mod summary;
 mod survivors;
 mod token;
 mod version;
-mod wire;
+pub(crate) mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -61,5 +61,5 @@ pub use shown::{Resolve, Shown};
 pub use summary::Summary;
 pub use survivors::{Entry, Merge, Survivors};
 pub use token::{ContextToken, MAX_TOKEN_CHARS, TokenError, TokenKey};
-pub use version::{New, Origin, Version, VersionHead};
+pub use version::{EXPIRED_AT_ONCE_MS, New, Origin, Version, VersionHead};
 pub use wire::Malformed;

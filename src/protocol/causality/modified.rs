@@ -30,7 +30,7 @@ impl Modified {
 impl VersionHead {
     /// The date of this version alone, as it reads at this time, in ms since 1970.
     pub fn modified(&self, now_ms: u64) -> Modified {
-        if self.has_expired(now_ms) || self.is_expired_value() {
+        if (self.has_expired(now_ms) || self.is_expired_value()) && !self.is_deletion() {
             let dated_s = self.expires_ms / 1_000 + 1;
             return Modified { shown_s: dated_s, dated_s };
         }

@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::content::{Content, Value};
+use super::content::Content;
 use super::dot::Dot;
 use super::record::Record;
+use super::shown::Shown;
 use super::version::Version;
 
 /// The lengths of the bodies that were left out of a record, by version.
@@ -37,28 +38,37 @@ impl Record {
     /// The same record with empty bodies, and how long they are. Its versions keep their checksums,
     /// so it is compared and merged like the whole one; it must never be stored.
     pub fn without_bodies(&self) -> (Self, BodyLengths) {
-        let mut lengths = Vec::new();
-        let versions = self.versions.iter().map(|version| {
-            let Some(value) = version.value() else { return version.clone() };
-            lengths.push((version.dot(), value.body.len() as u64));
-            let bare = Value {
-                content_type: value.content_type.clone(),
-                content_encoding: value.content_encoding.clone(),
-                meta: value.meta.clone(),
-                body: bytes::Bytes::new(),
-            };
-            Version::from_parts(version.head(), Content::Value(bare))
-        });
-        let versions = versions.collect();
-        let (context, receipts) = (self.context.clone(), self.receipts.clone());
-        (Self { context, versions, receipts }, BodyLengths(lengths))
+        let mut bare = self.clone();
+        let lengths = drop_bodies(&mut bare.versions);
+        (bare, lengths)
     }
+}
+
+impl Shown {
+    /// Empties the bodies of the values, and returns how long they were.
+    pub fn drop_bodies(&mut self) -> BodyLengths {
+        drop_bodies(match self {
+            Self::Nothing { .. } => &mut [],
+            Self::One(version) => std::slice::from_mut(version),
+            Self::Siblings(versions) => versions,
+        })
+    }
+}
+
+fn drop_bodies(versions: &mut [Version]) -> BodyLengths {
+    let drop_body = |version: &mut Version| {
+        let mut value = version.value()?.clone();
+        let length = std::mem::take(&mut value.body).len() as u64;
+        *version = Version::from_parts(version.head(), Content::Value(value));
+        Some((version.dot(), length))
+    };
+    versions.iter_mut().filter_map(drop_body).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{Context, Resolve, TokenRoom, token_cover_for_version};
+    use crate::causality::{Context, Resolve, TokenRoom, Value, token_cover_for_version};
     use starling_types::{ActorId, HlcStamp};
 
     fn written(record: &mut Record, actor: u64, body: &str) -> Dot {

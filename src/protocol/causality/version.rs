@@ -7,6 +7,9 @@ use super::survivors::Entry;
 use starling_types::HlcStamp;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The expiry of a deleted document. It has passed on every clock, so no reader needs the value to know of the deletion.
+pub const EXPIRED_AT_ONCE_MS: u64 = 1;
+
 /// What its writer knew of the key. Below feature level 1 every write counts as plain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
@@ -83,6 +86,11 @@ impl VersionHead {
     /// Whether it is a value that counts as deleted from this time on, or since earlier.
     pub fn has_expired(&self, now_ms: u64) -> bool {
         !self.deleted && self.expires_ms > 0 && self.expires_ms <= now_ms
+    }
+
+    /// Whether a DELETE has written it: a tombstone, or the state of a deleted document.
+    pub fn is_deletion(&self) -> bool {
+        (self.deleted && self.expires_ms == 0) || self.expires_ms == EXPIRED_AT_ONCE_MS
     }
 
     /// The head of the tombstone that an expired value counts as. It keeps its date, which no real tombstone

@@ -33,7 +33,7 @@ pub enum Malformed {
 }
 
 /// Seven bits to a byte, the lowest first; the top bit says that more follow.
-pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -48,43 +48,43 @@ pub(super) fn varint_len(number: u64) -> usize {
 }
 
 /// Takes things off the front of some bytes.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// How many bytes are left.
-    pub(super) fn left(&self) -> usize {
+    pub(crate) fn left(&self) -> usize {
         self.rest.len()
     }
 
     /// Checks that nothing is left.
-    pub(super) fn finish(self) -> Result<(), Malformed> {
+    pub(crate) fn finish(self) -> Result<(), Malformed> {
         if self.rest.is_empty() { Ok(()) } else { Err(Malformed::TrailingBytes) }
     }
 
-    pub(super) fn take(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.rest.split_at_checked(len).ok_or(Malformed::Truncated)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, Malformed> {
+    pub(crate) fn byte(&mut self) -> Result<u8, Malformed> {
         Ok(self.take(1)?[0])
     }
 
     /// A big-endian number of 8 bytes.
-    pub(super) fn u64(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
         let bytes = self.take(8)?.try_into().expect("8 bytes were taken");
         Ok(u64::from_be_bytes(bytes))
     }
 
     /// What [`put_varint`] wrote; no other form of the same number.
-    pub(super) fn varint(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
 
     /// Reads how many items follow, each of at least `min_bytes_each`. Fails if the bytes left
     /// cannot hold them, so that nothing is allocated for them.
-    pub(super) fn count(&mut self, min_bytes_each: usize) -> Result<usize, Malformed> {
+    pub(crate) fn count(&mut self, min_bytes_each: usize) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| Malformed::Truncated)?;
         match count.checked_mul(min_bytes_each) {
             Some(bytes) if bytes <= self.rest.len() => Ok(count),
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a length and as many bytes.
-    pub(super) fn sized(&mut self) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn sized(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.count(1)?;
         self.take(len)
     }

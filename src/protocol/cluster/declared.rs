@@ -67,6 +67,7 @@ impl ClusterState {
             .chain(next)
             .chain(self.features.grouped())
             .chain(exact)
+            .chain(&self.features.documents)
             .chain(&self.features.declared)
     }
 

@@ -184,7 +184,11 @@ mod tests {
     }
 
     fn made_exact(state: &ClusterState, name: &str) -> ClusterState {
-        let exact = Arrangement { separator: Separator::new("/").ok(), is_exact: true };
+        let exact = Arrangement {
+            separator: Separator::new("/").ok(),
+            is_exact: true,
+            has_documents: false,
+        };
         regrouped(&closed(state, &bucket(name)).expect("open"), &bucket(name), exact)
             .expect("closed")
     }

@@ -40,6 +40,9 @@ const LOSS_ACCEPTED: u32 = 22;
 /// The number of the field with the time of the last complete backup.
 const LAST_BACKUP: u32 = 26;
 
+/// The number of the field with the buckets that hold documents.
+const DOCUMENTS: u32 = 27;
+
 /// Tagged fields of the cluster state. At feature level 0 there are none, and the state is as release
 /// 0.1.0 knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +55,7 @@ pub struct Features {
     closed: BTreeSet<Bucket>,
     exact: BTreeMap<Bucket, ExactGroup>,
     orders: BTreeMap<Bucket, GroupOrders>,
+    pub(super) documents: BTreeSet<Bucket>,
     pub(super) tokens: Arc<Tokens>,
     pub(super) drops: Drops,
     pub(super) declared: BTreeSet<Bucket>,
@@ -66,6 +70,7 @@ impl From<Tagged> for Features {
             closed: fields.get(CLOSED).unwrap_or_default(),
             exact: fields.get(EXACT).unwrap_or_default(),
             orders: fields.get(GROUP_ORDERS).unwrap_or_default(),
+            documents: fields.get(DOCUMENTS).unwrap_or_default(),
             tokens: fields.get(TOKENS).unwrap_or_default(),
             drops: fields.get(DROPS).unwrap_or_default(),
             declared: fields.get(DECLARED).unwrap_or_default(),
@@ -133,6 +138,21 @@ impl Features {
         }
     }
 
+    /// Whether a bucket holds documents.
+    pub fn has_documents(&self, bucket: &Bucket) -> bool {
+        self.documents.contains(bucket)
+    }
+
+    /// The field is left alone unless it changes, because it does not exist below feature level 3.
+    pub(super) fn set_documents(&mut self, bucket: &Bucket, is_on: bool) {
+        let documents = &mut self.documents;
+        let is_changed =
+            if is_on { documents.insert(bucket.clone()) } else { documents.remove(bucket) };
+        if is_changed {
+            self.fields.set(DOCUMENTS, &self.documents);
+        }
+    }
+
     /// The operators' decisions about an exact bucket; `None` below feature level 3.
     pub fn orders(&self, bucket: &Bucket) -> Option<GroupOrders> {
         (self.level() >= ERAS_SINCE).then(|| self.orders.get(bucket).copied().unwrap_or_default())
@@ -180,7 +200,7 @@ impl Features {
         self.fields.set(LAST_BACKUP, &now_ms);
     }
 
-    /// The buckets that are closed for a change of `group_by` or `exact`.
+    /// The buckets that are closed for a change of `group_by`, `exact` or `documents`.
     pub fn closed(&self) -> impl Iterator<Item = &Bucket> {
         self.closed.iter()
     }
@@ -229,6 +249,7 @@ impl Features {
     /// Removes all properties of a bucket that are kept here.
     pub(super) fn reset(&mut self, bucket: &Bucket) {
         self.set_exact(bucket, None);
+        self.set_documents(bucket, false);
         self.group(bucket, None);
         self.set_ttl(bucket, None);
         self.set_feed(bucket, None);

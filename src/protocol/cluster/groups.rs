@@ -1,6 +1,6 @@
 //! Buckets whose keys lie together: in groups, each of which chooses its partition, or all of them in an exact bucket.
 //!
-//! That can only change while nobody holds a key of the bucket. So it takes two epochs. In the first one the bucket is
+//! That, and whether its values are documents, can only change while nobody holds a key of the bucket. So it takes two epochs. In the first one the bucket is
 //! *closed*: it takes no writes, and every node confirms that it holds nothing of it. The second one has the change.
 //! If it were enough to ask first and change then, what is written in between would be looked for in the wrong place.
 
@@ -9,20 +9,23 @@ use crate::exact::ExactGroup;
 use crate::ring;
 use starling_types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
 
-/// How the keys of a bucket lie on the ring.
+/// The properties that only an empty bucket can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arrangement {
     /// What ends the group of a key.
     pub separator: Option<Separator>,
     /// All keys lie in one partition, and share one history.
     pub is_exact: bool,
+    /// The values are states of documents.
+    pub has_documents: bool,
 }
 
 impl Arrangement {
     /// That of a bucket in a state.
     pub fn of(state: &ClusterState, bucket: &Bucket) -> Self {
         let separator = state.features.separator(bucket).cloned();
-        Self { separator, is_exact: state.features.exact(bucket).is_some() }
+        let has_documents = state.features.has_documents(bucket);
+        Self { separator, is_exact: state.features.exact(bucket).is_some(), has_documents }
     }
 }
 
@@ -93,10 +96,11 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
 pub fn regrouped(
     state: &ClusterState,
     bucket: &Bucket,
-    Arrangement { separator, is_exact }: Arrangement,
+    Arrangement { separator, is_exact, has_documents }: Arrangement,
 ) -> Result<ClusterState, ChangeError> {
     let mut next = opened(state, bucket)?;
     next.features.group(bucket, separator);
+    next.features.set_documents(bucket, has_documents);
     if is_exact != state.features.exact(bucket).is_some() {
         // No other state of any cluster has this hash, so no other group has this id.
         let id = GroupId::new(state.stamp().hash);
@@ -126,7 +130,7 @@ mod tests {
             let key = Key::new(key.as_bytes().to_vec()).expect("valid");
             KeyPath { bucket: bucket.clone(), key }
         };
-        let slash = Arrangement { separator: Separator::new("/").ok(), is_exact: false };
+        let slash = Arrangement { separator: Separator::new("/").ok(), ..Arrangement::default() };
         let state = raised(&formed(), FeatureLevel::new(1)).expect("higher");
         assert_eq!(regrouped(&state, &bucket, slash.clone()), Err(ChangeError::Nothing));
         let shut = closed(&state, &bucket).expect("it was open");

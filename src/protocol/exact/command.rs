@@ -1,15 +1,17 @@
 //! The commands in the log of an exact bucket, and their outcomes.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::era::NewEra;
 use super::rows::Dated;
 use crate::causality::{Context, Dot, Intent, Value};
+use crate::document::{Counters, DocumentError};
 use crate::operation::{Condition, EtagSet, Seen};
 use starling_types::{ActorId, GroupId, HlcStamp, Key, Lifespan, Ttl};
 
-/// The most bytes of values that the reads of one transaction may return. Its receipt keeps them.
+/// The most bytes of values that the reads and edits of one transaction may read. Its receipt keeps those of the reads.
 pub const MOST_READ_BYTES: u64 = 8 << 20;
 
 /// One entry of the log. Members apply it without looking at a clock.
@@ -80,6 +82,15 @@ pub enum KeyAction {
     Touch(Lifespan),
     /// Deletes the value.
     Delete,
+    /// Edits a JSON value. Fails like a condition if the result is outside the edit's bounds. Since feature level 3.
+    Edit {
+        /// The JSON of the edit.
+        source: Bytes,
+        /// How long the result lives.
+        lifespan: Lifespan,
+        /// The coordinator's `max_value_bytes`. The members' own settings may differ.
+        most_bytes: u64,
+    },
 }
 
 /// What is known of a key's last write, without the value.
@@ -155,12 +166,17 @@ pub enum TransactionEnd {
     /// Nothing was written: its receipt would keep values, and the receipts have reached their limit. Since feature
     /// level 3.
     ReceiptsFull,
+    /// Takes the place of [`Self::Done`] if numbers were incremented, and has them by the places of their operations. Since
+    /// feature level 3.
+    Counted(Vec<KeyState>, Vec<(u32, Counters)>),
+    /// Nothing was written: the edit at this place can't be applied. Since feature level 3.
+    Uneditable(u32, DocumentError),
 }
 
 impl TransactionEnd {
     /// The length of the values that the transaction has read.
     pub fn value_bytes(&self) -> u64 {
-        let Self::Done(states) = self else { return 0 };
+        let (Self::Done(states) | Self::Counted(states, _)) = self else { return 0 };
         states.iter().filter_map(|it| it.value.as_ref()).map(|it| it.body.len() as u64).sum()
     }
 }

@@ -3,19 +3,21 @@
 //! The machine reads nothing itself. Its caller asks which rows a command [lacks](StateMachine::lacks), loads them,
 //! applies the command, and in the end stores the changed rows in one batch.
 
+mod draft;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::draft::Draft;
 use super::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
     Transaction, TransactionEnd, TransactionOutcome, Work,
 };
 use super::era::{CLOCK_STEP_MS, EraHead, ReceiptClock};
 use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
-use crate::causality::{Hlc, Intent, Value, VersionHead};
-use starling_types::{GroupId, HlcStamp, Key, Lifespan, Ttl};
+use crate::causality::{Hlc, Intent};
+use starling_types::{GroupId, HlcStamp, Key};
 
 /// A session in use is dated again after this time, in ms.
 const REDATE_MS: u64 = 3_600_000;
@@ -29,15 +31,6 @@ pub struct StateMachine {
     /// The rows that were loaded or changed; `None` for a row that does not exist.
     rows: BTreeMap<RowName, Option<StateRow>>,
     changed: BTreeSet<RowName>,
-}
-
-/// The keys that a transaction has written so far, before it is known to succeed.
-struct Draft<'a> {
-    machine: &'a StateMachine,
-    time_ms: u64,
-    ttl: Option<Ttl>,
-    revision: u64,
-    written: BTreeMap<Key, KeyState>,
 }
 
 impl StateMachine {
@@ -136,9 +129,11 @@ impl StateMachine {
         receipts.contains(&request.number).then_some(name)
     }
 
-    /// Whether the stored values that operations read are too large. A touch needs its value whatever the size.
+    /// Whether the stored values that operations read or edit are too large. A touch needs its value whatever the size.
     fn reads_too_much(&self, operations: &[KeyOperation]) -> bool {
-        let reads = operations.iter().filter(|it| matches!(it.action, KeyAction::Get));
+        let reads = operations
+            .iter()
+            .filter(|it| matches!(it.action, KeyAction::Get | KeyAction::Edit { .. }));
         reads.filter_map(|it| self.key(&it.key).bytes).sum::<u64>() > MOST_READ_BYTES
     }
 
@@ -245,23 +240,11 @@ impl StateMachine {
                 self.expire(&operation.key);
             }
         }
-        let revision = self.head.revision;
-        let mut draft = Draft { machine: self, time_ms, ttl, revision, written: BTreeMap::new() };
-        let (mut results, mut refused) = (Vec::with_capacity(operations.len()), Vec::new());
-        for (place, operation) in (0..).zip(operations) {
-            let before = self.key(&operation.key);
-            match draft.perform(operation) {
-                Some(result) => results.push(result),
-                None => refused.push((place, before)),
-            }
-        }
-        if !refused.is_empty() {
-            return TransactionEnd::Refused(refused);
-        }
-        let done = TransactionEnd::Done(results);
-        if done.value_bytes() > MOST_READ_BYTES {
-            return TransactionEnd::TooLarge;
-        }
+        let mut draft = Draft::new(self, time_ms, ttl);
+        let done = match draft.perform_all(operations) {
+            Ok(done) => done,
+            Err(refused) => return refused,
+        };
         let are_full = |era: &EraHead| era.receipt_bytes >= era.most_receipt_bytes;
         if intent.is_some()
             && done.value_bytes() > 0
@@ -342,51 +325,6 @@ impl StateMachine {
             }
         }
         self.set(RowName::Dated(dated), None);
-    }
-}
-
-impl KeyOperation {
-    const fn needs_value(&self) -> bool {
-        matches!(self.action, KeyAction::Get | KeyAction::Touch(_))
-    }
-}
-
-impl Draft<'_> {
-    /// Does an operation, and returns its result. `None` if one of its conditions fails.
-    fn perform(&mut self, operation: KeyOperation) -> Option<KeyState> {
-        let KeyOperation { key, conditions, action } = operation;
-        let before = self.written.get(&key).map_or_else(|| self.machine.key(&key), |it| it.head);
-        if !conditions.iter().all(|condition| before.meets(condition, self.machine.group)) {
-            return None;
-        }
-        let (value, lifespan) = match action {
-            KeyAction::Get => return Some(KeyState { head: before, value: self.value(&key) }),
-            KeyAction::Put(value, lifespan) => (Some(value), lifespan),
-            KeyAction::Touch(lifespan) => (Some(self.value(&key)?), lifespan),
-            KeyAction::Delete => (None, Lifespan::Endless),
-        };
-        self.revision += 1;
-        let expires_ms = match lifespan {
-            Lifespan::Kept if before.is_live() => before.expires_ms,
-            lifespan => lifespan.end_ms(self.time_ms, self.ttl, std::iter::empty::<VersionHead>()),
-        };
-        let head = KeyHead {
-            revision: self.revision,
-            stamp: stamp_after(&before, self.time_ms),
-            expires_ms,
-            bytes: value.as_ref().map(|value| value.body.len() as u64),
-            salt: self.machine.head.salt(),
-        };
-        self.written.insert(key, KeyState { head, value });
-        Some(KeyState { head, value: None })
-    }
-
-    fn value(&self, key: &Key) -> Option<Value> {
-        match (self.written.get(key), self.machine.row(&RowName::Value(key.clone()))) {
-            (Some(written), _) => written.value.clone(),
-            (None, Some(StateRow::Value(_, value))) => Some(value.clone()),
-            (None, _) => None,
-        }
     }
 }
 

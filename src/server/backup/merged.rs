@@ -10,7 +10,8 @@ use bytes::Bytes;
 use super::groups;
 use starling_node::Hint;
 pub use starling_protocol::causality::Version;
-use starling_protocol::causality::{Liveness, Record, Resolve, Shown};
+use starling_protocol::causality::{Record, Shown};
+use starling_protocol::view::{ReadPolicy, RecordView};
 use starling_rocks::CheckpointReader;
 use starling_storage::schema::{parse_hint_key, parse_record_key};
 use starling_storage::{KeyRange, ScanLimit, Space};
@@ -136,11 +137,11 @@ impl MergedCheckpoints {
     pub fn keys<'a>(
         &'a self,
         place: (&'a Bucket, PartitionId),
-        policy: Resolve,
+        policy: impl Into<ReadPolicy>,
         now_ms: u64,
     ) -> Box<dyn Iterator<Item = anyhow::Result<(Key, Vec<Version>)>> + 'a> {
         let Some(&(group, node)) = self.exact.get(place.0) else {
-            return Box::new(self.merged_keys(place, policy, now_ms));
+            return Box::new(self.merged_keys(place, policy.into(), now_ms));
         };
         let (id, reader) = &self.nodes[node];
         match groups::open(reader, group) {
@@ -155,7 +156,7 @@ impl MergedCheckpoints {
     fn merged_keys(
         &self,
         (bucket, partition): (&Bucket, PartitionId),
-        policy: Resolve,
+        policy: ReadPolicy,
         now_ms: u64,
     ) -> impl Iterator<Item = anyhow::Result<(Key, Vec<Version>)>> {
         let copies = self.buckets.get(bucket).and_then(|parts| parts.get(&partition));
@@ -168,7 +169,7 @@ impl MergedCheckpoints {
         let records = std::iter::from_fn(move || self.next_record(&mut cursors).transpose());
         records.filter_map(move |found| match found {
             Err(error) => Some(Err(error)),
-            Ok((key, record)) => match record.at(now_ms).shown(policy) {
+            Ok((key, record)) => match RecordView::of(&record, policy, now_ms).shown {
                 Shown::Nothing { .. } => None,
                 Shown::One(version) => Some(Ok((key, vec![version]))),
                 Shown::Siblings(versions) => Some(Ok((key, versions))),

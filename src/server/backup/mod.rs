@@ -7,3 +7,4 @@ pub mod hashes;
 pub mod merged;
 
 pub(super) use checkpoints::NodeCheckpoints;
+pub use starling_protocol::view::ReadPolicy;

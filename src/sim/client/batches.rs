@@ -41,7 +41,7 @@ impl Client {
                     let (content, seen) = (sending.content.clone(), Seen::OwnRead);
                     let mutation = Mutation { path, content, seen, conditions: Vec::new() };
                     let (intent, lifespan) = (sending.name, Lifespan::default());
-                    writes.push(Write { mutation, intent, lifespan, terms });
+                    writes.push(Write { intent, lifespan, ..Write::new(mutation, terms) });
                 }
             }
         }

@@ -99,12 +99,7 @@ impl PlannedOperation {
         let lifespan =
             if expires(&self.key) { "400ms".parse().expect("valid") } else { Lifespan::Endless };
         let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions };
-        AtomicOperation::Write(Box::new(Write {
-            mutation,
-            intent: None,
-            lifespan,
-            terms: terms(None),
-        }))
+        AtomicOperation::Write(Box::new(Write { lifespan, ..Write::new(mutation, terms(None)) }))
     }
 }
 

@@ -99,6 +99,7 @@ fn scenario(seed: u64, random: &mut StdRng) -> Scenario {
         victim: 0,
         has_least_tokens: false,
         following: Following::Nobody,
+        has_editors: false,
         has_short_lists: random.random_bool(0.8),
         are_snapshots_noticed: true,
     }

@@ -18,7 +18,7 @@ use crate::world::World;
 use starling_node::operation::{Mutation, Seen, Service, Terms, Write};
 use starling_node::{Clock, Node};
 use starling_protocol::causality::{Content, Liveness, New, Record, Resolve, Value};
-use starling_types::{Bucket, Level, Lifespan};
+use starling_types::{Bucket, Level};
 
 /// What has gone wrong in a plot.
 pub type Played = Result<(), String>;
@@ -119,7 +119,7 @@ impl Stage {
             let (path, content) = (self.world.path(key), self.new_value());
             let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions: Vec::new() };
             let terms = Terms { level: Some(level), ..quorum_terms() };
-            let write = Write { mutation, intent: None, lifespan: Lifespan::default(), terms };
+            let write = Write::new(mutation, terms);
             through(&self.world, node, |node| async move { node.write(write).await.ok() })
         };
         join_all(keys.map(put)).await.iter().all(Option::is_some)

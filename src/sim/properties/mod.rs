@@ -18,6 +18,7 @@ mod p13_done_once;
 mod p14_whole_lists;
 pub(super) mod p15_latest_states;
 mod p16_truthful_failures;
+pub(super) mod p17_merged_documents;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;

@@ -1,6 +1,7 @@
 //! `starling backup`, and the commands that work on all keys of a bucket.
 
 mod buckets;
+mod documents;
 mod exact;
 mod folder;
 mod keeping;

@@ -27,13 +27,12 @@ use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{List, ListAnswer, ListError, ListedKey};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Part;
-use starling_protocol::causality::{
-    BodyLengths, ContextToken, Liveness, Record, Resolve, Shown, Version, token_cover_for_get,
-};
+use starling_protocol::causality::{BodyLengths, ContextToken, Liveness, Record, Shown, Version};
 use starling_protocol::cluster::groups::partition_of_group;
 use starling_protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
-use starling_protocol::operation::{EtagSet, OperationError};
+use starling_protocol::operation::OperationError;
 use starling_protocol::quorum::Places;
+use starling_protocol::view::RecordView;
 use starling_storage::BoxFuture;
 use starling_types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
 
@@ -90,12 +89,11 @@ struct Paging<'a> {
     shares: Vec<Share>,
 }
 
-/// A key with its merged record.
+/// A key that was read.
 struct ReadKey {
-    path: KeyPath,
-    /// As it reads at the time of the answer.
-    record: Record,
-    lengths: BodyLengths,
+    key: Key,
+    /// `None` if it has no value.
+    listed: Option<ListedKey>,
     share: Option<Share>,
 }
 
@@ -208,9 +206,9 @@ impl Coordinator {
             && layout.others().any(|peer| is_old(peer.address()))
     }
 
-    /// The record of a key: what the replicas agree on, or what a GET reads. `begun_ms` is when they were asked, by the
+    /// Reads a key: what the replicas agree on, or what a GET reads. `begun_ms` is when they were asked, by the
     /// time that nodes share.
-    async fn record_of(
+    async fn read_listed(
         self: &Arc<Self>,
         layout: &Layout,
         (list, begun_ms): (&List, u64),
@@ -222,8 +220,8 @@ impl Coordinator {
             // What has expired since, by the clock of a replica, is judged by a read that begins later.
             && !record.expires_between(begun_ms, self.runtime.shared_ms())
         {
-            let record = record.at(begun_ms).into_owned();
-            return Ok(ReadKey { path, record, lengths, share: None });
+            let listed = self.listed(layout, list, &path, (&record, begun_ms), lengths);
+            return Ok(ReadKey { key: path.key, listed, share: None });
         }
         let set = layout.replica_set(&path);
         let level = match self.runtime.instruments.has(PlantedBug::DifferingKeyReadOnce) {
@@ -235,13 +233,10 @@ impl Coordinator {
             self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
         let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());
         let found = self.read_one::<ReadRecord>(&terms, &mut reading, &mut share).await?;
-        let record = found.finished.merged.record.at(found.time_ms).into_owned();
-        if list.with_values {
-            let (lengths, share) = (BodyLengths::default(), share.take_share());
-            return Ok(ReadKey { path, record, lengths, share });
-        }
-        let (record, lengths) = record.without_bodies();
-        Ok(ReadKey { path, record, lengths, share: None })
+        let record = (&found.finished.merged.record, found.time_ms);
+        let listed = self.listed(layout, list, &path, record, BodyLengths::default());
+        let share = share.take_share().filter(|_| list.with_values);
+        Ok(ReadKey { key: path.key.clone(), listed, share })
     }
 
     fn level_of(&self, layout: &Layout, list: &List) -> Level {
@@ -250,17 +245,34 @@ impl Coordinator {
     }
 
     /// What a list shows of a key; `None` if nothing. Nothing else decides whether a key is shown.
-    fn listed(&self, layout: &Layout, policy: Resolve, read: ReadKey) -> Option<ListedKey> {
-        let ReadKey { path, record, lengths, .. } = read;
-        let expires_ms = record.expires_ms(policy);
-        let shown = record.shown(policy);
-        if matches!(shown, Shown::Nothing { .. }) {
+    /// `lengths` are those of the bodies that the record lacks.
+    fn listed(
+        &self,
+        layout: &Layout,
+        list: &List,
+        path: &KeyPath,
+        (record, time_ms): (&Record, u64),
+        mut lengths: BodyLengths,
+    ) -> Option<ListedKey> {
+        let view = RecordView::of(record, self.layout.read_policy(layout, &path.bucket), time_ms);
+        if matches!(view.shown, Shown::Nothing { .. }) {
             return None;
         }
-        let cover = token_cover_for_get(&record, self.runtime.instruments.token_room());
-        let context = ContextToken::seal(&cover, &path, self.layout.token_key_of(layout));
-        let set = EtagSet(record.etag_set());
-        Some(ListedKey { key: path.key, shown, lengths, expires_ms, set, context, revision: None })
+        let cover = view.cover(self.runtime.instruments.token_room());
+        let context = ContextToken::seal(&cover, path, self.layout.token_key_of(layout));
+        let (set, expires_ms, mut shown) = (view.set(), view.expires_ms, view.shown);
+        if !list.with_values {
+            lengths.merge(&shown.drop_bodies());
+        }
+        Some(ListedKey {
+            key: path.key.clone(),
+            shown,
+            lengths,
+            expires_ms,
+            set,
+            context,
+            revision: None,
+        })
     }
 }
 
@@ -325,12 +337,14 @@ impl Paging<'_> {
             None => self.range.clone(),
         };
         let wanted = self.list.limit.saturating_sub(self.keys.len());
+        let needs_bodies =
+            self.list.with_values || layout.state.features.has_documents(&selection.bucket);
         PageJob {
             bucket: selection.bucket.clone(),
             range,
             order: selection.order,
             level: self.coordinator.level_of(layout, self.list),
-            part: if self.list.with_values { Part::Record } else { Part::Outline },
+            part: if needs_bodies { Part::Record } else { Part::Outline },
             max_records: u32::try_from(wanted.max(self.steps.least_records)).unwrap_or(u32::MAX),
             max_bytes: READ_BYTES,
             terms: self.list.terms.of_calls(layout.stamp),
@@ -346,20 +360,19 @@ impl Paging<'_> {
     ) -> Result<bool, OperationError> {
         let (coordinator, list) = (self.coordinator, self.list);
         let Some(Position { partition, .. }) = self.at else { return Ok(false) };
-        let policy = coordinator.layout.bucket_settings(layout, &list.selection.bucket).resolve;
         let mut left = keys.len();
         let read = |key| -> BoxFuture<'_, Result<ReadKey, OperationError>> {
-            Box::pin(coordinator.record_of(layout, (list, begun_ms), key))
+            Box::pin(coordinator.read_listed(layout, (list, begun_ms), key))
         };
         let mut reads = stream::iter(keys.into_iter().map(read)).buffered(self.differing_at_once);
         while let Some(read) = reads.next().await {
             let mut read = read?;
-            let bound = Some(list.selection.order.behind(read.path.key.as_bytes()));
+            let bound = Some(list.selection.order.behind(read.key.as_bytes()));
             self.at = Some(Position { partition, bound });
             (self.has_moved, self.looked_at, left) = (true, self.looked_at + 1, left - 1);
             self.shares.extend(read.share.take());
             self.deleted_in_a_row += 1;
-            if let Some(listed) = coordinator.listed(layout, policy, read) {
+            if let Some(listed) = read.listed {
                 self.deleted_in_a_row = 0;
                 self.value_bytes += body_bytes(&listed.shown);
                 self.keys.push(listed);

@@ -16,8 +16,11 @@ use crate::layout::{Peer, Place};
 use crate::peers::calls::PeerFailure;
 use crate::reach::{Answered, Calls};
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
-use starling_peer::messages::{Answer, Carried, ForwardedWrite, Mint, Minted, Refusal, Request};
+use starling_peer::messages::{
+    Answer, Carried, DocumentMint, ForwardedWrite, Mint, Minted, Refusal, Request,
+};
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
+use starling_protocol::document::Counters;
 use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAnswer};
 use starling_protocol::quorum::ReplicaIndex;
 use starling_types::{ActorId, Bucket, Level, Lifespan, OperationId};
@@ -38,6 +41,7 @@ impl WriteGroup {
         if !self.is_forwarded {
             self.admit(&writing.path().bucket)?;
         }
+        self.check_kind(writing)?;
         level.for_write(set.n()).map_err(OperationError::from)?;
         let available =
             refuse_unavailable(&writing.counted_set(&self.layout), &set.write_groups(*level));
@@ -127,7 +131,12 @@ impl WriteGroup {
         let left = self.terms.deadline.saturating_duration_since(Instant::now());
         let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
         let (intent, lifespan) = (writing.write.intent, writing.write.lifespan);
-        Request::Mint(Box::new(Mint { write, intent, lifespan, deadline_ms }))
+        let mint = Mint { write, intent, lifespan, deadline_ms };
+        if !writing.is_document {
+            return Request::Mint(Box::new(mint));
+        }
+        let (kind, sender) = (writing.write.kind, writing.write.sender);
+        Request::MintDocument(Box::new(DocumentMint { mint, kind, sender }))
     }
 
     fn take_forwarded(&mut self, index: usize, answer: Answered) {
@@ -135,10 +144,8 @@ impl WriteGroup {
         let writing = &mut self.writes[index];
         let outcome = match answer {
             Ok(Answer::Written(outcome)) => *outcome,
-            Ok(Answer::Minted(minted)) => {
-                let Minted { outcome, is_replay, expires_ms } = *minted;
-                outcome.map(|answer| WriteAnswer { is_replay, expires_ms, ..answer })
-            }
+            Ok(Answer::Minted(minted)) => outcome_of(*minted, Counters::new()),
+            Ok(Answer::Counted(minted, counters)) => outcome_of(*minted, counters),
             Err(PeerFailure::Refused(Refusal::Unlearnt)) if !writing.search.was_taught => {
                 writing.search.was_taught = true;
                 return writing.setback = Some(Setback::Again);
@@ -215,6 +222,7 @@ impl WriteGroup {
                 is_replay: false,
                 expires_ms: Some(expires_ms).filter(|expires_ms| *expires_ms > 0),
                 revision: None,
+                counters: Counters::new(),
             }),
             Err(Refusal::StoreFailed) => {
                 let (maybe_applied, context) = (true, Some(context));
@@ -257,6 +265,13 @@ impl Writing {
     fn reports(&self) -> Reports {
         self.search.reports.clone().unwrap_or_else(|| Reports::new(&self.set))
     }
+}
+
+fn outcome_of(
+    Minted { outcome, is_replay, expires_ms }: Minted,
+    counters: Counters,
+) -> WriteOutcome {
+    outcome.map(|answer| WriteAnswer { is_replay, expires_ms, counters, ..answer })
 }
 
 /// The error for a write that no replica has begun.

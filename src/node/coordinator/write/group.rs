@@ -48,6 +48,8 @@ pub(super) struct Writing {
     /// W, and whether fallbacks count: as the client asked, or as the bucket is set.
     pub level: Level,
     pub is_sloppy: bool,
+    /// Its bucket holds documents.
+    pub is_document: bool,
     pub set: ReplicaSet,
     /// `None` once the client is answered.
     pub client: Option<oneshot::Sender<WriteOutcome>>,
@@ -163,6 +165,7 @@ impl WriteGroup {
             write.lifespan = Lifespan::default();
         }
         self.writes.push(Writing {
+            is_document: layout.state.features.has_documents(&write.mutation.path.bucket),
             write,
             level,
             is_sloppy,
@@ -197,6 +200,7 @@ impl WriteGroup {
     pub fn move_to(&mut self, layout: Arc<Layout>) {
         for writing in &mut self.writes {
             writing.set = layout.replica_set(writing.path());
+            writing.is_document = layout.state.features.has_documents(&writing.path().bucket);
             writing.search = MinterSearch::default();
         }
         self.terms.at = layout.stamp;
@@ -211,7 +215,8 @@ impl WriteGroup {
     /// Whether a write has to be minted by the key's first live replica.
     pub fn needs_first_replica(&self, writing: &Writing) -> bool {
         let write = &writing.write;
-        (!write.mutation.conditions.is_empty() || write.intent.is_some()) && self.writes_meet()
+        (!write.mutation.conditions.is_empty() || write.intent.is_some() || writing.is_document)
+            && self.writes_meet()
     }
 
     /// Only a write that is alone may wait. Two groups that waited could each hold a turn that the other one needs.

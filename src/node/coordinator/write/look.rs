@@ -219,8 +219,9 @@ impl WriteGroup {
     }
 }
 
-pub(super) fn needs_read(Writing { write, .. }: &Writing) -> bool {
-    write.mutation.seen == Seen::OwnRead
+pub(super) fn needs_read(Writing { write, is_document, .. }: &Writing) -> bool {
+    *is_document
+        || write.mutation.seen == Seen::OwnRead
         || !write.mutation.conditions.is_empty()
         || write.intent.is_some()
         || write.lifespan == Lifespan::Kept

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::coordinator::Reports;
+use crate::coordinator::write::document::DocumentOutcome;
 use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
@@ -41,34 +42,41 @@ pub(super) struct NewVersion {
     pub hinted: Vec<NodeId>,
     /// The memory reserved for what it holds, if that is much.
     pub share: Option<Share>,
+    /// Set in a document bucket.
+    pub document: Option<DocumentOutcome>,
     _sending: SendGuard,
 }
 
 /// The edit that a write makes of the record here.
-struct WriteEdit<'a> {
-    group: &'a WriteGroup,
-    writing: &'a Writing,
+pub(super) struct WriteEdit<'a> {
+    pub group: &'a WriteGroup,
+    /// One write, or the edits of a document's round.
+    pub writings: &'a [Writing],
     /// The time by which values have expired and receipts are old, in ms since 1970.
-    now_ms: u64,
-    reserved: &'a mut Reserved,
+    pub now_ms: u64,
+    pub reserved: &'a mut Reserved,
 }
 
 /// What a write needs beside its new version.
 #[derive(Default)]
-struct Reserved {
+pub(super) struct Reserved {
     share: Growing,
     /// The replicas that are down, and for which no fallback will keep the write.
     hinted: Vec<NodeId>,
+    /// For each write of a document, its outcome; `None` if it was refused.
+    pub documents: Vec<Option<DocumentOutcome>>,
 }
 
 /// Why nothing was minted.
-enum MintError {
+pub(super) enum MintError {
     /// This replica refused.
     Refused(Refusal),
     /// There is no memory for what the write would hold.
     NoRoom,
     /// The record here was counted in the read before the write, but it may lack acknowledged data.
     NotWhole,
+    /// Other replicas have versions of a document that have to be merged here first.
+    Lacking,
     Setback(Setback),
 }
 
@@ -81,38 +89,18 @@ impl From<Refusal> for MintError {
 impl WriteGroup {
     /// Mints the writes in one batch. Returns the new versions of the writes that have no setback, in their order.
     pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing) {
-        let coordinator = Arc::clone(&self.coordinator);
-        let terms = ChangeTerms {
-            suspended: self.suspended,
-            ..ChangeTerms::for_clients(self.terms.at, self.terms.deadline)
-        };
-        let mut reserved: Vec<Reserved> = self.writes.iter().map(|it| self.reserved(it)).collect();
-        let mut patience = None;
-        let (changed, committing) = loop {
-            let now_ms = coordinator.runtime.shared_ms();
-            let edits = self.writes.iter().zip(&mut reserved).map(|(writing, reserved)| {
-                let place = Place::new(writing.set.vnode, writing.path().clone());
-                (place, WriteEdit { group: self, writing, now_ms, reserved })
-            });
-            let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
-            if !self.is_round {
-                warm(&coordinator.replica, edits.iter().map(|(place, _)| place)).await;
-            }
-            let (changed, committing) = coordinator.replica.change_all(edits, &terms).await;
-            if !matches!(changed[..], [Err(MintError::NoRoom)]) {
-                break (changed, committing);
-            }
-            // A write that is alone waits for memory. The key's lock is free meanwhile.
-            let until = *patience.get_or_insert_with(|| Instant::now() + PATIENCE);
-            let (share, room) = (&mut reserved[0].share, &coordinator.runtime.memory.writes);
-            if !Box::pin(share.wait(room, until.min(self.terms.deadline))).await {
-                break (changed, committing);
-            }
-            share.begin();
-        };
-        let mut minted = Vec::with_capacity(changed.len());
+        // How many writes become one version.
+        let together =
+            if self.is_round && self.writes[0].is_document { self.writes.len() } else { 1 };
+        let mut reserved: Vec<Reserved> =
+            self.writes.iter().step_by(together).map(|it| self.reserved(it)).collect();
+        let (changed, committing) = self.change_records(together, &mut reserved).await;
+        let mut minted = Vec::with_capacity(self.writes.len());
         for (index, (changed, reserved)) in changed.into_iter().zip(reserved).enumerate() {
             match changed {
+                Ok(changed) if self.writes[index].is_document => {
+                    self.share_version(index, &changed, reserved, &mut minted);
+                }
                 Ok(changed) => {
                     minted.push(self.new_version(&self.writes[index], changed, reserved))
                 }
@@ -120,7 +108,10 @@ impl WriteGroup {
                 Err(done @ MintError::Setback(Setback::Done(_))) => {
                     self.take_mint_error(index, done)
                 }
-                Err(_) if self.is_round => self.writes[index].setback = Some(Setback::LeftRound),
+                Err(_) if self.is_round => {
+                    let leaving = self.writes[index..index + together].iter_mut();
+                    leaving.for_each(|writing| writing.setback = Some(Setback::LeftRound));
+                }
                 Err(error) => self.take_mint_error(index, error),
             }
         }
@@ -128,6 +119,76 @@ impl WriteGroup {
             self.pass_turn();
         }
         (minted, committing)
+    }
+
+    /// Changes the records. A change that is alone waits for what it lacks, and the key's lock is free meanwhile.
+    async fn change_records(
+        &mut self,
+        together: usize,
+        reserved: &mut [Reserved],
+    ) -> (Vec<Result<Changed, MintError>>, Committing) {
+        let coordinator = Arc::clone(&self.coordinator);
+        let terms = ChangeTerms {
+            suspended: self.suspended,
+            ..ChangeTerms::for_clients(self.terms.at, self.terms.deadline)
+        };
+        let mut patience = None;
+        loop {
+            let now_ms = coordinator.runtime.shared_ms();
+            let edits =
+                self.writes.chunks(together).zip(&mut *reserved).map(|(writings, reserved)| {
+                    let place = Place::new(writings[0].set.vnode, writings[0].path().clone());
+                    (place, WriteEdit { group: self, writings, now_ms, reserved })
+                });
+            let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
+            if !self.is_round {
+                warm(&coordinator.replica, edits.iter().map(|(place, _)| place)).await;
+            }
+            let (changed, committing) = coordinator.replica.change_all(edits, &terms).await;
+            match changed[..] {
+                [Err(MintError::Lacking)] => {
+                    if let Err(setback) = Box::pin(self.fetch_lacking()).await {
+                        return (vec![Err(MintError::Setback(setback))], committing);
+                    }
+                }
+                [Err(MintError::NoRoom)] => {
+                    let until = *patience.get_or_insert_with(|| Instant::now() + PATIENCE);
+                    let (share, room) =
+                        (&mut reserved[0].share, &coordinator.runtime.memory.writes);
+                    if !Box::pin(share.wait(room, until.min(self.terms.deadline))).await {
+                        return (changed, committing);
+                    }
+                    share.begin();
+                }
+                _ => return (changed, committing),
+            }
+        }
+    }
+
+    /// Gives a document's new version to each write that is part of it, from this one on. The others leave the round.
+    fn share_version(
+        &mut self,
+        first: usize,
+        changed: &Changed,
+        mut reserved: Reserved,
+        minted: &mut Vec<NewVersion>,
+    ) {
+        let outcomes = std::mem::take(&mut reserved.documents);
+        // The last write sends the record, so it keeps the memory and the hints.
+        let last = outcomes.iter().rposition(Option::is_some);
+        for (index, document) in outcomes.into_iter().enumerate() {
+            if document.is_none() {
+                self.writes[first + index].setback = Some(Setback::LeftRound);
+                continue;
+            }
+            let reserved = if Some(index) == last {
+                std::mem::take(&mut reserved)
+            } else {
+                Reserved::default()
+            };
+            let version = self.new_version(&self.writes[first + index], changed.clone(), reserved);
+            minted.push(NewVersion { document, ..version });
+        }
     }
 
     fn reserved(&self, Writing { set, is_sloppy, .. }: &Writing) -> Reserved {
@@ -149,7 +210,7 @@ impl WriteGroup {
             dot,
             seen,
         });
-        let Reserved { mut share, hinted } = reserved;
+        let Reserved { mut share, hinted, .. } = reserved;
         NewVersion {
             dot,
             vnode: writing.set.vnode,
@@ -158,6 +219,7 @@ impl WriteGroup {
             replaced,
             hinted,
             share: share.take_share(),
+            document: None,
             _sending: self.coordinator.replica.sending.begin(path),
         }
     }
@@ -168,8 +230,11 @@ impl WriteGroup {
         let (maybe_applied, context) = (false, None);
         let error = match error {
             MintError::Setback(setback) => return writing.setback = Some(setback),
-            MintError::NoRoom if !may_wait => return writing.setback = Some(Setback::MustWait),
+            MintError::NoRoom | MintError::Lacking if !may_wait => {
+                return writing.setback = Some(Setback::MustWait);
+            }
             MintError::NoRoom => OperationError::Overloaded,
+            MintError::Lacking => return writing.setback = Some(Setback::Again),
             MintError::NotWhole => {
                 writing.own_record = OwnRecord::Distrusted;
                 return writing.setback = Some(Setback::Again);
@@ -212,32 +277,31 @@ impl Edit for WriteEdit<'_> {
         &self.reserved.hinted
     }
 
-    fn next(self, now: &Stored) -> Result<Next, MintError> {
-        let (coordinator, write) = (&self.group.coordinator, &self.writing.write);
+    fn needs_actor(&self) -> bool {
+        self.writing().is_document
+    }
+
+    fn next(mut self, now: &Stored) -> Result<Next, MintError> {
+        let (coordinator, write) = (&self.group.coordinator, &self.writing().write);
         let is_whole = || {
             !matches!(now.health, Health::Quarantined | Health::Damaged)
-                && coordinator.replica.is_whole(self.writing.set.vnode)
+                && coordinator.replica.is_whole(self.writing().set.vnode)
         };
-        if self.writing.own_record == OwnRecord::Counted && !is_whole() {
+        if self.writing().own_record == OwnRecord::Counted && !is_whole() {
             return Err(MintError::NotWhole);
+        }
+        if self.writing().is_document {
+            return self.next_document(now);
         }
         refuse_known(&now.record, write, || self.now_ms).map_err(MintError::Setback)?;
         self.check_conditions(&now.record).map_err(|error| MintError::Setback(error.into()))?;
         let seen = self.seen(&now.record);
-        let bytes = write.mutation.content.value().map_or(0, |value| value.body.len());
-        let (held, room) = (now.record.value_bytes() + bytes, &coordinator.runtime.memory.writes);
-        // Each write of a round holds a copy of the record, so a large record takes only the first.
-        let is_later = self.group.is_round && !std::ptr::eq(self.writing, &self.group.writes[0]);
-        if held > SMALL_BYTES
-            && (is_later || !self.reserved.share.has_room(room, HELD_BY_WRITE * held))
-        {
-            return Err(MintError::NoRoom);
-        }
+        let bytes = self.reserve_memory(&now.record)?;
         if !write.mutation.content.is_tombstone() {
             let checked = self.check_siblings(&now.record, &seen, bytes);
             checked.map_err(|error| MintError::Setback(error.into()))?;
         }
-        let replaced_receipts = self.writing.read.as_ref().map(|it| it.receipts().within(&seen));
+        let replaced_receipts = self.writing().read.as_ref().map(|it| it.receipts().within(&seen));
         let new = New {
             content: write.mutation.content.clone(),
             origin: self.origin(),
@@ -251,11 +315,32 @@ impl Edit for WriteEdit<'_> {
     }
 }
 
-impl WriteEdit<'_> {
+impl<'a> WriteEdit<'a> {
+    /// The write; of a round of edits, the first one.
+    pub fn writing(&self) -> &'a Writing {
+        &self.writings[0]
+    }
+
+    /// Reserves the memory for the copies of a large record. Returns the length of the new values.
+    pub fn reserve_memory(&mut self, here: &Record) -> Result<usize, MintError> {
+        let values = self.writings.iter().filter_map(|it| it.write.mutation.content.value());
+        let bytes = values.map(|value| value.body.len()).sum();
+        let (held, room) =
+            (here.value_bytes() + bytes, &self.group.coordinator.runtime.memory.writes);
+        // Each write of a round holds a copy of the record, so a large record takes only the first.
+        let is_later = self.group.is_round && !std::ptr::eq(self.writing(), &self.group.writes[0]);
+        if held > SMALL_BYTES
+            && (is_later || !self.reserved.share.has_room(room, HELD_BY_WRITE * held))
+        {
+            return Err(MintError::NoRoom);
+        }
+        Ok(bytes)
+    }
+
     /// What this replica holds, and what the read before the write has found.
     fn known(&self, here: &Record) -> Summary {
         let mut known = Summary::from(here);
-        if let Some(read) = &self.writing.read {
+        if let Some(read) = &self.writing().read {
             let _ = known.merge(read);
         }
         known
@@ -263,10 +348,10 @@ impl WriteEdit<'_> {
 
     /// What the write has seen.
     fn seen(&self, here: &Record) -> Context {
-        let mut seen = self.writing.write.mutation.seen.without_a_read();
-        if self.writing.write.mutation.seen == Seen::OwnRead {
+        let mut seen = self.writing().write.mutation.seen.without_a_read();
+        if self.writing().write.mutation.seen == Seen::OwnRead {
             seen.clone_from(here.context());
-            if let Some(read) = &self.writing.read {
+            if let Some(read) = &self.writing().read {
                 seen.join(read.context());
             }
         }
@@ -275,7 +360,7 @@ impl WriteEdit<'_> {
 
     /// What the writer knew. Equal values are shown as one only if that hides no lost update.
     fn origin(&self) -> Origin {
-        let mutation = &self.writing.write.mutation;
+        let mutation = &self.writing().write.mutation;
         match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
             _ if !self.group.writes_meet() => Origin::Plain,
             (false, _) => Origin::Condition,
@@ -286,7 +371,7 @@ impl WriteEdit<'_> {
 
     /// Whether a repeated write is sure not to replace an attempt of its own: that would have had a receipt here.
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
-        self.writing.write.intent.is_some()
+        self.writing().write.intent.is_some()
             && self.origin() != Origin::Plain
             && self.group.layout.state.features.level() >= ATTEMPTS_SINCE
             && self.known(here).context().covers(seen)
@@ -294,13 +379,13 @@ impl WriteEdit<'_> {
 
     /// The date of the last change that this replica or the read before the write knows of.
     fn modified_s(&self, here: &Record) -> Option<u64> {
-        let read = self.writing.read.as_ref().and_then(|read| read.modified(self.now_ms));
+        let read = self.writing().read.as_ref().and_then(|read| read.modified(self.now_ms));
         here.modified(self.now_ms).into_iter().chain(read).map(|modified| modified.dated_s).max()
     }
 
     /// From when on the new value counts as deleted, in ms since 1970; 0: never.
     fn expires_ms(&self, here: &Record, seen: &Context) -> u64 {
-        let write = &self.writing.write;
+        let write = &self.writing().write;
         let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
         let replaced = known.iter().flat_map(Summary::heads).filter(|head| seen.contains(head.dot));
         let ttl = self.group.coordinator.layout.ttl_of(&write.mutation.path.bucket);
@@ -309,8 +394,8 @@ impl WriteEdit<'_> {
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
     fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
-        let (WriteGroup { coordinator, layout, .. }, path) = (self.group, self.writing.path());
-        let conditions = &self.writing.write.mutation.conditions;
+        let (WriteGroup { coordinator, layout, .. }, path) = (self.group, self.writing().path());
+        let conditions = &self.writing().write.mutation.conditions;
         if conditions.is_empty() {
             return Ok(());
         }
@@ -349,12 +434,12 @@ impl WriteEdit<'_> {
     }
 
     /// What the client of a refused write is told: the token of these versions, and who has answered the read.
-    fn told(&self, versions: &Summary) -> (String, Reached) {
+    pub fn told(&self, versions: &Summary) -> (String, Reached) {
         let WriteGroup { coordinator, layout, .. } = self.group;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
         let key = coordinator.layout.token_key_of(layout);
-        let reached = self.writing.reached.clone();
-        let reached = reached.unwrap_or_else(|| only_here(self.writing, ReplicaOutcome::Ok));
-        (ContextToken::seal(&cover, self.writing.path(), key), reached)
+        let reached = self.writing().reached.clone();
+        let reached = reached.unwrap_or_else(|| only_here(self.writing(), ReplicaOutcome::Ok));
+        (ContextToken::seal(&cover, self.writing().path(), key), reached)
     }
 }

@@ -13,6 +13,7 @@
 //! Each group runs in its own task. A client that hangs up changes nothing, and sends that the client did not wait for go
 //! on until the deadline.
 
+mod document;
 mod forward;
 mod group;
 mod look;

@@ -348,7 +348,8 @@ impl<'a> Sends<'a> {
         let context = self.context(writing, version);
         if !is_reached {
             let reached = reports.reached(set, put.got(), *required);
-            let (maybe_applied, context) = (true, Some(context));
+            // In a document bucket, a context is a condition, and would not replace the attempt.
+            let (maybe_applied, context) = (true, version.document.is_none().then_some(context));
             return Err(begun(match is_late {
                 true => OperationError::Timeout { reached, maybe_applied, context },
                 false => OperationError::LevelNotReached { reached, maybe_applied, context },
@@ -358,16 +359,19 @@ impl<'a> Sends<'a> {
         let policy = coordinator.layout.bucket_settings(layout, &writing.path().bucket).resolve;
         let siblings = record.shown(policy).sibling_count();
         coordinator.runtime.metrics.siblings_after_write(siblings);
+        let document = version.document.as_ref();
+        let is_current = document.is_none_or(|it| it.is_current);
         Ok(WriteAnswer {
             version: version.dot,
             siblings,
-            set: (siblings == 1).then(|| EtagSet(record.etag_set())),
+            set: (siblings == 1 && is_current).then(|| EtagSet(record.etag_set())),
             context,
             acks: Acks { got: put.got(), required: *required, n: set.n() },
             epoch: layout.state.epoch,
-            is_replay: false,
+            is_replay: document.is_some_and(|it| it.is_replay),
             expires_ms: record.expires_ms(policy),
             revision: None,
+            counters: document.map(|it| it.counters.clone()).unwrap_or_default(),
         })
     }
 
@@ -385,7 +389,10 @@ impl<'a> Sends<'a> {
             Seen::OwnRead | Seen::Nothing => (&nothing, &version.replaced[..]),
         };
         let room = instruments.token_room();
-        let cover = token_cover_after_write(&version.record, seen, replaced, version.dot, room);
+        let cover = match &version.document {
+            Some(outcome) => version.document_cover(outcome, self.group),
+            None => token_cover_after_write(&version.record, seen, replaced, version.dot, room),
+        };
         ContextToken::seal(&cover, writing.path(), coordinator.layout.token_key_of(layout))
     }
 }

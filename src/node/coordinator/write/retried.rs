@@ -22,6 +22,7 @@ use starling_protocol::causality::{
     Content, Context, ContextToken, Entry, Liveness, Receipt, Survivors, Version,
     token_cover_after_write,
 };
+use starling_protocol::document::Counters;
 use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
 use starling_protocol::quorum::{Group, Places, RepairMode};
 
@@ -83,6 +84,7 @@ impl WriteGroup {
             is_replay: true,
             expires_ms: record.version(receipt.dot).and_then(Version::expires_ms),
             revision: None,
+            counters: Counters::new(),
         }
     }
 

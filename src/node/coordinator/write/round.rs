@@ -6,6 +6,7 @@
 //!
 //! The result is that of the same writes one after the other. Each is minted on the record that the one before has left,
 //! and its response is made from its own record. A write that can't go on leaves the round, and starts again.
+//! The edits of a document become one version instead (`document.rs`).
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::memory::SMALL_BYTES;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_protocol::cluster::StateStamp;
+use starling_protocol::document::WriteKind;
 use starling_protocol::operation::Seen;
 use starling_telemetry::{RunningStep, Scope};
 use starling_types::Level;
@@ -99,10 +101,13 @@ impl WriteGroup {
         let [writing] = &self.writes[..] else { return Some(self) };
         let mutation = &writing.write.mutation;
         let is_large = mutation.content.value().is_some_and(|it| it.body.len() > MOST_VALUE_BYTES);
+        // The edits of a round share a version. The context of a PUT must not cover other writes.
+        let is_plain_edit = writing.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;
         // A refused condition would tell its client of a write that may still fail.
         if writing.left_rounds >= MOST_LEFT_ROUNDS
             || is_large
             || !mutation.conditions.is_empty()
+            || (writing.is_document && !is_plain_edit)
             || writing.own_record == OwnRecord::Distrusted
         {
             return Some(self);

@@ -2,8 +2,10 @@ use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert_eq, proptest};
 
 use super::*;
+use crate::causality::Value;
 use crate::exact::{MOST_FIRST_REVISION, NewEra};
 use crate::operation::{Condition, Seen};
+use starling_types::Lifespan;
 
 const GROUP: GroupId = GroupId::new(7);
 
@@ -247,4 +249,40 @@ proptest! {
         let StateHead { keys, bytes, named, revision, complete_after, .. } = bucket.head;
         prop_assert_eq!((bucket.rows.len(), keys, bytes, named, complete_after), (0, 0, 0, 0, revision));
     }
+}
+
+fn edit(name: &str, json: &str) -> KeyOperation {
+    let (source, lifespan) = (json.to_owned().into(), Lifespan::Kept);
+    operation(name, KeyAction::Edit { source, lifespan, most_bytes: u64::MAX })
+}
+
+#[test]
+fn edits_see_one_another_and_a_failed_one_writes_nothing() {
+    let mut bucket = TestBucket::default();
+    let take = || edit("a", r#"{"increment": {"/n": -1}, "at_least": {"/n": -2}}"#);
+    let TransactionEnd::Counted(_, counted) = bucket.run(vec![put("b", "none"), take(), take()])
+    else {
+        panic!()
+    };
+    assert_eq!(
+        Vec::from_iter(counted.iter().map(|(place, it)| (*place, it["/n"]))),
+        [(1, -1), (2, -2)]
+    );
+    let (revision, wrong) = (bucket.head.revision, || edit("b", r#"{"delete": ["/n"]}"#));
+    assert!(matches!(
+        bucket.run(vec![put("c", "none"), wrong()]),
+        TransactionEnd::Uneditable(1, _)
+    ));
+    assert!(
+        matches!(bucket.run(vec![take(), wrong()]), TransactionEnd::Refused(it) if it.len() == 1)
+    );
+    assert_eq!(bucket.head.revision, revision);
+}
+
+#[test]
+fn a_transaction_parses_a_bounded_amount_of_json() {
+    let mut operations =
+        vec![edit("a", &format!(r#"{{"set": {{"/s": "{}"}}}}"#, "x".repeat(1_000_000)))];
+    operations.resize(1_000, edit("a", r#"{"increment": {"/n": 1}}"#));
+    assert_eq!(TestBucket::default().run(operations), TransactionEnd::TooLarge);
 }

@@ -61,7 +61,7 @@ impl Stage {
         };
         let (path, seen) = (path(&self.bucket, key), Seen::OwnRead);
         let mutation = Mutation { path, content, seen, conditions: Vec::new() };
-        Write { mutation, intent: None, lifespan: Lifespan::Endless, terms: terms(None) }
+        Write { lifespan: Lifespan::Endless, ..Write::new(mutation, terms(None)) }
     }
 
     pub async fn send(&self, node: usize, mut write: Write) -> Result<WriteAnswer, OperationError> {

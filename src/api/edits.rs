@@ -1,0 +1,37 @@
+//! `POST /v1/kv/{bucket}/{key}`: an edit of a JSON value.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Number, Value};
+
+pub use starling_protocol::document::check_document;
+
+/// Operations on a JSON object, by JSON Pointers. All of them happen, or none. At most 100 paths, and none may contain another.
+// Nodes parse edits with `DocumentEdit`, which keeps numbers as they are written. This type only describes them.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "Edit", default)]
+pub struct EditBody {
+    /// Adds to integers. A missing one counts as 0.
+    pub increment: BTreeMap<String, i64>,
+    /// Appends elements to arrays, in place of equal ones.
+    pub add: BTreeMap<String, Vec<Value>>,
+    /// Takes elements out of arrays.
+    pub remove: BTreeMap<String, Vec<Value>>,
+    /// Replaces values.
+    pub set: BTreeMap<String, Value>,
+    /// Removes fields.
+    pub delete: Vec<String>,
+    /// In an exact bucket: the edit fails with 412 if a number of the result is less.
+    pub at_least: BTreeMap<String, Number>,
+    /// In an exact bucket: the edit fails with 412 if a number of the result is greater.
+    pub at_most: BTreeMap<String, Number>,
+}
+
+/// The response to an edit.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Edited {
+    /// The incremented numbers as the replica saw them, by their paths. Only in an exact bucket is each given out once.
+    pub counters: BTreeMap<String, i64>,
+}

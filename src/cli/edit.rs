@@ -1,0 +1,128 @@
+//! `starling edit`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::Args;
+use serde_json::value::RawValue;
+use starling_client::Request;
+
+use super::client::KeyName;
+use super::exit::Outcome;
+use super::put::{WriteArgs, value};
+use starling_types::Lifespan;
+
+/// Changes fields of a JSON value on the server, and prints the incremented numbers.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "A PATH is a JSON Pointer, such as /address/city. A VALUE is JSON; any other text is a string. \
+    All operations happen, or none."
+)]
+pub(super) struct EditArgs {
+    /// A document bucket or an exact bucket
+    bucket: String,
+    /// The key
+    key: OsString,
+    #[command(flatten)]
+    operations: Operations,
+    /// How long the value lives from now on, such as 30m (ms, s, m, h or d); `none`: no expiry. Default: keep its expiry
+    #[arg(long, value_name = "TIME")]
+    ttl: Option<Lifespan>,
+    #[command(flatten)]
+    write: WriteArgs,
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = true)]
+struct Operations {
+    /// The whole edit as JSON, in place of the options; `-`: read it from stdin
+    #[arg(conflicts_with_all = ["increment", "add", "remove", "set", "delete", "at_least", "at_most"])]
+    edit: Option<OsString>,
+    /// Add to an integer
+    #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
+    increment: Vec<Operand>,
+    /// Append an element to an array, in place of equal ones
+    #[arg(long, value_name = "PATH=VALUE", value_parser = operand)]
+    add: Vec<Operand>,
+    /// Take an element out of an array
+    #[arg(long, value_name = "PATH=VALUE", value_parser = operand)]
+    remove: Vec<Operand>,
+    /// Replace a field
+    #[arg(long, value_name = "PATH=VALUE", value_parser = operand)]
+    set: Vec<Operand>,
+    /// Remove a field
+    #[arg(long, value_name = "PATH")]
+    delete: Vec<String>,
+    /// In an exact bucket: fail if this number would be less
+    #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
+    at_least: Vec<Operand>,
+    /// In an exact bucket: fail if this number would be greater
+    #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
+    at_most: Vec<Operand>,
+}
+
+/// A path and the JSON that goes with it.
+#[derive(Clone, Debug)]
+struct Operand {
+    path: String,
+    json: String,
+}
+
+fn operand(text: &str) -> Result<Operand, String> {
+    let (path, value) =
+        text.split_once('=').ok_or("write a path, = and a value, such as /visits=1")?;
+    let json = match serde_json::from_str::<&RawValue>(value) {
+        Ok(json) => json.get().into(),
+        Err(error) if value.starts_with(['{', '[', '"']) => {
+            return Err(format!("the value looks like JSON, but is not: {error}"));
+        }
+        Err(_) => quoted(value),
+    };
+    Ok(Operand { path: path.into(), json })
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+impl Operations {
+    /// The JSON of the edit. It is joined from texts, so that numbers are not rounded, and the node sees a path that came twice.
+    fn to_json(&self) -> String {
+        let single = |operands: &[Operand]| -> Vec<String> {
+            operands.iter().map(|it| format!("{}:{}", quoted(&it.path), it.json)).collect()
+        };
+        let lists = |operands: &[Operand]| -> Vec<String> {
+            let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+            operands.iter().for_each(|it| lists.entry(&it.path).or_default().push(&it.json));
+            lists
+                .iter()
+                .map(|(path, all)| format!("{}:[{}]", quoted(path), all.join(",")))
+                .collect()
+        };
+        let objects = [
+            ("increment", single(&self.increment)),
+            ("add", lists(&self.add)),
+            ("remove", lists(&self.remove)),
+            ("set", single(&self.set)),
+            ("at_least", single(&self.at_least)),
+            ("at_most", single(&self.at_most)),
+        ];
+        let objects = objects.map(|(name, fields)| format!("\"{name}\":{{{}}}", fields.join(",")));
+        format!("{{{},\"delete\":{}}}", objects.join(","), serde_json::json!(self.delete))
+    }
+}
+
+pub(super) async fn run(args: EditArgs) -> anyhow::Result<Outcome> {
+    let name = KeyName::parse(&args.bucket, &args.key)?;
+    let edit = match args.operations.edit {
+        Some(edit) => value(Some(edit))?,
+        None => args.operations.to_json().into_bytes(),
+    };
+    let add_edit = |mut request: Request| {
+        if let Some(ttl) = args.ttl {
+            request = request.header("starling-ttl", &ttl.to_string());
+        }
+        request.header("content-type", "application/json").body(edit)
+    };
+    args.write.send("POST", &name, add_edit).await
+}

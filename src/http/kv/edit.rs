@@ -1,0 +1,76 @@
+//! POST: an edit of a JSON value, and 200 with the numbers that it has incremented.
+
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+
+use super::write::{done, heed_date, prepare, take_body, value_head};
+use crate::answer::{self, Answer};
+use crate::app::{App, Call};
+use crate::body::RequestBody;
+use crate::error::{Code, Failure};
+use crate::usage;
+use starling_api::edits::Edited;
+use starling_node::operation::{OperationError, Write};
+use starling_protocol::causality::Content;
+use starling_protocol::document::{DocumentEdit, DocumentError, MOST_SOURCE_BYTES, WriteKind};
+use starling_types::Lifespan;
+
+/// Edits a value.
+///
+/// # Errors
+/// `documents-off`, `wrong-type`, and those of a PUT.
+pub async fn edit(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let path = call.key_path()?;
+    let head = call.head;
+    let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
+    let source = body.read(app.limits.max_value_bytes.min(MOST_SOURCE_BYTES)).await?;
+    make_edit(&mut write, source.clone())?;
+    take_body(call, &mut write, source.clone())?;
+    heed_date(app, &head.headers, &mut write).await?;
+    let wrote = usage::write(app, call, write).await;
+    let mut wrote = wrote.map_err(|error| explain_edit(error.into(), &source))?;
+    let json = answer::json(&Edited { counters: std::mem::take(&mut wrote.counters) });
+    let mut answer = done(wrote);
+    *answer.status_mut() = StatusCode::OK;
+    answer.headers_mut().insert(CONTENT_TYPE, json.headers()[CONTENT_TYPE].clone());
+    *answer.body_mut() = json.into_body();
+    Ok(answer)
+}
+
+/// Turns a write of a value into the edit with this JSON.
+///
+/// # Errors
+/// `invalid-request` and `value-too-large`.
+pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
+    let refused = |error: DocumentError| Failure::from(OperationError::from(error));
+    if let Content::Value(value) = &mut write.mutation.content {
+        (value.content_type, value.body) = (None, source);
+        DocumentEdit::of_value(value).map_err(refused)?;
+    }
+    write.kind = WriteKind::Edit;
+    if write.lifespan == Lifespan::OfBucket {
+        write.lifespan = Lifespan::Kept;
+    }
+    Ok(())
+}
+
+/// Says what a failure means for the edit with this JSON.
+pub fn explain_edit(failure: Failure, source: &[u8]) -> Failure {
+    let has_bounds = || DocumentEdit::parse(source).is_ok_and(|edit| edit.has_bounds());
+    let detail = if failure.code() == Code::PreconditionFailed && has_bounds() {
+        "the result would be outside at_least or at_most, or another condition does not hold; nothing was written".into()
+    } else if failure.as_result().maybe_applied {
+        let what = failure.detail().split([';', '.']).next().unwrap_or_default();
+        format!(
+            "{what}; the edit may have been applied. Send it again only with the same Idempotency-Key, or it may count twice"
+        )
+    } else {
+        return failure;
+    };
+    failure.with_detail(detail)
+}

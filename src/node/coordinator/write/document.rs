@@ -1,0 +1,196 @@
+//! Writes in document buckets (correctness, section 15).
+//!
+//! They pass the same steps as other writes, with three differences. The minter gets the whole records that it lacks. The new
+//! version is computed from the stored ones, and replaces only those. And the edits of a round become one version.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use crate::coordinator::fetched::{Fetched, ReadRecord};
+use crate::coordinator::write::group::{Setback, WriteGroup, Writing};
+use crate::coordinator::write::mint::{MintError, NewVersion, WriteEdit};
+use crate::memory::Growing;
+use crate::peers::calls::CallTerms;
+use crate::reach::Calls;
+use crate::replica::edit::{Next, Stored};
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Refusal;
+use starling_protocol::causality::{Context, Liveness, New, Record, Summary, token_cover_for_get};
+use starling_protocol::document::{
+    Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, Replay, WriteKind,
+    context_holds,
+};
+use starling_protocol::operation::{EtagSet, OperationError, Seen};
+use starling_protocol::quorum::{Places, RepairMode};
+use starling_types::{ActorId, DOCUMENTS_SINCE, Level};
+
+/// How long a write waits before it starts again, after this replica has refused the other replicas' records.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The result of one write that is part of a new version.
+#[derive(Clone, Debug)]
+pub(super) struct DocumentOutcome {
+    pub counters: Counters,
+    pub is_replay: bool,
+    /// The client may use the version's context and ETag. False if other writes have come between its attempts.
+    pub is_current: bool,
+}
+
+impl WriteGroup {
+    /// Refuses a write that does not fit the kind of its bucket.
+    pub(super) fn check_kind(&self, writing: &Writing) -> Result<(), OperationError> {
+        let bucket = &writing.path().bucket;
+        if writing.is_document && (writing.is_sloppy || writing.level == Level::Any) {
+            return Err(OperationError::Level(format!(
+                "bucket {bucket} holds documents, which only replicas can write; leave out sloppy, and use another level than any"
+            )));
+        }
+        match writing.write.kind {
+            _ if writing.is_document => Ok(()),
+            WriteKind::Whole => Ok(()),
+            _ if self.layout.state.features.level() < DOCUMENTS_SINCE => {
+                Err(OperationError::LevelTooLow("values can be edited".into()))
+            }
+            _ => Err(DocumentError::Off(bucket.clone()).into()),
+        }
+    }
+
+    /// Reads the whole records of the group's one key at its level, and merges them into this node's.
+    pub(super) async fn fetch_lacking(&mut self) -> Result<(), Setback> {
+        let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
+        let (path, set) = (writing.path(), &writing.set);
+        let groups = coordinator.read_groups(set, writing.level);
+        let (asked, told) = (Cow::Borrowed(set), Places::default());
+        let mut reading = coordinator.reading(path, asked, groups, RepairMode::Off, told)?;
+        let mut share = Growing::default();
+        let found = coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;
+        let merged = found.map_err(OperationError::of_a_write)?.finished.merged;
+        drop(reading);
+        if let (Some(own), Some((path, record))) = (set.local, merged.repair(path))
+            && !merged.record.versions().is_empty()
+        {
+            // With the request's id, the merge would end the write's turn.
+            let terms = CallTerms { request_id: None, ..self.terms.clone() };
+            let mut calls = Calls::new(&coordinator.peers, terms, 1);
+            calls.give((set, own), (), path, record);
+            if !matches!(calls.next().await, Some(((), Ok(_)))) {
+                // A purge may have come in between.
+                tokio::time::sleep(PAUSE).await;
+                return Err(Setback::Again);
+            }
+        }
+        self.writes.iter_mut().for_each(|writing| writing.read = None);
+        Ok(())
+    }
+}
+
+/// Whether other replicas have seen writes that this record lacks. A husk has nothing to join.
+fn lacks(here: &Record, read: &Summary) -> bool {
+    !read.versions().is_empty() && !here.context().covers(read.context())
+}
+
+impl WriteEdit<'_> {
+    /// Applies the writes to the joined document, and notes the outcome of each.
+    pub(super) fn next_document(mut self, now: &Stored) -> Result<Next, MintError> {
+        let (coordinator, here) = (&self.group.coordinator, &*now.record);
+        let (runtime, mut seen) = (&coordinator.runtime, here.context().clone());
+        match &self.writing().read {
+            Some(read) if runtime.instruments.has(PlantedBug::UnjoinedVersionsReplaced) => {
+                seen.join(read.context());
+            }
+            Some(read) if lacks(here, read) => {
+                // A full disk would refuse the merge, so the next replica has to mint.
+                coordinator.disk.refuse_writes()?;
+                return Err(MintError::Lacking);
+            }
+            _ => {}
+        }
+        self.reserve_memory(here)?;
+        let mut actor = now.actor.ok_or(Refusal::StoreFailed)?;
+        if runtime.instruments.has(PlantedBug::SlotKeptByNewActor) {
+            actor =
+                ActorId::new(xxhash_rust::xxh3::xxh3_64(runtime.settings.id.as_str().as_bytes()));
+        }
+        let ttl = coordinator.layout.ttl_of(&self.writing().path().bucket);
+        let writer =
+            DocumentWriter { actor, new_slot: runtime.random.u64(), now_ms: self.now_ms, ttl };
+        let new = self.draft(here, writer).map_err(|error| MintError::Setback(error.into()))?;
+        let after_s = here.modified(self.now_ms).map(|modified| modified.dated_s);
+        Ok(Next::Write { new: New { after_s, ..new }, seen })
+    }
+
+    /// Fails unless one of the writes succeeds.
+    fn draft(&mut self, here: &Record, writer: DocumentWriter) -> Result<New, OperationError> {
+        let parse = |Writing { write, .. }: &Writing| {
+            let parsed = DocumentWrite::parse(write.kind, &write.mutation.content, write.lifespan)?;
+            Ok(parsed.named(write.intent, write.sender))
+        };
+        let writes: Vec<Result<DocumentWrite, DocumentError>> =
+            self.writings.iter().map(parse).collect();
+        let mut draft = match DocumentDraft::open(here, writer) {
+            Err(_) if writes[0].as_ref().is_ok_and(DocumentWrite::is_whole) => {
+                DocumentDraft::open(&Record::absent(), writer)
+            }
+            opened => opened,
+        }?;
+        // The receipts of the round may push out those that its later writes look for.
+        let look_up = |write: &Result<_, _>| draft.replay(write.as_ref().ok()?).ok()?;
+        let replays: Vec<Option<Replay>> = writes.iter().map(look_up).collect();
+        let apply = |((writing, write), replay): ((_, Result<_, _>), Option<Replay>)| {
+            let write: DocumentWrite = write?;
+            if let Some(Replay { counters, is_current }) =
+                replay.map_or_else(|| draft.replay(&write), |it| Ok(Some(it)))?
+            {
+                return Ok(DocumentOutcome { counters, is_replay: true, is_current });
+            }
+            self.check_document(writing, here)?;
+            Ok(DocumentOutcome {
+                counters: draft.apply(&write)?,
+                is_replay: false,
+                is_current: true,
+            })
+        };
+        let outcomes: Vec<Result<DocumentOutcome, OperationError>> =
+            self.writings.iter().zip(writes).zip(replays).map(apply).collect();
+        if let (Err(first), false) = (&outcomes[0], outcomes.iter().any(Result::is_ok)) {
+            return Err(first.clone());
+        }
+        self.reserved.documents = outcomes.into_iter().map(Result::ok).collect();
+        Ok(draft.finish(self.group.coordinator.runtime.settings.max_value_bytes)?)
+    }
+
+    /// Checks the conditions of a write. Its context is one of them.
+    fn check_document(&self, writing: &Writing, here: &Record) -> Result<(), OperationError> {
+        let mutation = &writing.write.mutation;
+        if mutation.conditions.is_empty() && mutation.seen == Seen::OwnRead {
+            return Ok(());
+        }
+        let current = here.at(self.now_ms);
+        let (is_live, set) = (current.has_live_value(), EtagSet(current.etag_set()));
+        let is_unchanged = mutation.seen == Seen::OwnRead
+            || context_holds(here, &mutation.seen.without_a_read(), self.now_ms);
+        if is_unchanged && mutation.conditions.iter().all(|condition| condition.holds(is_live, set))
+        {
+            return Ok(());
+        }
+        let (context, reached) =
+            self.told(&if is_live { Summary::from(here) } else { Summary::absent() });
+        let (set, epoch) = (is_live.then_some(set), self.group.layout.state.epoch);
+        Err(OperationError::PreconditionFailed { set, context, reached, epoch })
+    }
+}
+
+impl NewVersion {
+    /// The context for the token of a write of a document.
+    pub(super) fn document_cover(&self, outcome: &DocumentOutcome, group: &WriteGroup) -> Context {
+        let runtime = &group.coordinator.runtime;
+        let is_live = self.record.at(runtime.shared_ms()).has_live_value();
+        let mut cover = token_cover_for_get(&self.record, runtime.instruments.token_room());
+        if !outcome.is_current {
+            cover.remove(self.dot);
+        } else if !is_live {
+            cover = Context::empty();
+        }
+        cover
+    }
+}

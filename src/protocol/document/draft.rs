@@ -1,0 +1,239 @@
+//! Makes the next version of a document: joins the record's versions, and applies clients' writes one after the other.
+
+use super::edit::{DocumentEdit, PathAction, plain_body};
+use super::json::{self, Fields};
+use super::plain::{check_lengths, parse_document};
+use super::receipts::{DocumentReceipt, DoneIncrement, Sender, path_hash};
+use super::state::{DocumentState, Slot, WriteTime};
+use super::{Counters, DocumentError, WriteKind};
+use crate::causality::{
+    Content, Context, EXPIRED_AT_ONCE_MS, Intent, Liveness, New, Record, Resolve, Value,
+};
+use crate::operation::OperationError;
+use starling_types::{ActorId, Lifespan, Ttl};
+
+/// The replica that mints a version.
+#[derive(Clone, Copy, Debug)]
+pub struct DocumentWriter {
+    /// The actor of its vnode.
+    pub actor: ActorId,
+    /// A random number. It names the actor's slot, if the document has none yet.
+    pub new_slot: u64,
+    /// In ms since 1970.
+    pub now_ms: u64,
+    /// The bucket's `ttl`.
+    pub ttl: Option<Ttl>,
+}
+
+/// A client's write of a document.
+#[derive(Clone, Debug)]
+pub struct DocumentWrite {
+    change: DocumentChange,
+    lifespan: Lifespan,
+    intent: Option<Intent>,
+    sender: Option<Sender>,
+}
+
+#[derive(Clone, Debug)]
+enum DocumentChange {
+    Put(Fields),
+    Edit(DocumentEdit),
+    Touch,
+    Delete,
+}
+
+/// The response to a write that was done before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replay {
+    /// As the first attempt has told them.
+    pub counters: Counters,
+    /// The document is exactly what the client has written. Otherwise the client must get no context that holds.
+    pub is_current: bool,
+}
+
+/// A document with the writes that were applied so far.
+#[derive(Debug)]
+pub struct DocumentDraft {
+    state: DocumentState,
+    writer: DocumentWriter,
+    /// The JSON that the state shows.
+    fields: Fields,
+    /// In ms since 1970, with 0 for never; `None` if the key has no value.
+    expires_ms: Option<u64>,
+    /// The length of the JSON before the first write.
+    bytes_before: usize,
+}
+
+impl DocumentWrite {
+    /// Parses what a client has sent.
+    ///
+    /// # Errors
+    /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
+    pub fn parse(
+        kind: WriteKind,
+        content: &Content,
+        lifespan: Lifespan,
+    ) -> Result<Self, DocumentError> {
+        let change = match (kind, content.value()) {
+            (WriteKind::Touch, _) => DocumentChange::Touch,
+            (_, None) => DocumentChange::Delete,
+            (WriteKind::Whole, Some(value)) => {
+                DocumentChange::Put(parse_document(plain_body(value)?)?)
+            }
+            (WriteKind::Edit, Some(value)) => DocumentChange::Edit(DocumentEdit::of_value(value)?),
+        };
+        if matches!(&change, DocumentChange::Edit(edit) if edit.has_bounds()) {
+            return Err(DocumentError::Invalid(
+                "at_least and at_most need an exact bucket, because the replicas of a document bucket count at the same time; \
+                 use an empty bucket after `starling bucket set BUCKET --exact true`"
+                    .into(),
+            ));
+        }
+        Ok(Self { change, lifespan, intent: None, sender: None })
+    }
+
+    /// The same write with its `Idempotency-Key` and its `Starling-Sender`.
+    #[must_use]
+    pub fn named(self, intent: Option<Intent>, sender: Option<Sender>) -> Self {
+        Self { intent, sender, ..self }
+    }
+
+    /// Whether it is a PUT or a DELETE, which can also replace a value that is no document.
+    pub const fn is_whole(&self) -> bool {
+        matches!(self.change, DocumentChange::Put(_) | DocumentChange::Delete)
+    }
+
+    fn increments(&self) -> impl Iterator<Item = (&String, i64)> {
+        let edit = if let DocumentChange::Edit(edit) = &self.change { Some(edit) } else { None };
+        edit.into_iter().flat_map(|edit| &edit.actions).filter_map(|(path, action)| match action {
+            PathAction::Increment(amount) => Some((&path.text, *amount)),
+            _ => None,
+        })
+    }
+}
+
+/// Whether a document is still as the client with this context has read it. The context of a key without a value is empty.
+///
+/// The record has to cover the context too. Otherwise the client has seen writes that are still to arrive here, and a PUT
+/// would count them twice.
+pub fn context_holds(record: &Record, context: &Context, now_ms: u64) -> bool {
+    match record.at(now_ms).has_live_value() {
+        true => record.dots().all(|dot| context.contains(dot)) && record.context().covers(context),
+        false => context.is_empty(),
+    }
+}
+
+impl DocumentDraft {
+    /// Joins the versions of a record. The new version has to replace exactly these.
+    ///
+    /// # Errors
+    /// [`DocumentError::NoObject`] if a value of the record is no state.
+    pub fn open(record: &Record, writer: DocumentWriter) -> Result<Self, DocumentError> {
+        let state =
+            DocumentState::of_record(record, writer.now_ms).map_err(|_| DocumentError::NoObject)?;
+        let current = record.at(writer.now_ms);
+        let expires_ms =
+            current.has_live_value().then(|| current.expires_ms(Resolve::Siblings).unwrap_or(0));
+        let fields = state.fields();
+        Ok(Self { bytes_before: json::length_of(&fields), state, writer, fields, expires_ms })
+    }
+
+    /// Looks for the receipt of a write.
+    ///
+    /// # Errors
+    /// [`OperationError::KeyReused`].
+    pub fn replay(&self, write: &DocumentWrite) -> Result<Option<Replay>, OperationError> {
+        let Some(intent) = write.intent else { return Ok(None) };
+        let mut same_key =
+            self.state.receipts.iter().filter(|it| it.intent.key == intent.key).peekable();
+        if same_key.peek().is_none() {
+            return Ok(None);
+        }
+        let receipt = same_key.find(|it| it.intent == intent).ok_or(OperationError::KeyReused)?;
+        let results = receipt.increments.iter().map(|increment| increment.result);
+        let counters = write.increments().map(|(path, _)| path.clone()).zip(results).collect();
+        let is_current = match &write.change {
+            DocumentChange::Put(fields) => self.expires_ms.is_some() && *fields == self.fields,
+            DocumentChange::Delete => self.expires_ms.is_none(),
+            DocumentChange::Edit(_) | DocumentChange::Touch => false,
+        };
+        Ok(Some(Replay { counters, is_current }))
+    }
+
+    /// Applies a write that has no receipt yet. A refused write changes nothing.
+    ///
+    /// # Errors
+    /// [`DocumentError::WrongType`] and [`DocumentError::Overflow`].
+    pub fn apply(&mut self, write: &DocumentWrite) -> Result<Counters, DocumentError> {
+        let mut counters = Counters::new();
+        if let DocumentChange::Edit(edit) = &write.change {
+            counters = edit.apply(&mut self.fields)?;
+        }
+        let at = self.next_time();
+        self.expires_ms = Some(match (write.lifespan, self.expires_ms) {
+            (Lifespan::Kept, Some(expires_ms)) => expires_ms,
+            (lifespan, _) => lifespan.first_end_ms(self.writer.now_ms, self.writer.ttl),
+        });
+        match &write.change {
+            DocumentChange::Edit(edit) => self.state.root.edit(edit, at),
+            DocumentChange::Put(fields) => {
+                self.state.root.replace(&self.fields, fields, at);
+                self.fields.clone_from(fields);
+            }
+            DocumentChange::Touch => {}
+            DocumentChange::Delete => {
+                self.state.root.clear();
+                (self.fields, self.expires_ms) = (Fields::new(), None);
+            }
+        }
+        if let Some(intent) = write.intent {
+            let done = |(path, amount): (&String, i64)| DoneIncrement {
+                path: path_hash(path),
+                amount,
+                result: counters[path],
+            };
+            let increments = write.increments().map(done).collect();
+            self.state.add_receipt(DocumentReceipt {
+                at,
+                intent,
+                sender: write.sender,
+                increments,
+            });
+        }
+        Ok(counters)
+    }
+
+    /// The new version. A deleted document is a value that expires at once, because its state still removes what it has seen.
+    ///
+    /// # Errors
+    /// [`DocumentError::TooLarge`] if the writes have enlarged the JSON beyond a limit. `most_bytes` is `max_value_bytes`.
+    pub fn finish(mut self, most_bytes: usize) -> Result<New, DocumentError> {
+        // A concurrent DELETE may have removed the root marker of a document that lives on.
+        if self.expires_ms.is_some() && self.state.root_markers().next().is_none() {
+            let at = self.next_time();
+            self.state.root.make_object(at);
+        }
+        self.state.root.tidy(self.own_slot());
+        let (body, bytes) = (self.state.encode(), json::length_of(&self.fields));
+        if bytes > self.bytes_before {
+            check_lengths(bytes, body.len(), most_bytes)?;
+        }
+        let content = Content::Value(Value { body: body.into(), ..Value::default() });
+        Ok(New { expires_ms: self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS), ..New::from(content) })
+    }
+
+    /// An actor has several slots if a state from before a purge has come back.
+    fn own_slot(&self) -> u64 {
+        let own = self.state.slots.iter().filter(|(_, slot)| slot.actor == self.writer.actor);
+        own.max_by_key(|(_, slot)| slot.time).map_or(self.writer.new_slot, |(id, _)| *id)
+    }
+
+    /// Takes a time in the writer's slot that is later than all times in the state.
+    fn next_time(&mut self) -> WriteTime {
+        let latest = self.state.slots.values().map(|slot| slot.time).max().unwrap_or(0);
+        let time = self.writer.now_ms.saturating_mul(1_000).max(latest.saturating_add(1));
+        let slot = self.own_slot();
+        self.state.slots.insert(slot, Slot { time, actor: self.writer.actor });
+        WriteTime { time, slot }
+    }
+}

@@ -1,0 +1,235 @@
+//! Parses an edit, and refuses one that is wrong whatever the key holds.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::json::{self, Json, quoted, shortened};
+use super::{DocumentError, DocumentLimit, JsonType, MOST_LEVELS, MOST_PATHS};
+use crate::causality::Value;
+
+/// Operations on one JSON object, which all happen or none.
+#[derive(Clone, Debug, Default)]
+pub struct DocumentEdit {
+    /// No path contains another, so their order does not matter.
+    pub(super) actions: BTreeMap<Pointer, PathAction>,
+    pub(super) bounds: Vec<Bound>,
+}
+
+/// A JSON Pointer (RFC 6901) to a field.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pointer {
+    /// Never empty.
+    pub names: Vec<String>,
+    pub text: String,
+}
+
+/// The operation of an edit at one path.
+#[derive(Clone, Debug)]
+pub(super) enum PathAction {
+    Increment(i64),
+    /// Takes out all elements of `removed`, which has the added ones too, and then appends `added`.
+    Elements {
+        removed: BTreeSet<String>,
+        added: Vec<String>,
+    },
+    Set(Json),
+    Delete,
+}
+
+/// A condition on a number of the result.
+#[derive(Clone, Debug)]
+pub(super) struct Bound {
+    pub path: Pointer,
+    /// The text of a number.
+    pub limit: String,
+    /// The condition fails if the result compares to the limit in this way.
+    pub outside: Ordering,
+}
+
+fn invalid<T>(why: String) -> Result<T, DocumentError> {
+    Err(DocumentError::Invalid(why))
+}
+
+/// The body of an edit or a document, which have no metadata and no encoding.
+pub(super) fn plain_body(value: &Value) -> Result<&[u8], DocumentError> {
+    if value.meta.is_empty() && value.content_encoding.is_none() {
+        return Ok(&value.body);
+    }
+    invalid("edits and documents have no metadata and no Content-Encoding; send plain JSON, and keep metadata in fields".into())
+}
+
+impl DocumentEdit {
+    /// Parses the JSON of an edit.
+    ///
+    /// # Errors
+    /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
+    pub fn parse(source: &[u8]) -> Result<Self, DocumentError> {
+        let mut edit = Self::default();
+        // A value is two levels down in an edit, and at least one in the document.
+        for (operation, operands) in json::parse_object(source, MOST_LEVELS + 1, "an edit")? {
+            for (path, operand) in operands_of(&operation, operands)? {
+                edit.add(&operation, Pointer::parse(path)?, operand)?;
+            }
+        }
+        let paths = edit.actions.keys().chain(edit.bounds.iter().map(|bound| &bound.path));
+        match paths.collect::<BTreeSet<_>>().len() {
+            0 => {
+                return invalid(
+                    r#"the edit has no path; send one such as {"increment": {"/visits": 1}}"#
+                        .into(),
+                );
+            }
+            count if count > MOST_PATHS => return Err(DocumentLimit::Paths.into()),
+            _ => {}
+        }
+        // In their order, a path is followed by those that it contains.
+        let mut pairs = edit.actions.keys().zip(edit.actions.keys().skip(1));
+        match pairs.find(|(outer, inner)| inner.names.starts_with(&outer.names)) {
+            Some((outer, inner)) => {
+                invalid(format!("the path {outer} contains {inner}; change them in two edits"))
+            }
+            None => Ok(edit),
+        }
+    }
+
+    /// Parses the value of a request.
+    ///
+    /// # Errors
+    /// As [`Self::parse`]. Metadata and an encoding are refused too.
+    pub fn of_value(value: &Value) -> Result<Self, DocumentError> {
+        Self::parse(plain_body(value)?)
+    }
+
+    /// Whether it has `at_least` or `at_most`.
+    pub fn has_bounds(&self) -> bool {
+        !self.bounds.is_empty()
+    }
+
+    fn add(&mut self, operation: &str, path: Pointer, operand: Json) -> Result<(), DocumentError> {
+        if path.names.len() + operand.levels() > MOST_LEVELS {
+            return Err(DocumentLimit::Levels.into());
+        }
+        let is_number = matches!(operand.json_type(), JsonType::Integer | JsonType::Number);
+        let wrong = |needed| invalid(format!("{operation} of {path} takes {needed}"));
+        let action = match (operation, operand) {
+            ("set", value) => PathAction::Set(value),
+            ("delete", _) => PathAction::Delete,
+            ("increment", Json::Scalar(text)) if text.parse::<i64>().is_ok() => {
+                PathAction::Increment(text.parse().expect("it was just parsed"))
+            }
+            ("increment", _) => {
+                return wrong("a 64-bit integer without a fraction, such as 1 or -5");
+            }
+            ("add", Json::Array(mut added)) => {
+                let mut removed = BTreeSet::new();
+                added.reverse();
+                added.retain(|element| removed.insert(element.clone()));
+                added.reverse();
+                PathAction::Elements { removed, added }
+            }
+            ("remove", Json::Array(removed)) => {
+                PathAction::Elements { removed: removed.into_iter().collect(), added: Vec::new() }
+            }
+            ("add" | "remove", _) => return wrong(r#"a list of elements, such as ["new"]"#),
+            (_, Json::Scalar(limit)) if is_number => {
+                let outside =
+                    if operation == "at_least" { Ordering::Less } else { Ordering::Greater };
+                self.bounds.push(Bound { path, limit, outside });
+                return Ok(());
+            }
+            _ => return wrong("a number"),
+        };
+        match (self.actions.get_mut(&path), action) {
+            (None, action) => drop(self.actions.insert(path, action)),
+            // Operations come in the order of their names, so this is a `remove` after an `add`.
+            (
+                Some(PathAction::Elements { removed, .. }),
+                PathAction::Elements { removed: more, .. },
+            ) => {
+                if let Some(both) = more.intersection(removed).next() {
+                    let both = shortened(both);
+                    return invalid(format!(
+                        "{both} is both added to {path} and removed; do one of them"
+                    ));
+                }
+                removed.extend(more);
+            }
+            _ => return invalid(format!("the edit changes {path} twice; name it once")),
+        }
+        Ok(())
+    }
+}
+
+/// The paths of one operation, each with its operand.
+fn operands_of(operation: &str, operands: Json) -> Result<Vec<(String, Json)>, DocumentError> {
+    let no_list = || invalid(r#"delete takes a list of paths, such as ["/draft"]"#.into());
+    let all: Vec<(String, Json)> = match (operation, operands) {
+        ("delete", Json::Array(paths)) => {
+            let path = |text: &String| Some((json::string(text)?, Json::Scalar(String::new())));
+            match paths.iter().take(MOST_PATHS + 1).map(path).collect() {
+                Some(paths) => paths,
+                None => return no_list(),
+            }
+        }
+        ("delete", _) => return no_list(),
+        ("increment" | "add" | "remove" | "set" | "at_least" | "at_most", operands) => {
+            match operands {
+                Json::Object(paths) => paths.into_iter().collect(),
+                _ => {
+                    return invalid(format!(
+                        r#"{operation} takes an object of paths, such as {{"/field": …}}"#
+                    ));
+                }
+            }
+        }
+        (other, _) => {
+            return invalid(format!(
+                "an edit has no operation {}; it has increment, add, remove, set, delete, at_least and at_most",
+                quoted(other)
+            ));
+        }
+    };
+    if all.len() > MOST_PATHS { Err(DocumentLimit::Paths.into()) } else { Ok(all) }
+}
+
+impl Pointer {
+    fn parse(text: String) -> Result<Self, DocumentError> {
+        let Some(rest) = text.strip_prefix('/') else {
+            return invalid(format!(
+                r#"the path {} does not begin with a slash; write it as a JSON Pointer, such as "/address/city""#,
+                quoted(&text)
+            ));
+        };
+        if rest.split('~').skip(1).any(|after| !after.starts_with(['0', '1'])) {
+            return invalid(format!(
+                "the path {} has a bare ~; write ~ as ~0, and / as ~1",
+                quoted(&text)
+            ));
+        }
+        let name = |name: &str| name.replace("~1", "/").replace("~0", "~");
+        Ok(Self { names: rest.split('/').take(MOST_LEVELS + 1).map(name).collect(), text })
+    }
+
+    /// The names of the objects above the field, and the field's own name.
+    pub fn split(&self) -> (&[String], &String) {
+        let (last, parents) = self.names.split_last().expect("a path has a name");
+        (parents, last)
+    }
+
+    /// The text of the path's first names, for an error.
+    pub fn start(&self, names: usize) -> String {
+        let end = self.text.match_indices('/').nth(names).map_or(self.text.len(), |(at, _)| at);
+        shortened(&self.text[..end])
+    }
+}
+
+impl std::fmt::Display for Pointer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&shortened(&self.text))
+    }
+}
+
+/// The text of a JSON Pointer to a field of the object at `parent`.
+pub(super) fn pointer_to(parent: &str, name: &str) -> String {
+    format!("{parent}/{}", name.replace('~', "~0").replace('/', "~1"))
+}

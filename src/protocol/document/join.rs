@@ -1,0 +1,137 @@
+//! Joins the states of siblings. The order of the siblings does not matter.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use super::state::{CounterShare, DocumentState, Field, FieldEntry, Item, Slots, WriteTime};
+use crate::causality::{Malformed, Record, Version};
+
+/// The slots of both sides of a join, which say what each has seen.
+#[derive(Clone, Copy)]
+struct SeenSlots<'a> {
+    ours: &'a Slots,
+    theirs: &'a Slots,
+}
+
+impl DocumentState {
+    /// Joins the versions of a record, as they read at this time, in ms since 1970.
+    ///
+    /// An expired version belongs to the document as long as a live version has one of its root markers. Otherwise the
+    /// document was begun again or has ended, and the expired version only removes what it holds.
+    ///
+    /// # Errors
+    /// A value of the record is no state.
+    pub fn of_record(record: &Record, now_ms: u64) -> Result<Self, Malformed> {
+        let decode = |version: &Version| {
+            let state = Self::decode(&version.value()?.body);
+            Some(state.map(|state| (state, !version.head().has_expired(now_ms))))
+        };
+        let mut states: Vec<(Self, bool)> =
+            record.versions().iter().filter_map(decode).collect::<Result<_, _>>()?;
+        if states.iter().any(|(_, is_live)| !is_live) {
+            let live = states.iter().filter(|(_, is_live)| *is_live);
+            let markers: BTreeSet<WriteTime> = live.flat_map(|(it, _)| it.root_markers()).collect();
+            for (state, _) in states.iter_mut().filter(|(_, is_live)| !is_live) {
+                if !state.root_markers().any(|marker| markers.contains(&marker)) {
+                    state.root.clear();
+                }
+            }
+        }
+        Ok(Self::join_all(states.into_iter().map(|(state, _)| state)))
+    }
+
+    /// Joins states.
+    pub fn join_all(states: impl IntoIterator<Item = Self>) -> Self {
+        let mut states = states.into_iter().peekable();
+        let mut joined = states.next().unwrap_or_default();
+        if states.peek().is_some() {
+            states.for_each(|other| joined.join(other));
+            joined.settle_receipts();
+        }
+        joined
+    }
+
+    pub(super) fn root_markers(&self) -> impl Iterator<Item = WriteTime> {
+        self.root.entries.iter().map(|entry| entry.at)
+    }
+
+    fn join(&mut self, other: Self) {
+        self.root.join(other.root, SeenSlots { ours: &self.slots, theirs: &other.slots });
+        for (id, theirs) in other.slots {
+            self.slots.entry(id).and_modify(|ours| *ours = theirs.max(*ours)).or_insert(theirs);
+        }
+        self.receipts.extend(other.receipts);
+    }
+}
+
+/// An entry or a share.
+trait FieldPart {
+    /// The write that made it, and its place among the parts of that write.
+    fn id(&self) -> (WriteTime, u64);
+
+    /// Joins what another sibling has made of the same part.
+    fn join(&mut self, other: Self);
+}
+
+impl Field {
+    fn join(&mut self, mut other: Self, seen: SeenSlots<'_>) {
+        self.entries = join_parts(std::mem::take(&mut self.entries), other.entries, seen);
+        self.shares = join_parts(std::mem::take(&mut self.shares), other.shares, seen);
+        for (name, child) in &mut self.children {
+            child.join(other.children.remove(name).unwrap_or_default(), seen);
+        }
+        for (name, theirs) in other.children {
+            self.children.entry(name).or_default().join(theirs, seen);
+        }
+        self.children.retain(|_, child| !child.is_empty());
+    }
+}
+
+/// Keeps the parts that both sides hold, and those that the other side has not seen. Both lists are sorted.
+fn join_parts<P: FieldPart>(ours: Vec<P>, theirs: Vec<P>, seen: SeenSlots<'_>) -> Vec<P> {
+    let (mut ours, mut theirs) = (ours.into_iter().peekable(), theirs.into_iter().peekable());
+    let mut joined = Vec::new();
+    loop {
+        let order = match (ours.peek(), theirs.peek()) {
+            (None, None) => return joined,
+            (Some(our), Some(their)) => our.id().cmp(&their.id()),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+        };
+        joined.extend(match order {
+            Ordering::Less => ours.next().filter(|our| !our.id().0.is_seen_by(seen.theirs)),
+            Ordering::Greater => theirs.next().filter(|their| !their.id().0.is_seen_by(seen.ours)),
+            Ordering::Equal => ours.next().zip(theirs.next()).map(|(mut our, their)| {
+                our.join(their);
+                our
+            }),
+        });
+    }
+}
+
+impl FieldPart for FieldEntry {
+    fn id(&self) -> (WriteTime, u64) {
+        self.id()
+    }
+
+    fn join(&mut self, other: Self) {
+        if let (Item::WholeArray(ours), Item::WholeArray(theirs)) = (&mut self.item, &other.item)
+            && ours != theirs
+        {
+            let held: BTreeSet<&String> = theirs.iter().collect();
+            ours.retain(|element| held.contains(element));
+        }
+    }
+}
+
+impl FieldPart for CounterShare {
+    fn id(&self) -> (WriteTime, u64) {
+        (self.first, 0)
+    }
+
+    fn join(&mut self, other: Self) {
+        (self.sum, self.cut) = (self.sum.max(other.sum), self.cut.max(other.cut));
+        self.repeats.extend(other.repeats);
+        self.repeats.retain(|time, _| *time > self.cut.time);
+    }
+}

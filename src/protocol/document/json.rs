@@ -1,0 +1,238 @@
+//! JSON in one form: no white space, fields sorted by their bytes, the fewest escapes, and numbers as they were written.
+//!
+//! All members of an exact bucket compute these bytes, so the form never changes. `serde_json` decides what is valid. Its
+//! `Value` is not used, because that would round numbers.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+use super::{DocumentError, DocumentLimit, JsonType, MOST_SOURCE_BYTES};
+
+/// The fields of an object.
+pub(super) type Fields = BTreeMap<String, Json>;
+
+/// A JSON value. No path leads into an array, so elements stay text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Json {
+    /// The text of a string, a number, a boolean or null.
+    Scalar(String),
+    Array(Vec<String>),
+    Object(Fields),
+}
+
+impl Json {
+    pub fn json_type(&self) -> JsonType {
+        match self {
+            Self::Object(_) => JsonType::Object,
+            Self::Array(_) => JsonType::Array,
+            Self::Scalar(text) => match text.as_bytes().first() {
+                Some(b'"') => JsonType::String,
+                Some(b't' | b'f') => JsonType::Boolean,
+                Some(b'n') => JsonType::Null,
+                _ if text.contains(['.', 'e', 'E']) => JsonType::Number,
+                _ => JsonType::Integer,
+            },
+        }
+    }
+
+    /// How many objects and arrays are within one another.
+    pub fn levels(&self) -> usize {
+        match self {
+            Self::Scalar(_) => 0,
+            Self::Array(elements) => 1 + elements.iter().map(|it| levels_of(it)).max().unwrap_or(0),
+            Self::Object(fields) => 1 + fields.values().map(Self::levels).max().unwrap_or(0),
+        }
+    }
+
+    fn write(&self, out: &mut impl FnMut(&str)) {
+        match self {
+            Self::Scalar(text) => out(text),
+            Self::Array(elements) => {
+                out("[");
+                for (index, element) in elements.iter().enumerate() {
+                    out(if index == 0 { "" } else { "," });
+                    out(element);
+                }
+                out("]");
+            }
+            Self::Object(fields) => write_object(fields, out),
+        }
+    }
+
+    fn into_text(self) -> String {
+        if let Self::Scalar(text) = self {
+            return text;
+        }
+        let mut text = String::new();
+        self.write(&mut |part| text.push_str(part));
+        text
+    }
+}
+
+/// The value of a scalar, if it is an integer of at most 128 bits.
+pub(super) fn integer(scalar: &str) -> Option<i128> {
+    scalar.parse().ok()
+}
+
+/// The string that a scalar stands for, if it is one.
+pub(super) fn string(scalar: &str) -> Option<String> {
+    serde_json::from_str(scalar).ok()
+}
+
+/// The text of an object.
+pub(super) fn text_of(fields: &Fields) -> String {
+    let mut text = String::new();
+    write_object(fields, &mut |part| text.push_str(part));
+    text
+}
+
+/// The length of that text.
+pub(super) fn length_of(fields: &Fields) -> usize {
+    let mut length = 0;
+    write_object(fields, &mut |part| length += part.len());
+    length
+}
+
+fn write_object(fields: &Fields, out: &mut impl FnMut(&str)) {
+    out("{");
+    for (index, (name, value)) in fields.iter().enumerate() {
+        out(if index == 0 { "" } else { "," });
+        write_string(name, out);
+        out(":");
+        value.write(out);
+    }
+    out("}");
+}
+
+fn write_string(string: &str, out: &mut impl FnMut(&str)) {
+    if string.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
+        return out(&serde_json::to_string(string).expect("a string always encodes"));
+    }
+    ["\"", string, "\""].into_iter().for_each(out);
+}
+
+/// Parses an object with at most so many levels. `what` names it in errors.
+pub(super) fn parse_object(
+    source: &[u8],
+    most_levels: usize,
+    what: &str,
+) -> Result<Fields, DocumentError> {
+    if source.len() > MOST_SOURCE_BYTES {
+        return Err(DocumentLimit::Bytes.into());
+    }
+    let invalid =
+        |why: String| DocumentError::Invalid(format!("{what} is a JSON object, but {why}"));
+    let valid: &RawValue = serde_json::from_slice(source)
+        .map_err(|error| invalid(format!("this is not valid JSON: {error}")))?;
+    // The walk is recursive, so the depth is checked first.
+    if valid.get().starts_with('{') && levels_of(valid.get()) > most_levels {
+        return Err(DocumentLimit::Levels.into());
+    }
+    let other = match valid.get().as_bytes().first() {
+        Some(b'{') => return ValidJson(valid.get()).object().map_err(invalid),
+        Some(b'[') => JsonType::Array,
+        _ => Json::Scalar(valid.get().into()).json_type(),
+    };
+    Err(invalid(format!("this is {other}; put it into a field")))
+}
+
+/// How many objects and arrays are within one another in valid JSON.
+fn levels_of(text: &str) -> usize {
+    let (mut rest, mut level, mut most) = (text.as_bytes(), 0_usize, 0);
+    while let Some(byte) = rest.first() {
+        match byte {
+            b'{' | b'[' => level += 1,
+            b'}' | b']' => level = level.saturating_sub(1),
+            _ => {}
+        }
+        most = most.max(level);
+        rest = &rest[if *byte == b'"' { string_length(rest) } else { 1 }..];
+    }
+    most
+}
+
+/// The length of the string at the start of valid JSON, with its quotes.
+fn string_length(text: &[u8]) -> usize {
+    let mut at = 1;
+    while at < text.len() && text[at] != b'"' {
+        at += if text[at] == b'\\' { 2 } else { 1 };
+    }
+    text.len().min(at + 1)
+}
+
+/// The rest of a text that `serde_json` has accepted.
+struct ValidJson<'a>(&'a str);
+
+impl<'a> ValidJson<'a> {
+    /// Skips white space, commas and colons. Returns the byte that follows.
+    fn next_byte(&mut self) -> Option<u8> {
+        self.0 = self.0.trim_start_matches([' ', '\t', '\n', '\r', ',', ':']);
+        self.0.as_bytes().first().copied()
+    }
+
+    fn take(&mut self, length: usize) -> &'a str {
+        let (taken, rest) = self.0.split_at(length);
+        self.0 = rest;
+        taken
+    }
+
+    fn value(&mut self) -> Result<Json, String> {
+        match self.next_byte() {
+            Some(b'{') => self.object().map(Json::Object),
+            Some(b'[') => self.array().map(Json::Array),
+            Some(b'"') => {
+                let (string, mut text) = (self.string()?, String::new());
+                write_string(&string, &mut |part| text.push_str(part));
+                Ok(Json::Scalar(text))
+            }
+            _ => {
+                let end = self.0.find([' ', '\t', '\n', '\r', ',', ']', '}']);
+                Ok(Json::Scalar(self.take(end.unwrap_or(self.0.len())).into()))
+            }
+        }
+    }
+
+    fn string(&mut self) -> Result<String, String> {
+        let quoted = self.take(string_length(self.0.as_bytes()));
+        string(quoted)
+            .ok_or_else(|| "a string has half of a surrogate pair; send valid Unicode".into())
+    }
+
+    fn array(&mut self) -> Result<Vec<String>, String> {
+        self.take(1);
+        let mut elements = Vec::new();
+        while self.next_byte() != Some(b']') {
+            elements.push(self.value()?.into_text());
+        }
+        self.take(1);
+        Ok(elements)
+    }
+
+    fn object(&mut self) -> Result<Fields, String> {
+        self.take(1);
+        let mut fields = Fields::new();
+        while self.next_byte() != Some(b'}') {
+            let name = self.string()?;
+            if fields.contains_key(&name) {
+                return Err(format!("it has the field {} twice; name it once", quoted(&name)));
+            }
+            fields.insert(name, self.value()?);
+        }
+        self.take(1);
+        Ok(fields)
+    }
+}
+
+/// The start of a client's text, for an error.
+pub(super) fn shortened(text: &str) -> String {
+    match text.char_indices().nth(200) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.into(),
+    }
+}
+
+/// The same in quotes.
+pub(super) fn quoted(text: &str) -> String {
+    format!("{:?}", shortened(text))
+}

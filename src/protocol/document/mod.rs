@@ -1,0 +1,154 @@
+//! Edits of JSON, and documents whose concurrent writes merge (correctness, section 15).
+//!
+//! A [`DocumentEdit`] changes plain JSON, which is all that an exact bucket needs. In a document bucket, the value of each
+//! version is a *state*: the JSON, and who wrote which part of it. Siblings are *joined* when they are read or replaced.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `json.rs` | parses JSON, and writes it in one form |
+//! | `edit.rs`, `plain.rs` | parse an edit, and apply it to plain JSON |
+//! | `state.rs`, `codec.rs` | the parts of a state, the JSON that they show, and their bytes |
+//! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
+//! | `draft.rs`, `change.rs` | make the next state from clients' writes |
+//!
+//! Sources: Almeida, Shoker, Baquero, *Delta State Replicated Data Types* (2018), for entries that a context removes.
+
+mod change;
+mod codec;
+mod draft;
+mod edit;
+mod join;
+mod json;
+mod plain;
+mod receipts;
+mod state;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use draft::{DocumentDraft, DocumentWrite, DocumentWriter, Replay, context_holds};
+pub use edit::DocumentEdit;
+pub use plain::{check_document, edit_value};
+pub use receipts::Sender;
+pub use state::DocumentState;
+
+use starling_types::Bucket;
+
+/// The most paths of an edit.
+pub const MOST_PATHS: usize = 100;
+
+/// The most objects and arrays within one another, with the document itself.
+pub const MOST_LEVELS: usize = 32;
+
+/// No write makes the JSON of a document longer than this.
+pub const MOST_DOCUMENT_BYTES: usize = 1 << 20;
+
+/// The longest JSON that is parsed. It leaves room for white space, and for documents that merges have enlarged.
+pub const MOST_SOURCE_BYTES: usize = 4 * MOST_DOCUMENT_BYTES;
+
+/// The `Content-Type` of a document.
+pub const JSON_TYPE: &str = "application/json";
+
+/// The numbers that an edit has incremented, by their paths.
+pub type Counters = BTreeMap<String, i64>;
+
+/// The meaning of a write's value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WriteKind {
+    /// It is the key's new value, or a tombstone.
+    #[default]
+    Whole,
+    /// It is the JSON of a [`DocumentEdit`].
+    Edit,
+    /// It is ignored: the document only gets a new expiry.
+    Touch,
+}
+
+/// Why an edit or a document was refused. Nothing was written.
+///
+/// Exact buckets store these, so variants are only added at the end.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum DocumentError {
+    /// The request is wrong, whatever the key holds.
+    #[error("{0}")]
+    Invalid(String),
+    /// The bucket takes no edits.
+    #[error(
+        "bucket {0} takes no edits; use an empty bucket after `starling bucket set BUCKET --documents true`, or an exact \
+         one"
+    )]
+    Off(Bucket),
+    /// The stored value can't be edited.
+    #[error("the key's value is not a JSON object, so it can't be edited; replace it with a PUT")]
+    NoObject,
+    /// A path meets another type.
+    #[error(
+        "{path} is {found}, but the edit needs {needed} there; replace it with set, or delete it"
+    )]
+    WrongType {
+        /// The JSON Pointer of the value.
+        path: String,
+        /// The type at that path.
+        found: JsonType,
+        /// The type that the edit needs.
+        needed: JsonType,
+    },
+    /// The number at this path would leave the range of 64 bits.
+    #[error("{0} would leave the range of 64-bit integers; replace it with set, or delete it")]
+    Overflow(String),
+    /// A limit is exceeded.
+    #[error(transparent)]
+    TooLarge(#[from] DocumentLimit),
+}
+
+/// A limit of edits and documents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum DocumentLimit {
+    /// [`MOST_PATHS`].
+    #[error("an edit has at most {MOST_PATHS} paths; split it into several edits")]
+    Paths,
+    /// [`MOST_LEVELS`].
+    #[error("a document has at most {MOST_LEVELS} levels of objects and arrays; store it flatter")]
+    Levels,
+    /// [`MOST_DOCUMENT_BYTES`].
+    #[error(
+        "a document has at most 1 MiB of JSON; remove something, or spread it over several keys"
+    )]
+    Bytes,
+    /// The setting `max_value_bytes`.
+    #[error(
+        "the stored document would exceed max_value_bytes; remove something, or spread it over several keys"
+    )]
+    StoredBytes,
+}
+
+/// The type of a JSON value, as errors name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names are those of JSON")]
+pub enum JsonType {
+    Object,
+    Array,
+    Integer,
+    Number,
+    String,
+    Boolean,
+    Null,
+}
+
+impl std::fmt::Display for JsonType {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Object => "an object",
+            Self::Array => "an array",
+            Self::Integer => "an integer",
+            Self::Number => "a number with a fraction or an exponent",
+            Self::String => "a string",
+            Self::Boolean => "a boolean",
+            Self::Null => "null",
+        })
+    }
+}

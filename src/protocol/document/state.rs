@@ -1,0 +1,217 @@
+//! The parts of a document's state, and the JSON that they show.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::json::{self, Fields, Json};
+use super::receipts::DocumentReceipt;
+use starling_types::ActorId;
+
+/// The value of a version in a document bucket: its JSON, and who wrote which part of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DocumentState {
+    pub(super) slots: Slots,
+    pub(super) root: Field,
+    /// The earliest first.
+    pub(super) receipts: Vec<DocumentReceipt>,
+}
+
+/// Names a slot. It is random, because an actor that writes after a purge has to begin a new slot.
+pub(super) type SlotId = u64;
+
+pub(super) type Slots = BTreeMap<SlotId, Slot>;
+
+/// One writer. A state has seen all writes of the slot up to its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot {
+    /// The time of its last write.
+    pub time: u64,
+    pub actor: ActorId,
+}
+
+/// Names a write. It is later than all writes that its minter had seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WriteTime {
+    /// In microseconds since 1970, and above 0.
+    pub time: u64,
+    pub slot: SlotId,
+}
+
+/// All that was written at one path and below it. Concurrent writes may have left several types.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Field {
+    /// In the order of [`FieldEntry::id`].
+    pub entries: Vec<FieldEntry>,
+    /// In the order of their first increments.
+    pub shares: Vec<CounterShare>,
+    /// None of them is empty.
+    pub children: BTreeMap<String, Field>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FieldEntry {
+    pub at: WriteTime,
+    pub item: Item,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Item {
+    /// The field is an object, even if it has no children.
+    ObjectMarker,
+    /// The field is an array, even if it has no elements.
+    ArrayMarker,
+    Scalar(String),
+    WholeArray(Vec<String>),
+    /// An element, and its place among those that its write has added, from 1.
+    Added(u64, String),
+}
+
+/// One slot's increments of one path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CounterShare {
+    pub first: WriteTime,
+    /// All increments.
+    pub sum: RunningSum,
+    /// The increments that were removed. Its time is 0 if there are none.
+    pub cut: RunningSum,
+    /// The amounts of increments after the cut that were done again elsewhere, by their times.
+    pub repeats: BTreeMap<u64, i64>,
+}
+
+/// The total of a share's increments up to a time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RunningSum {
+    pub time: u64,
+    pub total: i128,
+}
+
+/// The type that a part of a field stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shape {
+    Object,
+    Array,
+    Integer,
+    OtherScalar,
+}
+
+impl DocumentState {
+    /// The JSON that a reader is shown.
+    pub fn to_json(&self) -> String {
+        json::text_of(&self.fields())
+    }
+
+    pub(super) fn fields(&self) -> Fields {
+        self.root.shown_children().0
+    }
+}
+
+impl WriteTime {
+    pub fn is_seen_by(self, slots: &Slots) -> bool {
+        slots.get(&self.slot).is_some_and(|slot| self.time <= slot.time)
+    }
+}
+
+impl FieldEntry {
+    /// Tells it from the other entries of its field.
+    pub fn id(&self) -> (WriteTime, u64) {
+        (self.at, if let Item::Added(place, _) = self.item { place } else { 0 })
+    }
+}
+
+impl Item {
+    pub fn shape(&self) -> Shape {
+        match self {
+            Self::ObjectMarker => Shape::Object,
+            Self::ArrayMarker | Self::WholeArray(_) | Self::Added(..) => Shape::Array,
+            Self::Scalar(text) if json::integer(text).is_some() => Shape::Integer,
+            Self::Scalar(_) => Shape::OtherScalar,
+        }
+    }
+}
+
+impl CounterShare {
+    pub fn is_cut_to_its_end(&self) -> bool {
+        self.cut.time >= self.sum.time
+    }
+
+    pub fn cut_to_its_end(&mut self) {
+        self.cut = self.sum;
+        self.repeats.clear();
+    }
+
+    fn amount(&self) -> i128 {
+        let repeated: i128 = self.repeats.values().copied().map(i128::from).sum();
+        self.sum.total.wrapping_sub(self.cut.total).wrapping_sub(repeated)
+    }
+}
+
+impl Field {
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.shares.is_empty() && self.children.is_empty()
+    }
+
+    fn uncut_shares(&self) -> impl Iterator<Item = &CounterShare> {
+        self.shares.iter().filter(|share| !share.is_cut_to_its_end())
+    }
+
+    /// The value of the type that was written last, and the time of that write.
+    fn shown(&self) -> Option<(Json, WriteTime)> {
+        let (children, in_children) = self.shown_children();
+        let last_increment =
+            |share: &CounterShare| WriteTime { time: share.sum.time, slot: share.first.slot };
+        let latest = [
+            self.entries.last().map(|entry| (entry.at, entry.item.shape())),
+            self.uncut_shares().map(last_increment).max().map(|at| (at, Shape::Integer)),
+            in_children.map(|at| (at, Shape::Object)),
+        ];
+        let (at, shape) = latest.into_iter().flatten().max()?;
+        let value = match shape {
+            Shape::Object => Json::Object(children),
+            Shape::Array => Json::Array(self.elements()),
+            Shape::Integer => Json::Scalar(self.integer()),
+            Shape::OtherScalar => Json::Scalar(self.latest_scalar(shape)?.clone()),
+        };
+        Some((value, at))
+    }
+
+    fn shown_children(&self) -> (Fields, Option<WriteTime>) {
+        let mut latest = None;
+        let shown = self.children.iter().filter_map(|(name, child)| {
+            let (value, at) = child.shown()?;
+            latest = latest.max(Some(at));
+            Some((name.clone(), value))
+        });
+        (shown.collect(), latest)
+    }
+
+    fn latest_scalar(&self, shape: Shape) -> Option<&String> {
+        self.entries.iter().rev().find_map(|entry| match &entry.item {
+            Item::Scalar(text) if entry.item.shape() == shape => Some(text),
+            _ => None,
+        })
+    }
+
+    fn integer(&self) -> String {
+        let base = self.latest_scalar(Shape::Integer);
+        if let (Some(text), None) = (base, self.uncut_shares().next()) {
+            return text.clone();
+        }
+        let base = base.and_then(|text| json::integer(text)).unwrap_or(0);
+        self.uncut_shares().map(CounterShare::amount).fold(base, i128::saturating_add).to_string()
+    }
+
+    /// The latest whole array, and then the added elements. An element that was added stands only where it was added last.
+    fn elements(&self) -> Vec<String> {
+        let (mut added, mut whole, mut elements) = (BTreeSet::new(), None, Vec::new());
+        for entry in self.entries.iter().rev() {
+            match &entry.item {
+                Item::Added(_, element) if added.insert(element) => elements.push(element.clone()),
+                Item::WholeArray(all) => whole = whole.or(Some(all)),
+                _ => {}
+            }
+        }
+        let others = whole.into_iter().flatten().rev().filter(|element| !added.contains(element));
+        elements.extend(others.cloned());
+        elements.reverse();
+        elements
+    }
+}

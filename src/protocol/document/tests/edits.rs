@@ -1,0 +1,148 @@
+//! Edits of plain JSON, and edits that are refused.
+
+use super::*;
+
+/// The result of an edit in an exact bucket; `outside` if a bound fails.
+fn edited(before: &str, edit: &str) -> Result<String, DocumentError> {
+    let before = (!before.is_empty()).then(|| value(before));
+    let after = edit_value(before, &DocumentEdit::parse(edit.as_bytes())?, usize::MAX)?;
+    Ok(after.map_or("outside".into(), |(after, _)| String::from_utf8(after.body.to_vec()).unwrap()))
+}
+
+/// Members of exact buckets compute these bytes, so no release may change them.
+#[test]
+fn json_has_one_form_and_numbers_stay_as_they_were_written() {
+    let before = r#" { "z" : [ 1.50, {"b": 1E400, "a": [ ]} ], "é": "\u00e9\/\ud83d\ude00\u0001\n\"\\\u007f",
+        "a\tb": 123456789012345678901234567890123456789012345, "A": -0, "": null } "#;
+    let after = r#"{"":null,"A":-0,"a\tb":123456789012345678901234567890123456789012345,"n":1,"z":[1.50,{"a":[],"b":1E400}],"é":"é/😀\u0001\n\"\\␡"}"#;
+    assert_eq!(
+        edited(before, r#"{"increment": {"/n": 1}}"#).unwrap(),
+        after.replace('␡', "\u{7f}")
+    );
+}
+
+#[test]
+fn each_operation_does_what_the_manual_says() {
+    for (before, edit, after) in [
+        ("", r#"{"increment": {"/a/b": -5}}"#, r#"{"a":{"b":-5}}"#),
+        (
+            r#"{"n":9223372036854775808}"#,
+            r#"{"increment": {"/n": -1}}"#,
+            r#"{"n":9223372036854775807}"#,
+        ),
+        (r#"{"s":[1,2,1,3]}"#, r#"{"add": {"/s": [1, 4, 1]}}"#, r#"{"s":[2,3,4,1]}"#),
+        (
+            r#"{"s":[{"a":1,"b":2},1.0]}"#,
+            r#"{"remove": {"/s": [{"b": 2, "a": 1}, 1]}}"#,
+            r#"{"s":[1.0]}"#,
+        ),
+        (
+            r#"{"s":[1]}"#,
+            r#"{"add": {"/s": [2]}, "remove": {"/s": [1], "/t": [1]}}"#,
+            r#"{"s":[2],"t":[]}"#,
+        ),
+        (
+            r#"{"a":{"b":1}}"#,
+            r#"{"set": {"/a": [], "/x~1y~01": null}}"#,
+            r#"{"a":[],"x/y~1":null}"#,
+        ),
+        (r#"{"a":{"b":1},"c":2}"#, r#"{"delete": ["/a/b", "/c", "/d"]}"#, r#"{"a":{}}"#),
+        (r#"{"n":1}"#, r#"{"increment": {"/n": -1}, "at_least": {"/n": 0}}"#, r#"{"n":0}"#),
+        (r#"{"n":0}"#, r#"{"increment": {"/n": -1}, "at_least": {"/n": 0}}"#, "outside"),
+        (r#"{"p":2.5}"#, r#"{"set": {"/q": 1}, "at_most": {"/p": 2}}"#, "outside"),
+        (r#"{"n":9007199254740993}"#, r#"{"at_most": {"/n": 9007199254740992}}"#, "outside"),
+        ("", r#"{"set": {"/q": 1}, "at_least": {"/missing": 1}}"#, "outside"),
+    ] {
+        assert_eq!(edited(before, edit).as_deref(), Ok(after), "{edit}");
+    }
+}
+
+#[test]
+fn a_wrong_edit_is_refused_with_its_reason() {
+    for (edit, reason) in [
+        ("", "not valid JSON"),
+        ("[]", "this is an array"),
+        ("{}", "no path"),
+        (r#"{"inc": {}}"#, "no operation \"inc\""),
+        (r#"{"set": [1]}"#, "an object of paths"),
+        (r#"{"delete": {"/a": 1}}"#, "a list of paths"),
+        (r#"{"set": {"a": 1}}"#, "slash"),
+        (r#"{"set": {"": {}}}"#, "slash"),
+        (r#"{"set": {"/a~": 1}}"#, "bare ~"),
+        (r#"{"set": {"/a": "\ud800"}}"#, "surrogate"),
+        (r#"{"increment": {"/a": 1.0}}"#, "64-bit integer"),
+        (r#"{"increment": {"/a": 9223372036854775808}}"#, "64-bit integer"),
+        (r#"{"add": {"/a": "x"}}"#, "a list of elements"),
+        (r#"{"at_most": {"/a": "1"}}"#, "a number"),
+        (r#"{"increment": {"/a": 1, "/a": 2}}"#, "twice"),
+        (r#"{"increment": {"/a": 1}, "delete": ["/a"]}"#, "twice"),
+        (r#"{"set": {"/a": {}, "/a!": 1}, "increment": {"/a/b": 1}}"#, "/a contains /a/b"),
+        (r#"{"add": {"/a": [1, 2]}, "remove": {"/a": [2]}}"#, "2 is both added"),
+    ] {
+        let refused = edited("", edit).unwrap_err();
+        assert!(
+            matches!(&refused, DocumentError::Invalid(why) if why.contains(reason)),
+            "{edit}: {refused}"
+        );
+    }
+}
+
+#[test]
+fn an_edit_that_does_not_fit_the_value_names_the_path() {
+    for (before, edit, reason) in [
+        ("[]", r#"{"set": {"/a": 1}}"#, "not a JSON object"),
+        ("text", r#"{"set": {"/a": 1}}"#, "not a JSON object"),
+        (
+            r#"{"a":{"b":[1]}}"#,
+            r#"{"set": {"/a/b/0": 1}}"#,
+            "/a/b is an array, but the edit needs an object",
+        ),
+        (r#"{"a":null}"#, r#"{"increment": {"/a": 1}}"#, "/a is null"),
+        (r#"{"a":1.5}"#, r#"{"increment": {"/a": 1}}"#, "a fraction"),
+        (
+            r#"{"a":"x"}"#,
+            r#"{"remove": {"/a": [1]}}"#,
+            "/a is a string, but the edit needs an array",
+        ),
+        (r#"{"a":true}"#, r#"{"at_most": {"/a": 1}}"#, "/a is a boolean"),
+        (r#"{"a":9223372036854775807}"#, r#"{"increment": {"/a": 1}}"#, "range"),
+    ] {
+        let refused = edited(before, edit).unwrap_err().to_string();
+        assert!(refused.contains(reason), "{edit}: {refused}");
+    }
+}
+
+#[test]
+fn limits_hold_exactly() {
+    let beyond = |limit| Err(DocumentError::TooLarge(limit));
+    let paths = |count| Vec::from_iter((0..count).map(|at| format!("\"/{at}\""))).join(",");
+    assert!(edited("", &format!(r#"{{"delete": [{}]}}"#, paths(100))).is_ok());
+    assert_eq!(
+        edited("", &format!(r#"{{"set": {{"/a": 1}}, "delete": [{}]}}"#, paths(100))),
+        beyond(DocumentLimit::Paths)
+    );
+    let deep = |operation: &str, names: usize, arrays: usize| {
+        let value = format!("{}1{}", "[".repeat(arrays), "]".repeat(arrays));
+        edited("", &format!(r#"{{"{operation}": {{"{}": {value}}}}}"#, "/a".repeat(names)))
+    };
+    for (operation, names, arrays) in [("set", 32, 0), ("set", 1, 31), ("add", 30, 2)] {
+        assert_eq!(check_document(deep(operation, names, arrays).unwrap().as_bytes()), Ok(()));
+        assert_eq!(deep(operation, names + 1, arrays), beyond(DocumentLimit::Levels));
+    }
+    assert_eq!(deep("set", 1, 500_000), beyond(DocumentLimit::Levels));
+    let long = |bytes: usize| {
+        format!(r#"{{"set": {{"/a": "{}"}}}}"#, "x".repeat(bytes - r#"{"a":""}"#.len()))
+    };
+    assert!(edited("", &long(MOST_DOCUMENT_BYTES)).is_ok());
+    assert_eq!(edited("", &long(MOST_DOCUMENT_BYTES + 1)), beyond(DocumentLimit::Bytes));
+}
+
+#[test]
+fn a_document_that_merges_have_enlarged_refuses_only_writes_that_enlarge_it() {
+    let [mut a, mut b] = replicas();
+    let half = |name| edit(&format!(r#"{{"set": {{"/{name}": "{}"}}}}"#, "x".repeat(600_000)));
+    a.write(half("a")).write(plus(1)).take(b.write(half("b")));
+    assert_eq!(a.try_write(&plus(9)), Err(DocumentLimit::Bytes.into()));
+    a.write(plus(1)).write(edit(r#"{"delete": ["/b"]}"#)).write(plus(9));
+    assert!(a.shows().ends_with(r#""n":11}"#));
+}

@@ -1,0 +1,138 @@
+//! The operations of one transaction. They change a draft, which is dropped if one of them fails.
+
+use std::collections::BTreeMap;
+
+use super::{StateMachine, stamp_after};
+use crate::causality::Value;
+use crate::document::{Counters, DocumentEdit, DocumentError, edit_value};
+use crate::exact::command::{
+    KeyAction, KeyHead, KeyOperation, KeyState, MOST_READ_BYTES, TransactionEnd,
+};
+use crate::exact::rows::{RowName, StateRow};
+use starling_types::{Key, Lifespan, Ttl};
+
+/// The keys that a transaction has written so far, before it is known to succeed.
+pub(super) struct Draft<'a> {
+    machine: &'a StateMachine,
+    time_ms: u64,
+    ttl: Option<Ttl>,
+    pub revision: u64,
+    pub written: BTreeMap<Key, KeyState>,
+    /// The length of the values that edits have parsed. It bounds the time that a transaction takes on every member.
+    edited_bytes: u64,
+}
+
+/// Why an operation failed.
+enum OperationFailure {
+    Condition,
+    Edit(DocumentError),
+    TooLarge,
+}
+
+impl From<DocumentError> for OperationFailure {
+    fn from(error: DocumentError) -> Self {
+        Self::Edit(error)
+    }
+}
+
+impl KeyOperation {
+    pub(super) const fn needs_value(&self) -> bool {
+        matches!(self.action, KeyAction::Get | KeyAction::Touch(_) | KeyAction::Edit { .. })
+    }
+}
+
+impl<'a> Draft<'a> {
+    pub fn new(machine: &'a StateMachine, time_ms: u64, ttl: Option<Ttl>) -> Self {
+        let revision = machine.head.revision;
+        Self { machine, time_ms, ttl, revision, written: BTreeMap::new(), edited_bytes: 0 }
+    }
+
+    /// Does the operations. Returns how the transaction ends, as an error if nothing may be written.
+    pub fn perform_all(
+        &mut self,
+        operations: Vec<KeyOperation>,
+    ) -> Result<TransactionEnd, TransactionEnd> {
+        let mut results = Vec::with_capacity(operations.len());
+        let (mut counted, mut refused) = (Vec::new(), Vec::new());
+        for (place, operation) in (0..).zip(operations) {
+            let before = self.machine.key(&operation.key);
+            match self.perform(operation) {
+                Ok((result, counters)) => {
+                    results.push(result);
+                    counted.extend((!counters.is_empty()).then_some((place, counters)));
+                }
+                Err(OperationFailure::Condition) => refused.push((place, before)),
+                // It may have failed only because an earlier operation was left out.
+                Err(_) if !refused.is_empty() => {}
+                Err(OperationFailure::Edit(error)) => {
+                    return Err(TransactionEnd::Uneditable(place, error));
+                }
+                Err(OperationFailure::TooLarge) => return Err(TransactionEnd::TooLarge),
+            }
+        }
+        if !refused.is_empty() {
+            return Err(TransactionEnd::Refused(refused));
+        }
+        let done = match counted.is_empty() {
+            true => TransactionEnd::Done(results),
+            false => TransactionEnd::Counted(results, counted),
+        };
+        if done.value_bytes() > MOST_READ_BYTES { Err(TransactionEnd::TooLarge) } else { Ok(done) }
+    }
+
+    fn perform(
+        &mut self,
+        operation: KeyOperation,
+    ) -> Result<(KeyState, Counters), OperationFailure> {
+        let KeyOperation { key, conditions, action } = operation;
+        let before = self.written.get(&key).map_or_else(|| self.machine.key(&key), |it| it.head);
+        if !conditions.iter().all(|condition| before.meets(condition, self.machine.group)) {
+            return Err(OperationFailure::Condition);
+        }
+        let mut counters = Counters::new();
+        let (value, lifespan) = match action {
+            KeyAction::Get => {
+                return Ok((KeyState { head: before, value: self.value(&key) }, counters));
+            }
+            KeyAction::Put(value, lifespan) => (Some(value), lifespan),
+            KeyAction::Touch(lifespan) => {
+                (Some(self.value(&key).ok_or(OperationFailure::Condition)?), lifespan)
+            }
+            KeyAction::Delete => (None, Lifespan::Endless),
+            KeyAction::Edit { source, lifespan, most_bytes } => {
+                self.edited_bytes += before.bytes.unwrap_or(0);
+                if self.edited_bytes > MOST_READ_BYTES {
+                    return Err(OperationFailure::TooLarge);
+                }
+                let most_bytes = usize::try_from(most_bytes).unwrap_or(usize::MAX);
+                let edited =
+                    edit_value(self.value(&key), &DocumentEdit::parse(&source)?, most_bytes)?;
+                let value;
+                (value, counters) = edited.ok_or(OperationFailure::Condition)?;
+                (Some(value), lifespan)
+            }
+        };
+        self.revision += 1;
+        let expires_ms = match lifespan {
+            Lifespan::Kept if before.is_live() => before.expires_ms,
+            lifespan => lifespan.first_end_ms(self.time_ms, self.ttl),
+        };
+        let head = KeyHead {
+            revision: self.revision,
+            stamp: stamp_after(&before, self.time_ms),
+            expires_ms,
+            bytes: value.as_ref().map(|value| value.body.len() as u64),
+            salt: self.machine.head.salt(),
+        };
+        self.written.insert(key, KeyState { head, value });
+        Ok((KeyState { head, value: None }, counters))
+    }
+
+    fn value(&self, key: &Key) -> Option<Value> {
+        match (self.written.get(key), self.machine.row(&RowName::Value(key.clone()))) {
+            (Some(written), _) => written.value.clone(),
+            (None, Some(StateRow::Value(_, value))) => Some(value.clone()),
+            (None, _) => None,
+        }
+    }
+}

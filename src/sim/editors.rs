@@ -1,0 +1,248 @@
+//! Clients of a document bucket, beside random faults and changes of the ring.
+//!
+//! Edit number 7 increments `/count` and `/by/7`, and adds 7 to `/all`. So each read shows which edits count, and how often.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde_json::json;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::evidence::Violation;
+use super::followers::reader::through;
+use super::properties::p17_merged_documents::{
+    self as p17, DocumentRead, KeyStory, SentWrite, WriteEnd,
+};
+use super::world::World;
+use starling_node::operation::{
+    BucketPatch, Get, Mutation, OperationError, Seen, Sender, Service, Terms, Write, WriteKind,
+};
+use starling_protocol::causality::{Content, Intent, MOST_RECEIPTS, Shown, Value};
+use starling_types::{Level, Lifespan, RequestId};
+
+const EDITORS: u64 = 6;
+
+/// How often a write is sent.
+const ATTEMPTS: usize = 4;
+
+/// The editors of a run.
+pub struct Editors {
+    shared: Arc<Shared>,
+    running: Vec<JoinHandle<()>>,
+}
+
+struct Shared {
+    world: Arc<World>,
+    is_over: AtomicBool,
+    stories: Mutex<BTreeMap<usize, KeyStory>>,
+}
+
+fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+fn terms(level: Level, timeout: Duration, number: u128) -> Terms {
+    let (deadline, request_id) = (Instant::now() + timeout, RequestId::from_random(number));
+    Terms { level: Some(level), sloppy: Some(false), deadline, request_id }
+}
+
+impl Editors {
+    /// Starts the editors, if the scenario has any.
+    pub fn start(world: &Arc<World>) -> Self {
+        let shared = Shared {
+            world: Arc::clone(world),
+            is_over: AtomicBool::new(false),
+            stories: Mutex::default(),
+        };
+        let (shared, count) =
+            (Arc::new(shared), if world.scenario.has_editors { EDITORS } else { 0 });
+        let running =
+            (0..count).map(|number| tokio::spawn(Arc::clone(&shared).work(number))).collect();
+        Self { shared, running }
+    }
+
+    /// Waits until all editors have stopped.
+    pub async fn stop(&mut self) {
+        self.shared.is_over.store(true, Ordering::Relaxed);
+        for editor in self.running.drain(..) {
+            editor.await.expect("an editor does not panic");
+        }
+    }
+
+    /// How many writes they have sent.
+    pub fn writes(&self) -> usize {
+        self.shared.stories().values().map(|story| story.writes.len()).sum()
+    }
+
+    /// Reads all keys through all nodes of a cluster that has converged, and checks all reads.
+    pub async fn finish(&self) -> Vec<Violation> {
+        let (world, keys) =
+            (&self.shared.world, Vec::from_iter(self.shared.stories().keys().copied()));
+        for key in keys {
+            for machine in world.in_service() {
+                self.shared.read(machine.number, key, Level::Quorum).await;
+            }
+        }
+        let check = |(key, story): (&usize, &KeyStory)| p17::check(&world.key_name(*key), story);
+        self.shared.stories().iter().filter_map(check).collect()
+    }
+}
+
+impl Shared {
+    fn stories(&self) -> MutexGuard<'_, BTreeMap<usize, KeyStory>> {
+        self.stories.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn work(self: Arc<Self>, editor: u64) {
+        let (world, mut is_set_up) = (&self.world, false);
+        let mut random = StdRng::seed_from_u64(world.scenario.seed ^ 0xed17_0000 ^ editor);
+        let mut sender = Sender(random.random());
+        while !self.is_over.load(Ordering::Relaxed) {
+            sleep(ms(random.random_range(1..900))).await;
+            let node = random.random_range(0..world.machines.len());
+            let key = random.random_range(0..world.scenario.keys.len());
+            let level = if random.random_bool(0.25) { Level::One } else { Level::Quorum };
+            match random.random_range(0..40) {
+                _ if !is_set_up => is_set_up = self.set_up(node, editor == 0).await,
+                0..12 => drop(self.read(node, key, level).await),
+                12..16 => self.put_back(node, key, random.random()).await,
+                16 if key % 2 == 1 => {
+                    self.send(key, level, (true, None), random.random()).await;
+                }
+                17..22 => {
+                    let burst =
+                        (0..4).map(|_| self.send(key, level, (false, None), random.random()));
+                    join_all(burst).await;
+                }
+                _ if self.send(key, level, (false, Some(sender)), random.random()).await => {}
+                _ => sender = Sender(random.random()),
+            }
+        }
+    }
+
+    /// Returns whether the bucket holds documents.
+    async fn set_up(&self, node: usize, changes_it: bool) -> bool {
+        let bucket = self.world.path(0).bucket;
+        let patch = BucketPatch { documents: Some(Some(true)), ..BucketPatch::default() };
+        let has_documents = through(&self.world, node, |node| async move {
+            match changes_it {
+                true => Some(node.patch_bucket(bucket, patch).await.ok()?.0.documents),
+                false => Some(node.bucket(&bucket).ok()?.documents),
+            }
+        });
+        has_documents.await == Some(true)
+    }
+
+    /// Returns the document and its context, if there is one.
+    async fn read(&self, node: usize, key: usize, level: Level) -> Option<(Bytes, String)> {
+        let (path, begun) = (self.world.path(key), Instant::now());
+        let get = Get { path, version: None, with_bodies: true, terms: terms(level, ms(2_000), 0) };
+        let got =
+            through(&self.world, node, |node| async move { node.get(get).await.ok() }).await?;
+        let json = match got.shown {
+            Shown::Nothing { .. } => None,
+            Shown::One(version) => Some(version.value()?.body.clone()),
+            Shown::Siblings(_) => Some("siblings".into()),
+        };
+        let read = DocumentRead {
+            begun,
+            ended: Instant::now(),
+            is_quorum: level == Level::Quorum,
+            json: json.clone(),
+        };
+        self.stories().entry(key).or_default().reads.push(read);
+        Some((json?, got.context))
+    }
+
+    /// Writes a document back as it was read, with its context. That must change no counter.
+    async fn put_back(&self, node: usize, key: usize, number: u64) {
+        let Some((body, token)) = self.read(node, key, Level::One).await else { return };
+        let (path, content) =
+            (self.world.path(key), Content::Value(Value { body, ..Value::default() }));
+        let level = if number.is_multiple_of(2) { Level::One } else { Level::Quorum };
+        through(&self.world, node, |node| async move {
+            let seen = Seen::Token(node.open_context(&token, &path).ok()?);
+            let mutation = Mutation { path, content, seen, conditions: Vec::new() };
+            let write = Write::new(mutation, terms(level, ms(2_000), number.into()));
+            node.write(Write { lifespan: Lifespan::Kept, ..write }).await.ok()
+        })
+        .await;
+    }
+
+    /// Sends an edit or a DELETE, and repeats it through other nodes. Returns whether no attempt was left in doubt.
+    async fn send(
+        &self,
+        key: usize,
+        level: Level,
+        (is_delete, sender): (bool, Option<Sender>),
+        seed: u64,
+    ) -> bool {
+        let mut random = StdRng::seed_from_u64(seed);
+        // The last key's documents expire.
+        let expires = key + 1 == self.world.scenario.keys.len();
+        let Some(number) = self.begin(key, is_delete, expires) else { return true };
+        let edit = json!({"increment": {"/count": 1, format!("/by/{number}"): 1}, "add": {"/all": [number]}});
+        let (kind, content) = match is_delete {
+            true => (WriteKind::Whole, Content::Tombstone),
+            false => (
+                WriteKind::Edit,
+                Content::Value(Value { body: edit.to_string().into(), ..Value::default() }),
+            ),
+        };
+        let lifespan = if expires { "2s".parse().expect("valid") } else { Lifespan::Kept };
+        let mutation = Mutation {
+            path: self.world.path(key),
+            content,
+            seen: Seen::OwnRead,
+            conditions: Vec::new(),
+        };
+        let (intent, mut end, mut doubts) =
+            (Some(Intent { key: seed.into(), request: 1 }), WriteEnd::NotApplied, 0);
+        for _ in 0..ATTEMPTS {
+            let timeout =
+                ms(if random.random_bool(0.15) { random.random_range(1..20) } else { 2_000 });
+            let write = Write::new(mutation.clone(), terms(level, timeout, random.random()));
+            let write = Write { kind, intent, sender, lifespan, ..write };
+            let node = random.random_range(0..self.world.machines.len());
+            let is_serving =
+                self.world.machines[node].running().and_then(|it| it.serving()).is_some();
+            match through(&self.world, node, |node| async move { Some(node.write(write).await) })
+                .await
+            {
+                Some(Ok(_)) => {
+                    end = WriteEnd::Acknowledged {
+                        is_quorum: level == Level::Quorum,
+                        is_sent_once: doubts == 0,
+                    };
+                    break;
+                }
+                Some(Err(OperationError::Document(error))) => {
+                    panic!("an edit was refused: {error}")
+                }
+                Some(Err(error)) if !error.maybe_applied() => {}
+                None if !is_serving => {}
+                _ => (end, doubts) = (WriteEnd::Unknown, doubts + 1),
+            }
+            sleep(ms(random.random_range(0..300))).await;
+        }
+        self.stories().entry(key).or_default().writes[number].end = Some((end, Instant::now()));
+        doubts == 0
+    }
+
+    /// Numbers a write. `None` if the key has had so many that it could forget a receipt.
+    fn begin(&self, key: usize, is_delete: bool, expires: bool) -> Option<usize> {
+        let mut stories = self.stories();
+        let story = stories.entry(key).or_default();
+        story.expires = expires;
+        let number = Some(story.writes.len()).filter(|number| *number < MOST_RECEIPTS)?;
+        story.writes.push(SentWrite { is_delete, begun: Instant::now(), end: None });
+        Some(number)
+    }
+}

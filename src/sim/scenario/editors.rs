@@ -1,0 +1,32 @@
+//! Worlds whose clients edit documents. Their seeds have a range of their own.
+
+use super::operators::RESIZED_BUCKET;
+use super::{Action, Fault, Following, KeyKind, KeyPlan, PLOTS_FROM, Scenario};
+use starling_storage::Durability;
+
+/// The seeds from this one on have editors in place of the usual clients.
+pub const EDITORS_FROM: u64 = 2 * PLOTS_FROM;
+
+/// Makes some scenarios one of these. They keep all faults that a write at `quorum` has to survive.
+pub(super) fn turn_some(scenario: &mut Scenario) {
+    if scenario.seed < EDITORS_FROM {
+        return;
+    }
+    let key = |number| KeyPlan {
+        bucket: RESIZED_BUCKET,
+        name: format!("k{number}"),
+        kind: KeyKind::Free,
+    };
+    (scenario.keys, scenario.clients) = ((0..5).map(key).collect(), Vec::new());
+    (scenario.has_editors, scenario.following) = (true, Following::Nobody);
+    scenario.durability = Durability::Sync;
+    scenario.upgraded_at_ms.fill(0);
+    scenario
+        .faults
+        .retain(|it| !it.fault.deceives() && !matches!(it.fault, Fault::RestoreAll { .. }));
+    for planned in &mut scenario.operators {
+        if let Action::Resize { n, .. } = &mut planned.action {
+            *n = (*n).max(2);
+        }
+    }
+}
