@@ -9,7 +9,8 @@ from typing import Any
 from .calls import until
 from .lab import Lab, NotProvedError
 
-BUCKETS = ORDINARY_BUCKET, EXACT_BUCKET = "starling-verify", "starling-verify-exact"
+ORDINARY_BUCKET, EXACT_BUCKET = "starling-verify", "starling-verify-exact"
+BUCKETS = ORDINARY_BUCKET, EXACT_BUCKET, "starling-verify-documents"
 
 # Users can't pass these on, because the script depends on them.
 OWN_OPTIONS = "--node", "--duration", "--settle", "--bucket", "--history", "--check", "--json"

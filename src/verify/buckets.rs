@@ -1,4 +1,4 @@
-//! The two buckets of a run: their properties, and the removal of the run's keys.
+//! The buckets of a run: their properties, and the removal of the run's keys.
 //!
 //! All runs use the same buckets, because each exact bucket costs the cluster a Raft group. Each run has its own prefix.
 
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::history::Item;
 use crate::nodes::{Request, elements, item_of};
 use crate::run::Run;
+use crate::workloads::BucketKind;
 
 /// How long the cluster has to change a bucket, and to delete the keys.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -23,6 +24,9 @@ const RUNS: &str = "verify-";
 const ABANDONED_AFTER_SECONDS: u64 = 24 * 3_600;
 
 const DELETES_IN_A_BATCH: usize = 200;
+
+/// The feature level from which on buckets can hold documents.
+const DOCUMENTS_LEVEL: u64 = 3;
 
 /// The prefix of a run's keys.
 pub(crate) fn prefix(now: u64, seed: u64) -> String {
@@ -37,19 +41,30 @@ fn begin_of_run(key: &str) -> Option<u64> {
 }
 
 /// The properties that the promises need, whatever the cluster's defaults are.
-fn properties(is_exact: bool) -> Value {
-    if is_exact {
-        json!({"exact": true, "changes": true, "ttl": null})
-    } else {
-        json!({"exact": false, "changes": true, "ttl": null, "r": "quorum", "w": "quorum", "resolve": "siblings", "sloppy": false})
+fn properties(kind: BucketKind) -> Value {
+    match kind {
+        BucketKind::Exact => json!({"exact": true, "changes": true, "ttl": null}),
+        BucketKind::Ordinary => {
+            json!({"exact": false, "changes": true, "ttl": null, "r": "quorum", "w": "quorum", "resolve": "siblings", "sloppy": false})
+        }
+        BucketKind::Documents => {
+            json!({"documents": true, "changes": true, "ttl": null, "r": "quorum", "w": "quorum"})
+        }
     }
+}
+
+/// Whether the cluster's feature level has document buckets.
+pub(crate) async fn has_documents(run: &Run) -> anyhow::Result<bool> {
+    let response = run.insist(&Request::get("/v1/cluster".into()), Instant::now() + PATIENCE).await;
+    ensure!(response.status == 200, "can't read the cluster's state: {}", response.detail());
+    Ok(response.json()["feature_level"].as_u64() >= Some(DOCUMENTS_LEVEL))
 }
 
 /// Gives the buckets their properties, unless they have them.
 pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
     let mut changes = Vec::new();
-    for is_exact in [true, false] {
-        let (bucket, wanted) = (run.bucket(is_exact), properties(is_exact));
+    for kind in run.kinds() {
+        let (bucket, wanted) = (run.bucket(kind), properties(kind));
         let deadline = Instant::now() + PATIENCE;
         let response = run.insist(&Request::get(format!("/v1/buckets/{bucket}")), deadline).await;
         ensure!(response.status == 200, "can't read the bucket {bucket}: {}", response.detail());
@@ -69,7 +84,7 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
             "the bucket {bucket} has other properties than verify needs: name another one with --bucket"
         );
         ensure!(
-            list(run, is_exact, "", (deadline, 1)).await?.is_empty(),
+            list(run, kind, "", (deadline, 1)).await?.is_empty(),
             "the bucket {bucket} holds keys, and has other properties than verify needs: name another one with --bucket"
         );
         changes.push((bucket, wanted));
@@ -94,8 +109,8 @@ async fn has_own_properties(run: &Run, bucket: &str, deadline: Instant) -> anyho
 
 /// Fails at once if the token may not read and write, and not after a whole run of failures.
 async fn check_rights(run: &Run) -> anyhow::Result<()> {
-    for is_exact in [true, false] {
-        let path = format!("/v1/kv/{}/{}none", run.bucket(is_exact), run.prefix);
+    for kind in run.kinds() {
+        let path = format!("/v1/kv/{}/{}none", run.bucket(kind), run.prefix);
         // The condition never holds, so nothing is written.
         let write = Request::new(Method::DELETE, path.clone()).header("if-match", "*");
         for request in [Request::get(path), write] {
@@ -109,11 +124,11 @@ async fn check_rights(run: &Run) -> anyhow::Result<()> {
 /// Lists the keys with a prefix and their values, until it has at least `enough`. The keys lack the prefix.
 pub(crate) async fn list(
     run: &Run,
-    is_exact: bool,
+    kind: BucketKind,
     prefix: &str,
     (deadline, enough): (Instant, usize),
 ) -> anyhow::Result<Vec<Item>> {
-    let (bucket, mut items, mut cursor) = (run.bucket(is_exact), Vec::new(), String::new());
+    let (bucket, mut items, mut cursor) = (run.bucket(kind), Vec::new(), String::new());
     let query = if prefix.is_empty() { String::new() } else { format!("&prefix={prefix}") };
     let limit = enough.min(1_000);
     loop {
@@ -131,18 +146,21 @@ pub(crate) async fn list(
 
 /// Deletes the keys of this run, and those that killed runs have left.
 pub(crate) async fn clean_up(run: &Run) -> anyhow::Result<()> {
-    let ordinary = clean_bucket(run, false).await;
-    clean_bucket(run, true).await.and(ordinary)
+    let mut cleaned = Ok(());
+    for kind in run.kinds() {
+        cleaned = cleaned.and(clean_bucket(run, kind).await);
+    }
+    cleaned
 }
 
-async fn clean_bucket(run: &Run, is_exact: bool) -> anyhow::Result<()> {
+async fn clean_bucket(run: &Run, kind: BucketKind) -> anyhow::Result<()> {
     let is_over = |key: &String| {
         let is_abandoned = |begun| run.plan.now.saturating_sub(begun) > ABANDONED_AFTER_SECONDS;
         key.starts_with(&run.prefix) || begin_of_run(key).is_some_and(is_abandoned)
     };
-    let (bucket, deadline) = (run.bucket(is_exact), Instant::now() + PATIENCE);
+    let (bucket, deadline) = (run.bucket(kind), Instant::now() + PATIENCE);
     for round in 0.. {
-        let items = list(run, is_exact, RUNS, (deadline, usize::MAX)).await?;
+        let items = list(run, kind, RUNS, (deadline, usize::MAX)).await?;
         let keys = items.into_iter().map(|item| format!("{RUNS}{}", item.key));
         let keys: Vec<String> = keys.filter(is_over).collect();
         if keys.is_empty() {

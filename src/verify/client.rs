@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::history::{Attempt, Item, Kind, Operation, Outcome};
 use crate::nodes::{Request, Response, elements, item_of};
 use crate::run::Run;
-use crate::workloads::{WORKLOADS, Workload};
+use crate::workloads::{BucketKind, Workload};
 
 /// How long a node has for a request.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -23,7 +23,7 @@ const HURRIED: f64 = 0.02;
 /// How often a write is sent while the workloads run.
 const MOST_ATTEMPTS: u32 = 6;
 
-/// The share of writes in an ordinary bucket that are sent once and without an `Idempotency-Key`, as with `curl`.
+/// The share of writes outside the exact bucket that are sent once and without an `Idempotency-Key`, as with `curl`.
 const PLAIN: f64 = 0.25;
 
 /// The share of writes that are not repeated if they were not applied. They must never show.
@@ -41,6 +41,8 @@ pub(crate) struct Client<'a> {
     /// How many steps it has made.
     pub steps: u64,
     pub random: StdRng,
+    /// The `Starling-Sender` of its next edit.
+    sender: u64,
 }
 
 /// A key as a response has shown it.
@@ -107,7 +109,14 @@ impl OpenWrite {
 
 impl<'a> Client<'a> {
     pub fn new(run: &'a Run, workload: &'static Workload, number: usize, seed: u64) -> Self {
-        Self { run, workload, number, steps: 0, random: StdRng::seed_from_u64(seed) }
+        Self {
+            run,
+            workload,
+            number,
+            steps: 0,
+            random: StdRng::seed_from_u64(seed),
+            sender: run.unique(),
+        }
     }
 
     /// Makes steps until the run stops.
@@ -120,7 +129,7 @@ impl<'a> Client<'a> {
 
     /// The number of clients of the workload.
     pub fn clients(&self) -> usize {
-        self.run.clients()
+        self.run.clients(self.workload)
     }
 
     /// A text that no other write of the run has.
@@ -166,7 +175,8 @@ impl<'a> Client<'a> {
 
     /// The same by a list. The workload must have no other keys.
     pub async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
-        let (bucket, prefix) = (self.run.bucket(true), self.run.prefix_of(self.workload));
+        let (bucket, prefix) =
+            (self.run.bucket(BucketKind::Exact), self.run.prefix_of(self.workload));
         let request = Request::get(format!("/v1/keys/{bucket}?values=true&prefix={prefix}"));
         self.read_entries(Kind::List, &request, "keys", keys).await
     }
@@ -194,11 +204,21 @@ impl<'a> Client<'a> {
                 None => (request.header("if-none-match", "*"), Some(seen)),
             },
         };
-        let if_revision = seen.filter(|_| self.workload.is_exact).map(Seen::if_revision);
+        let if_revision = seen.filter(|_| self.workload.is_exact()).map(Seen::if_revision);
         let item =
             Item { key: key.into(), values: Vec::from_iter(value), if_revision, ..Item::default() };
         let response = self.send_write(request, vec![item.clone()]).await?;
         Some(Seen::in_response(Item { revision: response.revision(), ..item }, &response))
+    }
+
+    /// Edits a document.
+    pub async fn edit(&mut self, key: &str, edit: &Value) {
+        let request =
+            Request::new(Method::POST, self.run.path("kv", self.workload, key)).json(edit);
+        let request =
+            request.header("starling-sender", format!("{}{}", self.run.prefix, self.sender));
+        let item = Item { key: key.into(), values: vec![edit.to_string()], ..Item::default() };
+        self.send_write(request, vec![item]).await;
     }
 
     /// Replaces the values of keys by an atomic batch, if all of them are still as they were seen.
@@ -221,7 +241,7 @@ impl<'a> Client<'a> {
 
     fn batch<'k>(&self, operations: impl Iterator<Item = (&'k str, Value)>) -> Request {
         let operations = operations.map(|(key, mut operation)| {
-            operation["bucket"] = self.run.bucket(true).into();
+            operation["bucket"] = self.run.bucket(BucketKind::Exact).into();
             operation["key"] = format!("{}{key}", self.run.prefix_of(self.workload)).into();
             operation
         });
@@ -271,7 +291,7 @@ impl<'a> Client<'a> {
 
     /// Sends a write, and repeats it through other nodes. Returns the response that has acknowledged it.
     async fn send_write(&mut self, mut request: Request, items: Vec<Item>) -> Option<Response> {
-        let is_plain = !self.workload.is_exact && self.random.random_bool(PLAIN);
+        let is_plain = !self.workload.is_exact() && self.random.random_bool(PLAIN);
         if !is_plain {
             let name = format!("{}{}", self.run.prefix, self.run.unique());
             request = request.header("idempotency-key", name);
@@ -287,13 +307,15 @@ impl<'a> Client<'a> {
                 self.run.record(write.operation);
                 return Some(response).filter(|response| response.outcome() == Outcome::Ok);
             }
+            // This attempt may still arrive, so the receipt of the write has to stay.
+            self.sender = self.run.unique();
             let is_given_up = gives_up && write.operation.outcome == Outcome::Failed;
             if is_plain || is_given_up || response.is_final() || !self.pause(attempts * 20).await {
                 break;
             }
             node += self.random.random_range(1..self.clients());
         }
-        if self.workload.is_exact && write.operation.outcome == Outcome::Unknown {
+        if self.workload.is_exact() && write.operation.outcome == Outcome::Unknown {
             self.run.open_writes.lock().unwrap_or_else(PoisonError::into_inner).push(write);
         } else {
             self.run.record(write.operation);
@@ -303,7 +325,7 @@ impl<'a> Client<'a> {
 
     /// Waits for the time of the next operation, and begins it. `None` if the run stops first.
     async fn begin(&mut self, kind: Kind) -> Option<Operation> {
-        let clients = (WORKLOADS.len() * self.clients()) as u32;
+        let clients = (self.run.workloads.len() * self.clients()) as u32;
         let mean_ms = (1_000 * clients / self.run.plan.rate.max(1)).max(1);
         let pause_ms = self.random.random_range(0..=2 * mean_ms);
         self.pause(pause_ms).await.then(|| self.workload.operation(kind, self.run.now_us()))

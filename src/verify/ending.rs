@@ -102,7 +102,7 @@ async fn compare_replicas(run: &Run, workload: &'static Workload, deadline: Inst
 async fn judge_difference(run: &Run, workload: &'static Workload, key: &str) {
     let begun_us = run.now_us();
     let read = Request::get(format!("{}?consistency=all", run.path("kv", workload, key)));
-    let is_read = !workload.is_exact && run.insist(&read, Instant::now()).await.error().is_none();
+    let is_read = !workload.is_exact() && run.insist(&read, Instant::now()).await.error().is_none();
     let mut comparison = compare(run, workload, key).await;
     for _ in 0..LOOKS_AFTER_A_READ {
         if is_read && matches!(comparison, Comparison::Different(_)) {
@@ -179,7 +179,7 @@ async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instan
     loop {
         let (begun_us, prefix) = (run.now_us(), run.prefix_of(workload));
         let is_last = Instant::now() >= deadline;
-        let listed = buckets::list(run, workload.is_exact, &prefix, (deadline, usize::MAX)).await;
+        let listed = buckets::list(run, workload.bucket, &prefix, (deadline, usize::MAX)).await;
         let Ok(mut items) = listed else { return };
         items.sort_by(|one, other| one.key.cmp(&other.key));
         items.dedup();

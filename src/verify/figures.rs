@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::history::{Attempt, History, Kind, Operation, Outcome};
 use crate::report::{NodeFigures, WorkloadFigures};
-use crate::workloads::{WORKLOADS, Workload};
+use crate::workloads::{BucketKind, WORKLOADS, Workload};
 
 impl History {
     /// The requests of the workloads, each with its operation.
@@ -25,8 +25,9 @@ impl Attempt {
 
 pub(crate) fn of_workload(history: &History, workload: &Workload) -> WorkloadFigures {
     let is_its = |operation: &Operation| operation.workload == workload.name && operation.is_load();
-    let (name, exact) = (workload.name.into(), workload.is_exact);
-    let mut figures = WorkloadFigures { name, exact, ..WorkloadFigures::default() };
+    let (name, exact) = (workload.name.into(), workload.is_exact());
+    let documents = workload.bucket == BucketKind::Documents;
+    let mut figures = WorkloadFigures { name, exact, documents, ..WorkloadFigures::default() };
     for operation in history.operations.iter().filter(|operation| is_its(operation)) {
         *match operation.outcome {
             Outcome::Ok if operation.kind == Kind::Write => &mut figures.writes,
@@ -48,7 +49,7 @@ pub(crate) fn of_workload(history: &History, workload: &Workload) -> WorkloadFig
 pub(crate) fn of_node(history: &History, node: &str) -> NodeFigures {
     let requests: Vec<_> = history.requests().filter(|(_, attempt)| attempt.node == node).collect();
     let is_exact = |operation: &Operation| {
-        WORKLOADS.iter().any(|workload| workload.is_exact && workload.name == operation.workload)
+        WORKLOADS.iter().any(|workload| workload.is_exact() && workload.name == operation.workload)
     };
     // Reads that go on must not hide that writes don't.
     let outage = |exact: bool| {

@@ -53,7 +53,7 @@ impl<'a> Follower<'a> {
         let (run, prefix) = (self.run, self.run.prefix_of(self.workload));
         self.requests += 1;
         let (bucket, limit) =
-            (run.bucket(self.workload.is_exact), LIMITS[self.requests % LIMITS.len()]);
+            (run.bucket(self.workload.bucket), LIMITS[self.requests % LIMITS.len()]);
         let query = format!("values=true&limit={limit}&prefix={prefix}&since={}", self.position);
         let request = Request::get(format!("/v1/changes/{bucket}?{query}"));
         let begun_us = run.now_us();

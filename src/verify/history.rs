@@ -30,6 +30,8 @@ pub struct RunFacts {
     pub nodes: Vec<String>,
     /// The names of the workloads.
     pub workloads: Vec<String>,
+    /// The cluster's feature level was too low for a document bucket.
+    pub lacks_documents: bool,
     /// How long the workloads ran.
     pub duration_us: u64,
     /// Nodes whose replicas were down or incomplete at the end.
@@ -68,7 +70,7 @@ pub struct Operation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// A PUT, a DELETE or an atomic batch of PUTs.
+    /// A PUT, a DELETE, an edit or an atomic batch of PUTs.
     Write,
     /// A GET or an atomic batch of GETs, at `quorum`.
     Read,
@@ -105,7 +107,7 @@ pub enum Outcome {
 pub struct Item {
     /// The key.
     pub key: String,
-    /// The value that was written, or the values that were read. Empty for a delete, and for a key without a value.
+    /// The value or the edit that was written, or the values that were read. Empty for a delete, and for a key without a value.
     pub values: Vec<String>,
     /// The revision in an exact bucket; otherwise 0.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -91,7 +91,7 @@ impl Nodes {
 
     fn build(&self, node: usize, request: &Request, timeout: Duration) -> RequestBuilder {
         let mut url = format!("{}{}", self.url(node).trim_end_matches('/'), request.target);
-        if !request.target.starts_with("/v1/buckets") {
+        if !["/v1/buckets", "/v1/cluster"].iter().any(|path| request.target.starts_with(path)) {
             let separator = if request.target.contains('?') { '&' } else { '?' };
             url += &format!("{separator}timeout={}ms", timeout.as_millis());
         }

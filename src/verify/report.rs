@@ -56,6 +56,7 @@ pub enum Anomaly {
     CameBack,
     WrongOrder,
     WrongTotal,
+    WrongCount,
     StaleRead,
     WentBack,
     ReplicasDiffer,
@@ -73,6 +74,7 @@ impl Anomaly {
             Self::CameBack => "a deleted or replaced value came back",
             Self::WrongOrder => "no order of the writes explains a response of an exact bucket",
             Self::WrongTotal => "the accounts have a wrong total",
+            Self::WrongCount => "a counter differs from the sum of its increments",
             Self::StaleRead => "a read misses a write that was acknowledged before it began",
             Self::WentBack => "a read shows an older state than a read before it",
             Self::ReplicasDiffer => "the replicas of a key differ in the end",
@@ -104,6 +106,8 @@ pub struct WorkloadFigures {
     pub name: String,
     /// Whether it ran in the exact bucket.
     pub exact: bool,
+    /// Whether it is a document bucket.
+    pub documents: bool,
     /// Reads that succeeded.
     pub reads: u64,
     /// Writes that were acknowledged.

@@ -14,7 +14,7 @@ use crate::client::{Client, OpenWrite};
 use crate::follower::Follower;
 use crate::history::{History, Operation, Outcome, RunFacts};
 use crate::nodes::{Nodes, Request, Response};
-use crate::workloads::{WORKLOADS, Workload};
+use crate::workloads::{BucketKind, WORKLOADS, Workload};
 use crate::{buckets, ending};
 
 /// How long a node has for a request before or after the workloads.
@@ -24,7 +24,7 @@ const UNHURRIED: Duration = Duration::from_secs(5);
 pub struct Plan {
     /// The cluster.
     pub nodes: Nodes,
-    /// The ordinary bucket. The exact one has the same name with `-exact`.
+    /// The ordinary bucket. The others have the same name with `-exact` and `-documents`.
     pub bucket: String,
     /// How long the workloads run.
     pub duration: Duration,
@@ -59,6 +59,8 @@ pub(crate) struct Run {
     pub progress: Arc<Progress>,
     /// The beginning of all keys.
     pub prefix: String,
+    /// The workloads that the cluster can run.
+    pub workloads: Vec<&'static Workload>,
     /// Writes in exact buckets whose outcome is not known yet.
     pub open_writes: Mutex<Vec<OpenWrite>>,
     begun: Instant,
@@ -74,17 +76,24 @@ pub(crate) struct Run {
 /// If the buckets can't be prepared. Later failures are part of the history.
 pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
     let mut run = Run::new(plan, progress);
+    if !buckets::has_documents(&run).await? {
+        run.workloads.retain(|workload| workload.bucket != BucketKind::Documents);
+        run.history().run.lacks_documents = true;
+    }
+    run.history().run.workloads = run.workloads.iter().map(|it| it.name.into()).collect();
     buckets::prepare(&run).await?;
     run.begun = Instant::now();
     run.progress.begun.cancel();
 
     let mut random = StdRng::seed_from_u64(run.plan.seed);
-    let clients = WORKLOADS
+    let clients = run
+        .workloads
         .iter()
-        .flat_map(|workload| (0..run.clients()).map(move |number| (workload, number)));
+        .flat_map(|workload| (0..run.clients(workload)).map(move |number| (*workload, number)));
     let clients = clients
         .map(|(workload, number)| Client::new(&run, workload, number, random.random()).run());
-    let mut followers: Vec<Follower> = WORKLOADS.iter().map(|it| Follower::new(&run, it)).collect();
+    let mut followers: Vec<Follower> =
+        run.workloads.iter().map(|it| Follower::new(&run, it)).collect();
     let work = join(join_all(clients), join_all(followers.iter_mut().map(Follower::run)));
     join(work, run.stop_in_time()).await;
 
@@ -103,13 +112,13 @@ impl Run {
             begun: plan.now,
             prefix: prefix.clone(),
             nodes: plan.nodes.urls().to_vec(),
-            workloads: WORKLOADS.iter().map(|workload| workload.name.into()).collect(),
             ..RunFacts::default()
         };
         Self {
             plan,
             progress,
             prefix,
+            workloads: WORKLOADS.iter().collect(),
             open_writes: Mutex::default(),
             begun: Instant::now(),
             counter: AtomicU64::new(1),
@@ -124,9 +133,10 @@ impl Run {
         self.history().run.duration_us = self.now_us();
     }
 
-    /// The number of clients of each workload: at least one for each node.
-    pub fn clients(&self) -> usize {
-        self.plan.nodes.urls().len().max(3)
+    /// The number of clients of a workload: at least one for each node. Edits never conflict, so many clients share their keys.
+    pub fn clients(&self, workload: &Workload) -> usize {
+        let least = if workload.bucket == BucketKind::Documents { 16 } else { 3 };
+        self.plan.nodes.urls().len().max(least)
     }
 
     pub fn now_us(&self) -> u64 {
@@ -138,8 +148,19 @@ impl Run {
         self.counter.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub fn bucket(&self, is_exact: bool) -> String {
-        format!("{}{}", self.plan.bucket, if is_exact { "-exact" } else { "" })
+    pub fn bucket(&self, kind: BucketKind) -> String {
+        let suffix = match kind {
+            BucketKind::Ordinary => "",
+            BucketKind::Exact => "-exact",
+            BucketKind::Documents => "-documents",
+        };
+        format!("{}{suffix}", self.plan.bucket)
+    }
+
+    /// The buckets that the workloads use.
+    pub fn kinds(&self) -> impl Iterator<Item = BucketKind> {
+        let all = [BucketKind::Exact, BucketKind::Ordinary, BucketKind::Documents];
+        all.into_iter().filter(|kind| self.workloads.iter().any(|it| it.bucket == *kind))
     }
 
     /// The beginning of a workload's keys.
@@ -149,7 +170,7 @@ impl Run {
 
     /// The path of a key for a call such as `kv`. Keys have only characters that need no encoding.
     pub fn path(&self, call: &str, workload: &Workload, key: &str) -> String {
-        format!("/v1/{call}/{}/{}{key}", self.bucket(workload.is_exact), self.prefix_of(workload))
+        format!("/v1/{call}/{}/{}{key}", self.bucket(workload.bucket), self.prefix_of(workload))
     }
 
     pub fn history(&self) -> MutexGuard<'_, History> {

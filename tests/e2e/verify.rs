@@ -13,7 +13,8 @@ use crate::process::{Process, eventually, run};
 use crate::secured::Secured;
 
 const PATIENCE: Duration = Duration::from_secs(120);
-const BUCKETS: [&str; 2] = ["starling-verify", "starling-verify-exact"];
+const BUCKETS: [&str; 3] =
+    ["starling-verify", "starling-verify-exact", "starling-verify-documents"];
 
 /// A run that the test ends when it has seen enough, however slow the machine is.
 struct Verification<'a> {
@@ -89,13 +90,15 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
     }
     let (code, report) = verification.finish().await;
     assert_eq!((code, &report["verdict"]), (Some(0), &json!("sound")), "{report:#}");
-    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(5));
+    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(6));
     assert_eq!(report["nodes"].as_array().map(Vec::len), Some(3));
 
     let mut left = keys(&cluster, BUCKETS[0]).await;
     left.sort();
     assert_eq!(left, [of_a_running_one, "verify-email"]);
-    assert_eq!(keys(&cluster, BUCKETS[1]).await, [""; 0]);
+    for bucket in &BUCKETS[1..] {
+        assert_eq!(keys(&cluster, bucket).await, [""; 0]);
+    }
 
     let chart = cluster.folder().join("chart.html").display().to_string();
     let drawn = run(&["verify", "--check", &verification.history, "--chart", &chart]).await;
@@ -104,7 +107,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_that_vanish_are_found_in_both_buckets() {
+async fn writes_that_vanish_are_found_in_all_buckets() {
     let cluster = Cluster::start(1).await;
     let mut verification = Verification::start(&cluster, "--settle=2m");
     verification.wait_for_progress().await;
@@ -117,7 +120,7 @@ async fn writes_that_vanish_are_found_in_both_buckets() {
     assert_eq!((code, &report["verdict"]), (Some(1), &json!("anomaly")), "{report:#}");
     assert!(report["anomalies"]["lost-write"].as_u64() > Some(0), "{report:#}");
     let findings = report["findings"].as_array().expect("findings");
-    for workload in ["register", "bank", "sets", "deletes", "one-writer"] {
+    for workload in ["register", "bank", "sets", "deletes", "one-writer", "counters"] {
         assert!(findings.iter().any(|it| it["workload"] == workload), "{workload}: {report:#}");
     }
     let text = run(&["verify", "--check", &verification.history]).await.stdout;

@@ -112,7 +112,12 @@ fn workloads(report: &Report) -> Table {
         [("WORKLOAD", Left), ("BUCKET", Left)].into_iter().chain(numbers.map(|it| (it, Right)));
     let mut table = Table::new(columns.collect::<Vec<_>>());
     for it in &report.workloads {
-        let names = [it.name.clone(), if it.exact { "exact" } else { "ordinary" }.into()];
+        let bucket = match (it.exact, it.documents) {
+            (true, _) => "exact",
+            (_, true) => "documents",
+            _ => "ordinary",
+        };
+        let names = [it.name.clone(), bucket.into()];
         let counts =
             [it.reads, it.writes, it.refused, it.failed, it.unknown].map(|it| it.to_string());
         let latencies = [it.p50_ms, it.p99_ms].map(|ms| format!("{ms:.1}"));

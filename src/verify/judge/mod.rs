@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::figures;
 use crate::history::{History, Item, Kind, Operation, Outcome, RunFacts};
 use crate::report::{Anomaly, Finding, NodeFigures, Report, Verdict, WorkloadFigures};
-use crate::workloads::{WORKLOADS, Workload};
+use crate::workloads::{BucketKind, WORKLOADS, Workload};
 
 mod exact;
 mod followers;
@@ -123,6 +123,12 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
     let useless = nodes.iter().filter(|node| node.failed == node.requests);
     let mut notes: Vec<String> =
         useless.map(|it| format!("No request through {} succeeded.", it.node)).collect();
+    if run.lacks_documents {
+        notes.push(
+            "The workload counters did not run: it needs a finished upgrade to release 0.4.0."
+                .into(),
+        );
+    }
     if run.resets > 0 {
         notes.push(format!("Resets that followers got after their beginning: {}.", run.resets));
     }
@@ -142,7 +148,7 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
     if let Some(reason) = &run.left_behind {
         let prefix = &run.prefix;
         notes.push(format!(
-            "Keys under {prefix} may be left in both buckets. A later run deletes them once they are a day old. The cause: {reason}."
+            "Keys under {prefix} may be left in the buckets. A later run deletes them once they are a day old. The cause: {reason}."
         ));
     }
     notes
@@ -185,9 +191,12 @@ impl<'a> Evidence<'a> {
             self.finding(Anomaly::ReplicasDiffer, key, [*operation])
         });
         let mut findings: Vec<Finding> = replicas.collect();
-        findings.extend(values::check(self));
+        // No client writes the whole value of a document.
+        if self.workload.bucket != BucketKind::Documents {
+            findings.extend(values::check(self));
+        }
         findings.extend(followers::check(self));
-        if self.workload.is_exact {
+        if self.workload.is_exact() {
             findings.extend(exact::check(self));
         }
         findings.extend((self.workload.check)(self));
@@ -201,7 +210,7 @@ impl<'a> Evidence<'a> {
             Some(format!(
                 "too few operations succeeded (reads: {reads}, writes: {writes}, needed: {ENOUGH} of each)"
             ))
-        } else if self.workload.is_exact && *unknown > 0 {
+        } else if self.workload.is_exact() && *unknown > 0 {
             Some(format!("writes still had an unknown outcome at the end ({unknown})"))
         } else if self.last(Kind::LastList).is_none() {
             Some("the keys could not be listed at the end".into())
@@ -244,12 +253,12 @@ impl<'a> Evidence<'a> {
 }
 
 impl KeyUse<'_> {
-    fn is_acknowledged(&self) -> bool {
+    pub fn is_acknowledged(&self) -> bool {
         self.operation.kind == Kind::Write && self.operation.outcome == Outcome::Ok
     }
 
     /// Whether it ended before another one began.
-    const fn precedes(&self, other: &Self) -> bool {
+    pub const fn precedes(&self, other: &Self) -> bool {
         self.operation.ended_us < other.operation.begun_us
     }
 }

@@ -235,3 +235,32 @@ fn a_file_is_read_back_only_if_it_is_a_whole_history() {
     assert!(error("key,value\n").contains("not a file of"));
     assert_eq!(error(""), "it is empty");
 }
+
+#[test]
+fn counters_have_to_match_their_edits() {
+    let with = |kind, at, json: &str| {
+        let mut operation = op(kind, at, "");
+        operation.items[0].values = vec![json.into()];
+        operation
+    };
+    let add = with(Write, 0, r#"{"add": {"/all": ["v5"], "/open": ["v5"]}}"#);
+    let remove = with(
+        Write,
+        10,
+        r#"{"add": {"/all": ["v7"], "/open": ["v7"]}, "remove": {"/open": ["v5"]}}"#,
+    );
+    for (read, expected) in [
+        (r#"{"count": 2, "sum": 12, "all": ["v5", "v7"], "open": ["v7"]}"#, None),
+        (r#"{"count": 3, "sum": 19, "all": ["v5", "v7"], "open": ["v7"]}"#, Some(WrongCount)),
+        (r#"{"count": 1, "sum": 5, "all": ["v5"], "open": []}"#, Some(StaleRead)),
+        (r#"{"count": 2, "sum": 12, "all": ["v5", "v7"], "open": []}"#, Some(LostWrite)),
+        (r#"{"count": 2, "sum": 12, "all": ["v5", "v7"], "open": ["v5", "v7"]}"#, Some(CameBack)),
+        (
+            r#"{"count": 3, "sum": 21, "all": ["v5", "v7", "v9"], "open": ["v7"]}"#,
+            Some(UnknownValue),
+        ),
+    ] {
+        let found = found("counters", &[add.clone(), remove.clone(), with(Read, 20, read)]);
+        assert_eq!(found.first().map(|(anomaly, _)| *anomaly), expected, "{read}");
+    }
+}

@@ -2,14 +2,18 @@
 
 use rand::RngExt as _;
 
-use super::Workload;
+use super::{BucketKind, Workload};
 use crate::client::Client;
 use crate::history::Item;
 use crate::judge::Evidence;
 use crate::report::{Anomaly, Finding};
 
-pub(super) const WORKLOAD: Workload =
-    Workload { name: "bank", is_exact: true, step: |client| Box::pin(step(client)), check };
+pub(super) const WORKLOAD: Workload = Workload {
+    name: "bank",
+    bucket: BucketKind::Exact,
+    step: |client| Box::pin(step(client)),
+    check,
+};
 
 const ACCOUNTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const FIRST_BALANCE: i64 = 100;

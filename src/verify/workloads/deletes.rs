@@ -2,13 +2,13 @@
 
 use rand::RngExt as _;
 
-use super::Workload;
+use super::{BucketKind, Workload};
 use crate::client::{Basis, Client};
 use crate::judge::registers;
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: "deletes",
-    is_exact: false,
+    bucket: BucketKind::Ordinary,
     step: |client| Box::pin(step(client)),
     check: registers::check,
 };

@@ -11,19 +11,33 @@ use crate::judge::Evidence;
 use crate::report::Finding;
 
 mod bank;
+mod counters;
 mod deletes;
 mod one_writer;
 mod register;
 mod sets;
 
-pub(crate) static WORKLOADS: &[Workload] =
-    &[register::WORKLOAD, bank::WORKLOAD, sets::WORKLOAD, deletes::WORKLOAD, one_writer::WORKLOAD];
+pub(crate) static WORKLOADS: &[Workload] = &[
+    register::WORKLOAD,
+    bank::WORKLOAD,
+    sets::WORKLOAD,
+    deletes::WORKLOAD,
+    one_writer::WORKLOAD,
+    counters::WORKLOAD,
+];
+
+/// The buckets of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BucketKind {
+    Ordinary,
+    Exact,
+    Documents,
+}
 
 /// The operations of some clients, and their check.
 pub(crate) struct Workload {
     pub name: &'static str,
-    /// Whether its keys are in the exact bucket.
-    pub is_exact: bool,
+    pub bucket: BucketKind,
     /// Makes at least one operation. Each written value must be unique.
     pub step: for<'a> fn(&'a mut Client<'_>) -> LocalBoxFuture<'a, ()>,
     /// Checks the promises that only this workload can check.
@@ -31,6 +45,10 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
+    pub fn is_exact(&self) -> bool {
+        self.bucket == BucketKind::Exact
+    }
+
     /// An operation that has just begun.
     pub fn operation(&self, kind: Kind, now_us: u64) -> Operation {
         Operation {

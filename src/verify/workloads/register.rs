@@ -2,12 +2,12 @@
 
 use rand::RngExt as _;
 
-use super::Workload;
+use super::{BucketKind, Workload};
 use crate::client::{Basis, Client};
 
 pub(super) const WORKLOAD: Workload = Workload {
     name: "register",
-    is_exact: true,
+    bucket: BucketKind::Exact,
     step: |client| Box::pin(step(client)),
     check: |_| Vec::new(),
 };

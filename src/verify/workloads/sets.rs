@@ -2,14 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Workload;
+use super::{BucketKind, Workload};
 use crate::client::{Basis, Client};
 use crate::history::{Kind, Operation, Outcome};
 use crate::judge::{Evidence, KeyUse};
 use crate::report::{Anomaly, Finding};
 
-pub(super) const WORKLOAD: Workload =
-    Workload { name: "sets", is_exact: false, step: |client| Box::pin(step(client)), check };
+pub(super) const WORKLOAD: Workload = Workload {
+    name: "sets",
+    bucket: BucketKind::Ordinary,
+    step: |client| Box::pin(step(client)),
+    check,
+};
 
 const KEYS: u64 = 4;
 
@@ -26,9 +30,17 @@ async fn step(client: &mut Client<'_>) {
     client.write(&key, Some(all.join(" ")), Basis::Context(&seen)).await;
 }
 
+/// Finds the elements in the values of a read or a write.
+type Elements = fn(&[String]) -> BTreeSet<&str>;
+
 fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
+    check_growth(evidence, elements)
+}
+
+/// Checks that no read and no follower misses an element of a set that only grows.
+pub(super) fn check_growth(evidence: &Evidence<'_>, elements: Elements) -> Vec<Finding> {
     let found = evidence.keys.iter().filter_map(|(key, uses)| {
-        let (element, before, read) = missed_element(uses)?;
+        let (element, before, read) = missed_element(uses, elements)?;
         let anomaly = match (before.kind, read.kind) {
             (Kind::Write, Kind::LastList) => Anomaly::LostWrite,
             (Kind::Write, _) => Anomaly::StaleRead,
@@ -54,7 +66,10 @@ fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
 
 /// Finds the last read that lacks an element of an operation which had ended before. Returns the element, that
 /// operation and the read.
-fn missed_element<'a>(uses: &[KeyUse<'a>]) -> Option<(&'a str, &'a Operation, &'a Operation)> {
+fn missed_element<'a>(
+    uses: &[KeyUse<'a>],
+    elements: Elements,
+) -> Option<(&'a str, &'a Operation, &'a Operation)> {
     // For each element, the acknowledged write and the read that ended first.
     let mut first: BTreeMap<(bool, &str), &Operation> = BTreeMap::new();
     for KeyUse { operation, values, .. } in uses {
