@@ -2,12 +2,15 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -33,7 +36,11 @@ struct Proxy {
 impl Proxy {
     /// Starts `nginx` or `haproxy` in one process. Only the ports differ from the page.
     async fn start(program: &str, cluster: &Cluster) -> Self {
-        let (port, folder) = (Port::any(), cluster.folder());
+        Self::before(program, [0, 1, 2].map(|i| cluster.http(i)), cluster.folder()).await
+    }
+
+    async fn before(program: &str, nodes: [SocketAddr; 3], folder: &Path) -> Self {
+        let port = Port::any();
         let page = fs::read_to_string(PAGE).expect("readable");
         let block =
             page.split(&format!("```{program}\n")).nth(1).and_then(|rest| rest.split("```").next());
@@ -42,7 +49,7 @@ impl Proxy {
         for (i, documented) in
             ["127.0.0.1:7070", "127.0.0.1:7080", "127.0.0.1:7090"].into_iter().enumerate()
         {
-            text = text.replace(documented, &cluster.http(i).to_string());
+            text = text.replace(documented, &nodes[i].to_string());
         }
         let (file, mut command) = (folder.join("proxy.conf"), Command::new(program));
         if program == "nginx" {
@@ -196,4 +203,50 @@ async fn behind_nginx_no_request_fails_while_nodes_restart_or_hang() {
 #[ignore = "needs haproxy"]
 async fn behind_haproxy_no_request_fails_while_nodes_restart_or_hang() {
     restart_all_then_hang_one("haproxy").await;
+}
+
+/// Stands for a node that is ready, but dies between a request of a key and its response. Counts those requests.
+async fn lose_responses(listener: TcpListener, received: Arc<AtomicU64>) {
+    while let Ok((mut connection, _)) = listener.accept().await {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n")
+            && let Ok(byte) = connection.read_u8().await
+        {
+            head.push(byte);
+        }
+        if String::from_utf8_lossy(&head).contains(" /v1/kv") {
+            received.fetch_add(1, Ordering::SeqCst);
+        } else {
+            // A health check may have gone already.
+            let ready = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+            let _ = connection.write_all(ready).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nginx and haproxy"]
+async fn a_proxy_repeats_a_put_but_no_edit() {
+    for program in ["nginx", "haproxy"] {
+        let (received, mut tasks, mut nodes) = (Arc::default(), JoinSet::new(), Vec::new());
+        for _ in 0..3 {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            nodes.push(listener.local_addr().expect("bound"));
+            tasks.spawn(lose_responses(listener, Arc::clone(&received)));
+        }
+        let folder = tempfile::tempdir().expect("a folder");
+        let proxy = Proxy::before(program, [0, 1, 2].map(|i| nodes[i]), folder.path()).await;
+        for (method, target) in
+            [("POST", "/v1/kv/b/k"), ("POST", "/v1/kv64/b/aw?w=1"), ("PUT", "/v1/kv/b/k")]
+        {
+            let response = ask(proxy.port.address(), &Request::new(method, target)).await;
+            assert_eq!(response.expect("a response").status, 502, "{program}: {method} {target}");
+            let tries = received.swap(0, Ordering::SeqCst);
+            assert_eq!(
+                tries.min(2),
+                if method == "PUT" { 2 } else { 1 },
+                "{program}: {method} {target}"
+            );
+        }
+    }
 }
