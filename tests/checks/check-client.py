@@ -31,6 +31,15 @@ def check(outcome: Any, status: int) -> Any:
     return outcome
 
 
+def check_edit(client: Any) -> None:
+    check(client.get_httpx_client().put(f"/v1/buckets/{BUCKET}-documents", json={"documents": True}), 200)
+    edit = importlib.import_module(f"{NAME}.api.keys.edit_kv").sync_detailed
+    body = importlib.import_module(f"{NAME}.models").Edit.from_dict({"increment": {"/n": 2}, "add": {"/tags": [1, "a"]}})
+    edited = check(edit(f"{BUCKET}-documents", "key", client=client, body=body), 200)
+    if edited.parsed.counters["/n"] != 2:
+        sys.exit(f"another number came back: {edited.content!r}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("node", metavar="URL", help="where a node takes clients")
@@ -55,7 +64,8 @@ def main() -> None:
         check(store(b"third", if_match=tag), 412)
         if check(get(BUCKET, "key", client=client), 200).content != b"second":
             sys.exit("a write was done though its condition did not hold")
-    print("a generated client stores, reads and replaces a value")
+        check_edit(client)
+    print("a generated client stores, reads, replaces and edits a value")
 
 
 if __name__ == "__main__":

@@ -124,7 +124,7 @@ def fields(schema: Any) -> Iterator[str]:
 
 
 def check_bodies(page: str, described: dict[str, Any]) -> None:
-    pages = page + read("docs/lists.md") + read("docs/batches.md")
+    pages = page + read("docs/lists.md") + read("docs/batches.md") + read("docs/documents.md")
     named = set(re.findall(r"[\"`](\w+)[\"`]", pages))
     schemas = described["components"]["schemas"].values()
     expected = {name for schema in schemas for name in fields(schema)}

@@ -137,7 +137,13 @@ async fn folders_that_were_saved_one_after_the_other_start_as_a_new_cluster() {
     }
     cluster.kill9_all();
     (0..3).for_each(|i| put_back(&cluster, i));
-    (0..3).for_each(|i| cluster.launch(i));
+    // Only the last folder knows that the second is older. A node that hears this only after its start takes itself for replaced.
+    cluster.launch(2);
+    eventually("the last folder answers greetings", Duration::from_secs(60), || async {
+        cluster.nodes[2].log().contains("actors were retired")
+    })
+    .await;
+    (0..2).for_each(|i| cluster.launch(i));
     eventually("every log names the command", Duration::from_secs(60), || async {
         cluster.nodes.iter().all(|node| node.log().contains("start every node with `--new-cluster"))
     })

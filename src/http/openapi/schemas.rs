@@ -3,7 +3,7 @@
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use starling_api::batch::{Batch, BatchOperation, BatchResults};
 use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
@@ -54,13 +54,15 @@ pub fn schemas() -> Value {
     all.into()
 }
 
-/// Brings a schema into the form that generators of clients know best: an enum is a list of values.
-/// Says neither what an absent field stands for nor that there are no others, as later releases add
-/// some.
+/// Brings a schema into the form that generators of clients know best: an enum is a list of values, and any element is `{}`.
+/// Says neither what an absent field stands for nor that there are no others, as later releases add some.
 fn simplify(schema: &mut Schema) {
     schema.remove("default");
     if schema.get("additionalProperties") == Some(&false.into()) {
         schema.remove("additionalProperties");
+    }
+    if schema.get("items") == Some(&true.into()) {
+        schema.insert("items".into(), Value::Object(Map::new()));
     }
     let choices = schema.get("oneOf").and_then(Value::as_array);
     let value = |choice: &Value| choice.get("const").cloned();
