@@ -85,6 +85,10 @@ pub struct Evidence {
 impl Evidence {
     /// Sorts what was recorded by key.
     pub fn new(scenario: &Scenario, recorded: Recorded, mut keys: Vec<KeyEvidence>) -> Self {
+        if scenario.has_editors {
+            // Editors keep a history of their own, which P17 judges.
+            return Self { promises: Promises::of(scenario), keys: Vec::new() };
+        }
         for (number, attempt) in recorded.attempts.iter().enumerate() {
             keys[attempt.key].attempts.push((number, attempt.clone()));
         }

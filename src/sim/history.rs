@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use starling_node::MintedWrite;
 use starling_protocol::causality::{Context, Dot, Version};
+use starling_protocol::document::DocumentState;
 use starling_types::{KeyPath, RequestId};
 
 /// A logical time that orders all requests and answers of clients. No two are equal.
@@ -269,9 +270,9 @@ fn attempt_of(id: &RequestId) -> usize {
     number.expect("only requests of the simulation are made") as usize
 }
 
-/// The number that a value carries; `None` for a tombstone. A text may follow the number.
+/// The number that a value carries; `None` for a tombstone or a document. A text may follow the number.
 pub fn value_id(version: &Version) -> Option<ValueId> {
-    let body = &version.value()?.body;
+    let body = &version.value().filter(|value| DocumentState::decode(&value.body).is_err())?.body;
     let text =
         std::str::from_utf8(body).ok().and_then(|text| text.split(' ').next()?.strip_prefix('v'));
     Some(text.and_then(|text| text.parse().ok()).expect("only our own values are written"))
