@@ -64,8 +64,9 @@ pub struct Offer {
 pub enum FormationError {
     /// The lists differ.
     #[error(
-        "{0} was started with other initial_nodes, partitions or replication_factor; \
-         give all founding nodes the same, and start them again with empty data directories"
+        "{0} was started with other initial_nodes, partitions or replication_factor, or its cluster has gone on without this \
+         node. If {0} has ever served, keep its data directory, and start this node with --join. Otherwise give all \
+         founding nodes the same settings, and start them again with empty data directories"
     )]
     OtherTerms(NodeId),
     /// A name that is not on the list.
@@ -426,6 +427,12 @@ mod tests {
         let without_b = terms(&["a", "c"]);
         let refused = b.take(&formed(&without_b));
         assert!(matches!(refused, Err(FormationError::OtherTerms(_))), "it is none of them");
+        assert!(
+            refused
+                .unwrap_err()
+                .to_string()
+                .contains("If a has ever served, keep its data directory")
+        );
     }
 
     #[test]

@@ -44,8 +44,10 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     }
     let rescuers = &facts.copies.rescuers;
     let down: Vec<NodeId> = facts.down.iter().map(|away| away.node.clone()).collect();
+    // After a recovery, the lost nodes have to leave first.
+    let are_emptied_next = are_emptied_to_blame(facts) && facts.given_up.is_empty();
     let act = match (&rescuers[..], &down[..], &facts.filling[..]) {
-        ([], [], []) if are_emptied_to_blame(facts) => {
+        ([], [], []) if are_emptied_next => {
             format!("Give {} back what they held.", list(&facts.emptied, "and"))
         }
         ([], [], []) => "Replace the nodes that are lost.".into(),
@@ -60,10 +62,10 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     if down.is_empty() && !facts.given_up.is_empty() {
         finding = finding.advise("Do", REFILLED, Some(SEND_LOST_AWAY.into()));
     }
-    if are_emptied_to_blame(facts) && 2 * facts.emptied.len() >= facts.nodes.len() {
+    if are_emptied_next && 2 * facts.emptied.len() >= facts.nodes.len() {
         let text = "The other nodes are no majority. Run this through one of them, and then follow the status.";
         finding = finding.advise("First", text, Some(recover_without_emptied(facts)));
-    } else if are_emptied_to_blame(facts) {
+    } else if are_emptied_next {
         let text = "The others fill them again. What only the lost disks had is lost.";
         finding = finding.advise("Do", text, Some(take_back(&facts.emptied, " --accept-loss")));
     }

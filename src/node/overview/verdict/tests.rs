@@ -60,11 +60,13 @@ fn all_is_well() {
 
 #[test]
 fn those_who_were_given_up_are_sent_away_by_a_command() {
-    let facts = Facts { given_up: ids([2]), ..without_quorum(3, [], &[]) };
-    let sentence = "Data is at risk. Replace the nodes that are lost.";
-    let said = check(&facts, Severity::Bad, "no-quorum", sentence);
-    let command = said.advice[0].command.as_deref();
-    assert_eq!(command, Some("starling cluster apply --accept-loss --yes --wait"));
+    for emptied in [Vec::new(), ids([2, 3])] {
+        let facts = Facts { given_up: ids([2, 3]), emptied, ..without_quorum(3, [], &[]) };
+        let sentence = "Data is at risk. Replace the nodes that are lost.";
+        let said = check(&facts, Severity::Bad, "no-quorum", sentence);
+        let commands = Vec::from_iter(said.advice.iter().map(|it| it.command.as_deref()));
+        assert_eq!(commands, [Some("starling cluster apply --accept-loss --yes --wait")]);
+    }
 }
 
 #[test]
