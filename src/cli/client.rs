@@ -224,25 +224,29 @@ impl Client {
     }
 }
 
+/// The advice after a request that has got no response, if there is no better one.
+pub(super) const MAYBE_DONE: &str = "it may have done what it was asked for";
+
 /// Sends a request. Answers of any status come back; failing to get one is an error.
 pub(super) async fn send(request: Request) -> anyhow::Result<Answer> {
-    Ok(send_write(request).await?.0)
+    Ok(send_write(request, MAYBE_DONE).await?.0)
 }
 
-/// Like [`send`]. Says besides whether a write that has failed may have been done by an earlier try.
-pub(super) async fn send_write(request: Request) -> anyhow::Result<(Answer, bool)> {
+/// Like [`send`]. Says besides whether a write that has failed may have been done by an earlier try. `in_doubt` is the
+/// advice if no response came.
+pub(super) async fn send_write(request: Request, in_doubt: &str) -> anyhow::Result<(Answer, bool)> {
     match request.await {
         Ok(answer) => Ok((answer, false)),
         Err(Error::Invalid(why)) => Err(anyhow!("the request can't be sent: {why}")),
         Err(error) => match error.answer() {
             Some(answer) => Ok((answer.clone(), error.maybe_applied())),
-            None => Err(Unanswered(describe(&error)).into()),
+            None => Err(Unanswered(describe(&error, in_doubt)).into()),
         },
     }
 }
 
 /// Why no node has answered, and what to do.
-fn describe(error: &Error) -> String {
+fn describe(error: &Error, in_doubt: &str) -> String {
     let is_strange = |silence: &Silence| {
         silence.reason.as_deref().is_some_and(|reason| reason.contains("certificate"))
     };
@@ -260,7 +264,7 @@ fn describe(error: &Error) -> String {
     });
     let told = told.collect::<Vec<_>>().join("; ");
     let advice = if error.maybe_applied() {
-        "it may have done what it was asked for"
+        in_doubt
     } else if told.contains("not valid for name") {
         "use an address that the certificate names, or renew it with: starling cert node NAME --address HOST --force"
     } else if told.contains("received corrupt message") {

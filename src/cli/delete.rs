@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::client::KeyName;
 use super::exit::Outcome;
-use super::put::WriteArgs;
+use super::put::{IN_DOUBT, WriteArgs};
 
 /// Deletes a value. Deleting what is not there succeeds.
 #[derive(Args, Debug)]
@@ -21,5 +21,5 @@ pub(super) struct DeleteArgs {
 
 pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<Outcome> {
     let name = KeyName::parse(&args.bucket, &args.key)?;
-    args.write.send("DELETE", &name, |request| request).await
+    args.write.send("DELETE", &name, IN_DOUBT, |request| request).await
 }

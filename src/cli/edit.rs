@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Args;
+use rand::rngs::{StdRng, SysRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::value::RawValue;
 use starling_client::Request;
 
@@ -28,6 +30,9 @@ pub(super) struct EditArgs {
     /// How long the value lives from now on, such as 30m (ms, s, m, h or d); `none`: no expiry. Default: keep its expiry
     #[arg(long, value_name = "TIME")]
     ttl: Option<Lifespan>,
+    /// Runs of one edit with the same text count once. Default: a random one
+    #[arg(long, value_name = "TEXT")]
+    idempotency_key: Option<String>,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -41,7 +46,7 @@ struct Operations {
     /// Add to an integer
     #[arg(long, value_name = "PATH=NUMBER", value_parser = operand)]
     increment: Vec<Operand>,
-    /// Append an element to an array, in place of equal ones
+    /// Append one element to an array, in place of equal ones. Repeat the option for several
     #[arg(long, value_name = "PATH=VALUE", value_parser = operand)]
     add: Vec<Operand>,
     /// Take an element out of an array
@@ -118,11 +123,18 @@ pub(super) async fn run(args: EditArgs) -> anyhow::Result<Outcome> {
         Some(edit) => value(Some(edit))?,
         None => args.operations.to_json().into_bytes(),
     };
+    let drawn: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
+    let key = args.idempotency_key.unwrap_or_else(|| format!("{drawn:032x}"));
+    let in_doubt =
+        format!("it may have been applied all the same: repeat it with --idempotency-key {key}");
     let add_edit = |mut request: Request| {
         if let Some(ttl) = args.ttl {
             request = request.header("starling-ttl", &ttl.to_string());
         }
-        request.header("content-type", "application/json").body(edit)
+        request
+            .header("content-type", "application/json")
+            .header("idempotency-key", &key)
+            .body(edit)
     };
-    args.write.send("POST", &name, add_edit).await
+    args.write.send("POST", &name, &in_doubt, add_edit).await
 }

@@ -80,7 +80,7 @@ pub(super) async fn run(args: PutArgs) -> anyhow::Result<Outcome> {
         }
         request.header("content-type", &args.content_type).body(value)
     };
-    let outcome = args.write.send("PUT", &name, add_value).await?;
+    let outcome = args.write.send("PUT", &name, IN_DOUBT, add_value).await?;
     if is_empty_by_chance {
         tell!("starling: stdin was empty, so the value that was stored is empty");
     }
@@ -105,7 +105,7 @@ const LOOK_AGAIN: &str =
     "look at it with `starling get --show-etag`, decide anew, and name that ETag with --if-match";
 
 /// What to do where nobody knows whether a write was done.
-const IN_DOUBT: &str =
+pub(super) const IN_DOUBT: &str =
     "it may have been written all the same: read the key before you write it again";
 
 /// An ETag as the header has it. Its quotes may be left out: shells drop them.
@@ -114,11 +114,13 @@ fn quoted(etag: &str) -> String {
 }
 
 impl WriteArgs {
-    /// Sends the write with what `complete` adds to it, and shows its result.
+    /// Sends the write with what `complete` adds to it, and shows its result. `in_doubt` says what to do if the write
+    /// fails and may have been applied.
     pub(super) async fn send(
         &self,
         method: &str,
         name: &KeyName,
+        in_doubt: &str,
         complete: impl FnOnce(Request) -> Request,
     ) -> anyhow::Result<Outcome> {
         let mut path = format!("{}?{USUAL_DEADLINE}", name.path("kv"));
@@ -134,7 +136,7 @@ impl WriteArgs {
                 request = request.header(name, &quoted(etag));
             }
         }
-        let (answer, is_in_doubt) = send_write(request).await?;
+        let (answer, is_in_doubt) = send_write(request, in_doubt).await?;
         // Shown for a failed write too: a retry with this context replaces what the write may have
         // left.
         if self.show_context {
@@ -151,7 +153,7 @@ impl WriteArgs {
         }
         if !answer.status.is_success() {
             let why = problem(&answer);
-            return Err(if is_in_doubt { anyhow!("{why}; {IN_DOUBT}") } else { why });
+            return Err(if is_in_doubt { anyhow!("{why}; {in_doubt}") } else { why });
         }
         let edited: Option<Edited> = serde_json::from_slice(&answer.body).ok();
         if self.json {

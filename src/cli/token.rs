@@ -4,7 +4,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use http::StatusCode;
 
-use super::client::{NodeArgs, problem, read, send_write};
+use super::client::{MAYBE_DONE, NodeArgs, problem, read, send_write};
 use super::exit::Outcome;
 use super::output;
 use super::table::{Align, Table};
@@ -117,7 +117,7 @@ async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
         }
     };
     let path = format!("/v1/tokens/{}", revoked.id);
-    let (answer, is_in_doubt) = send_write(client.request("DELETE", &path)).await?;
+    let (answer, is_in_doubt) = send_write(client.request("DELETE", &path), MAYBE_DONE).await?;
     // An earlier try has revoked it, though not all nodes had confirmed that by then.
     let is_gone = is_in_doubt && answer.status == StatusCode::NOT_FOUND;
     if !answer.status.is_success() && !is_gone {

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::client::KeyName;
 use super::exit::Outcome;
-use super::put::WriteArgs;
+use super::put::{IN_DOUBT, WriteArgs};
 use starling_types::Lifespan;
 
 /// Sets how long a value lives from now on, and keeps the value.
@@ -25,5 +25,5 @@ pub(super) struct TouchArgs {
 pub(super) async fn run(args: TouchArgs) -> anyhow::Result<Outcome> {
     let name = KeyName::parse(&args.bucket, &args.key)?;
     let ttl = args.ttl.to_string();
-    args.write.send("PATCH", &name, |request| request.header("starling-ttl", &ttl)).await
+    args.write.send("PATCH", &name, IN_DOUBT, |request| request.header("starling-ttl", &ttl)).await
 }

@@ -222,6 +222,32 @@ async fn edits_of_a_batch_fail_alone_and_share_their_receipts_with_single_reques
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_batch_counts_once_or_is_refused() {
+    let cluster = started(1).await;
+    let increments = |bucket: &str, count: usize| {
+        let post = |at| json!({"method": "POST", "bucket": bucket, "key": "k", "edit": {"increment": {"/n": 1}}, "idempotency_key": format!("k{at}")});
+        with_json(
+            "POST",
+            "/v1/batch?timeout=60s",
+            &json!({"operations": Vec::from_iter((0..count).map(post))}),
+        )
+    };
+    cluster.ask(0, increments("documents", 65)).await.expect_problem(400, "invalid-request");
+    for (bucket, count) in [("documents", 64), ("exact", 129)] {
+        for _ in 0..2 {
+            assert_eq!(
+                cluster.ask(0, increments(bucket, count)).await.expect(200).json()["failed"],
+                0
+            );
+        }
+        assert_eq!(
+            cluster.ask(0, Request::get(format!("/v1/kv/{bucket}/k"))).await.json()["n"],
+            count
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_edits_and_the_benchmark_counts_every_increment() {
     let cluster = started(1).await;
     let node = format!("http://{}", cluster.http(0));
@@ -245,8 +271,12 @@ async fn the_command_edits_and_the_benchmark_counts_every_increment() {
         starling("get documents k").await.1.trim(),
         r#"{"a":{"zip":"01234"},"n":2,"s":[1.10]}"#
     );
+    for _ in 0..2 {
+        let repeated = starling("edit documents k --increment /n=5 --idempotency-key once").await;
+        assert_eq!(repeated, (Some(0), "/n=7\n".into()));
+    }
     let (code, why) = starling("edit exact k --increment /n=-1 --at-least /n=0").await;
-    assert!(code == Some(1) && why.contains("at_least"), "{why}");
+    assert!(code == Some(1) && why.contains("at_least or at_most; nothing"), "{why}");
     assert_eq!(starling("edit documents k --set /a={").await.0, Some(2));
     for (bucket, option) in [("bench-counter", ""), ("exact", " --bucket exact")] {
         let (code, printed) =

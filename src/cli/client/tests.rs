@@ -111,7 +111,8 @@ async fn a_write_stays_in_doubt_where_a_later_answer_denies_it() {
     let (busy, _) = node(StatusCode::SERVICE_UNAVAILABLE, refusal).await;
     for (nodes, is_in_doubt) in [(busy.clone(), false), (format!("{},{busy}", cut().await), true)] {
         let client = Client::new(&nodes).expect("a client");
-        let (answer, doubt) = send_write(client.request("PUT", "/v1/kv/b/k")).await.expect("one");
+        let (answer, doubt) =
+            send_write(client.request("PUT", "/v1/kv/b/k"), MAYBE_DONE).await.expect("one");
         assert_eq!((answer.status, doubt), (StatusCode::SERVICE_UNAVAILABLE, is_in_doubt));
     }
 }

@@ -28,12 +28,18 @@ use super::body::RequestBody;
 use super::error::{Code, Failure};
 use super::kv::IDEMPOTENCY_KEY;
 use super::parameters::{Kind, RawParameters};
+use starling_api::batch::BatchMethod;
+use starling_protocol::causality::MOST_RECEIPTS;
+use starling_types::KeyPath;
 
 /// The largest body, and the largest answer.
 const MAX_BYTES: usize = 16 << 20;
 
 /// How many keys are read ahead of the answer, which takes them in their order.
 const READS_AT_ONCE: usize = 128;
+
+/// The most writes with an `idempotency_key` of one document. The other half of its receipts is left to other clients.
+const MOST_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
 
 /// Carries out a batch.
 ///
@@ -65,7 +71,33 @@ pub async fn run(
         let detail = "only an atomic batch takes an Idempotency-Key; in another one, give each write an idempotency_key";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
+    check_receipts(app, &operations)?;
     carry_out(&requested, &operations, Results::new(app, call, operations.len())).await
+}
+
+/// Refuses a batch whose edits would count twice if it was repeated, because its writes push out one another's receipts.
+fn check_receipts(app: &App, operations: &[Operation<'_>]) -> Result<(), Failure> {
+    if operations.iter().all(|operation| operation.said.method != BatchMethod::Post) {
+        return Ok(());
+    }
+    let mut counts: HashMap<_, usize> = HashMap::new();
+    for operation in operations.iter().filter(|it| it.said.idempotency_key.is_some()) {
+        let count = counts.entry((&*operation.said.bucket, &operation.key)).or_default();
+        *count += 1;
+        let is_document =
+            |path: &KeyPath| app.service.bucket(&path.bucket).is_ok_and(|it| it.documents);
+        if *count == MOST_WRITES_OF_A_DOCUMENT + 1
+            && let Some(path) = operation::path(operation).ok().filter(is_document)
+        {
+            let detail = format!(
+                "nothing of the batch was done: it has more than {MOST_WRITES_OF_A_DOCUMENT} writes with an idempotency_key \
+                 of the document {:?}, so a retry could count them twice. Join them into one edit, or send several batches",
+                String::from_utf8_lossy(path.key.as_bytes())
+            );
+            return Err(Failure::new(Code::InvalidRequest, detail));
+        }
+    }
+    Ok(())
 }
 
 async fn carry_out(

@@ -59,7 +59,9 @@ impl Operation<'_> {
     /// Adds to a failure what it means for this operation.
     pub(super) fn explain(&self, mut failure: Failure, expected: &Both<'_>) -> Failure {
         if self.said.method == BatchMethod::Post {
-            failure = kv::explain_edit(failure, &self.value);
+            let has_conditions =
+                expected.0.is_some() || expected.1.is_some() || self.said.context.is_some();
+            failure = kv::explain_edit(failure, &self.value, has_conditions);
         }
         preconditions::explain_tags(failure, expected.0.as_ref())
     }

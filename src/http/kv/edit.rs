@@ -32,8 +32,9 @@ pub async fn edit(
     make_edit(&mut write, source.clone())?;
     take_body(call, &mut write, source.clone())?;
     heed_date(app, &head.headers, &mut write).await?;
+    let has_conditions = !write.mutation.conditions.is_empty() || write.mutation.seen.is_told();
     let wrote = usage::write(app, call, write).await;
-    let mut wrote = wrote.map_err(|error| explain_edit(error.into(), &source))?;
+    let mut wrote = wrote.map_err(|error| explain_edit(error.into(), &source, has_conditions))?;
     let json = answer::json(&Edited { counters: std::mem::take(&mut wrote.counters) });
     let mut answer = done(wrote);
     *answer.status_mut() = StatusCode::OK;
@@ -59,11 +60,12 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Says what a failure means for the edit with this JSON.
-pub fn explain_edit(failure: Failure, source: &[u8]) -> Failure {
+/// Says what a failure means for the edit with this JSON. `has_conditions`: it has a context or an entity tag.
+pub fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
     let has_bounds = || DocumentEdit::parse(source).is_ok_and(|edit| edit.has_bounds());
     let detail = if failure.code() == Code::PreconditionFailed && has_bounds() {
-        "the result would be outside at_least or at_most, or another condition does not hold; nothing was written".into()
+        let other = if has_conditions { ", or another condition does not hold" } else { "" };
+        format!("the result would be outside at_least or at_most{other}; nothing was written")
     } else if failure.as_result().maybe_applied {
         let what = failure.detail().split([';', '.']).next().unwrap_or_default();
         format!(

@@ -274,7 +274,8 @@ impl Groups {
         let until = if held.has_values {
             format!(
                 "until all of its keys are deleted and purged: some {grace} min (gc_grace, or a day with changes or documents) after that, and a day \
-                 more for keys that were written with an Idempotency-Key"
+                 more for keys that were written with an Idempotency-Key. To keep the keys, set up a new bucket, and move them there \
+                 with `starling export` and `starling import`"
             )
         } else if held.has_hints {
             "until nodes that were away have got what was written meanwhile (see GET /v1/repair)"

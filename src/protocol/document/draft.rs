@@ -1,11 +1,11 @@
 //! Makes the next version of a document: joins the record's versions, and applies clients' writes one after the other.
 
 use super::edit::{DocumentEdit, PathAction, plain_body};
-use super::json::{self, Fields};
-use super::plain::{check_lengths, parse_document};
+use super::json::Fields;
+use super::plain::{DocumentSize, parse_document};
 use super::receipts::{DocumentReceipt, DoneIncrement, Sender, path_hash};
 use super::state::{DocumentState, Slot, WriteTime};
-use super::{Counters, DocumentError, WriteKind};
+use super::{Counters, DocumentError, DocumentLimit, WriteKind};
 use crate::causality::{
     Content, Context, EXPIRED_AT_ONCE_MS, Intent, Liveness, New, Record, Resolve, Value,
 };
@@ -60,8 +60,8 @@ pub struct DocumentDraft {
     fields: Fields,
     /// In ms since 1970, with 0 for never; `None` if the key has no value.
     expires_ms: Option<u64>,
-    /// The length of the JSON before the first write.
-    bytes_before: usize,
+    /// Before the first write.
+    size_before: DocumentSize,
 }
 
 impl DocumentWrite {
@@ -135,7 +135,7 @@ impl DocumentDraft {
         let expires_ms =
             current.has_live_value().then(|| current.expires_ms(Resolve::Siblings).unwrap_or(0));
         let fields = state.fields();
-        Ok(Self { bytes_before: json::length_of(&fields), state, writer, fields, expires_ms })
+        Ok(Self { size_before: DocumentSize::of(&fields), state, writer, fields, expires_ms })
     }
 
     /// Looks for the receipt of a write.
@@ -163,11 +163,13 @@ impl DocumentDraft {
     /// Applies a write that has no receipt yet. A refused write changes nothing.
     ///
     /// # Errors
-    /// [`DocumentError::WrongType`] and [`DocumentError::Overflow`].
+    /// [`DocumentError::WrongType`] and [`DocumentError::Overflow`]; [`DocumentError::TooLarge`] for a PUT.
     pub fn apply(&mut self, write: &DocumentWrite) -> Result<Counters, DocumentError> {
         let mut counters = Counters::new();
-        if let DocumentChange::Edit(edit) = &write.change {
-            counters = edit.apply(&mut self.fields)?;
+        match &write.change {
+            DocumentChange::Edit(edit) => counters = edit.apply(&mut self.fields)?,
+            DocumentChange::Put(fields) => DocumentSize::of(fields).check(self.size_before)?,
+            DocumentChange::Touch | DocumentChange::Delete => {}
         }
         let at = self.next_time();
         self.expires_ms = Some(match (write.lifespan, self.expires_ms) {
@@ -214,9 +216,15 @@ impl DocumentDraft {
             self.state.root.make_object(at);
         }
         self.state.root.tidy(self.own_slot());
-        let (body, bytes) = (self.state.encode(), json::length_of(&self.fields));
-        if bytes > self.bytes_before {
-            check_lengths(bytes, body.len(), most_bytes)?;
+        let size = DocumentSize::of(&self.fields);
+        size.check(self.size_before)?;
+        let body = self.state.encode();
+        if size.bytes > self.size_before.bytes && body.len() > most_bytes {
+            // Receipts don't count, because no write can remove them.
+            self.state.receipts.clear();
+            if self.state.encode().len() > most_bytes {
+                return Err(DocumentLimit::StoredBytes.into());
+            }
         }
         let content = Content::Value(Value { body: body.into(), ..Value::default() });
         Ok(New { expires_ms: self.expires_ms.unwrap_or(EXPIRED_AT_ONCE_MS), ..New::from(content) })

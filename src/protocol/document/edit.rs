@@ -3,9 +3,21 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::json::{self, Json, quoted, shortened};
-use super::{DocumentError, DocumentLimit, JsonType, MOST_LEVELS, MOST_PATHS};
+use super::json::{self, Json, SourceKind, quoted, shortened};
+use super::{
+    DocumentError, DocumentLimit, JsonType, MOST_DOCUMENT_BYTES, MOST_LEVELS, MOST_OBJECTS,
+    MOST_PATHS,
+};
 use crate::causality::Value;
+
+const EDIT: SourceKind = SourceKind {
+    name: "an edit",
+    advice: r#"send one such as {"increment": {"/visits": 1}}"#,
+    // A value is two levels down in an edit, and at least one in the document.
+    most_levels: MOST_LEVELS + 1,
+    // Six operations take an object.
+    most_objects: MOST_OBJECTS + 6,
+};
 
 /// Operations on one JSON object, which all happen or none.
 #[derive(Clone, Debug, Default)]
@@ -65,8 +77,7 @@ impl DocumentEdit {
     /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
     pub fn parse(source: &[u8]) -> Result<Self, DocumentError> {
         let mut edit = Self::default();
-        // A value is two levels down in an edit, and at least one in the document.
-        for (operation, operands) in json::parse_object(source, MOST_LEVELS + 1, "an edit")? {
+        for (operation, operands) in json::parse_object(source, &EDIT)? {
             for (path, operand) in operands_of(&operation, operands)? {
                 edit.add(&operation, Pointer::parse(path)?, operand)?;
             }
@@ -81,6 +92,10 @@ impl DocumentEdit {
             }
             count if count > MOST_PATHS => return Err(DocumentLimit::Paths.into()),
             _ => {}
+        }
+        if edit.actions.values().map(PathAction::written_bytes).sum::<usize>() > MOST_DOCUMENT_BYTES
+        {
+            return Err(DocumentLimit::Bytes.into());
         }
         // In their order, a path is followed by those that it contains.
         let mut pairs = edit.actions.keys().zip(edit.actions.keys().skip(1));
@@ -157,6 +172,17 @@ impl DocumentEdit {
             _ => return invalid(format!("the edit changes {path} twice; name it once")),
         }
         Ok(())
+    }
+}
+
+impl PathAction {
+    /// The length of the values that the result is sure to hold.
+    fn written_bytes(&self) -> usize {
+        match self {
+            Self::Set(value) => value.length(),
+            Self::Elements { added, .. } => added.iter().map(String::len).sum(),
+            Self::Increment(_) | Self::Delete => 0,
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use super::state::{CounterShare, DocumentState, Field, FieldEntry, Item, Slots, WriteTime};
-use crate::causality::{Malformed, Record, Version};
+use crate::causality::{Malformed, Record};
 
 /// The slots of both sides of a join, which say what each has seen.
 #[derive(Clone, Copy)]
@@ -16,28 +16,23 @@ struct SeenSlots<'a> {
 impl DocumentState {
     /// Joins the versions of a record, as they read at this time, in ms since 1970.
     ///
-    /// An expired version belongs to the document as long as a live version has one of its root markers. Otherwise the
-    /// document was begun again or has ended, and the expired version only removes what it holds.
-    ///
     /// # Errors
     /// A value of the record is no state.
     pub fn of_record(record: &Record, now_ms: u64) -> Result<Self, Malformed> {
-        let decode = |version: &Version| {
-            let state = Self::decode(&version.value()?.body);
-            Some(state.map(|state| (state, !version.head().has_expired(now_ms))))
-        };
-        let mut states: Vec<(Self, bool)> =
-            record.versions().iter().filter_map(decode).collect::<Result<_, _>>()?;
-        if states.iter().any(|(_, is_live)| !is_live) {
-            let live = states.iter().filter(|(_, is_live)| *is_live);
-            let markers: BTreeSet<WriteTime> = live.flat_map(|(it, _)| it.root_markers()).collect();
-            for (state, _) in states.iter_mut().filter(|(_, is_live)| !is_live) {
-                if !state.root_markers().any(|marker| markers.contains(&marker)) {
-                    state.root.clear();
-                }
+        let (mut states, mut expired) = (Vec::new(), Vec::new());
+        for version in record.versions() {
+            let Some(value) = version.value() else { continue };
+            let state = Self::decode(&value.body)?;
+            match version.head().has_expired(now_ms) {
+                true => expired.push((version.head().expires_ms, state)),
+                false => states.push(state),
             }
         }
-        Ok(Self::join_all(states.into_iter().map(|(state, _)| state)))
+        if !expired.is_empty() {
+            clear_ended(&mut expired, states.iter().flat_map(Self::root_markers).collect());
+            states.extend(expired.into_iter().map(|(_, state)| state));
+        }
+        Ok(Self::join_all(states))
     }
 
     /// Joins states.
@@ -62,6 +57,23 @@ impl DocumentState {
         }
         self.receipts.extend(other.receipts);
     }
+}
+
+/// Clears the expired states that are no part of the document with these root markers, so that they only remove what they hold.
+///
+/// A state is a part if it has one of the markers, or expired after one was written. Then its own markers count too. Otherwise
+/// the document was begun again after the state had ended. Each state comes with its expiry, in ms since 1970.
+fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<WriteTime>) {
+    let mut ended = Vec::from_iter(expired);
+    loop {
+        let begun_ms = markers.first().map_or(u64::MAX, |marker| marker.time / 1_000);
+        let is_part = |(expires_ms, state): &&mut (u64, DocumentState)| {
+            begun_ms < *expires_ms || state.root_markers().any(|marker| markers.contains(&marker))
+        };
+        let Some(part) = ended.iter().position(is_part) else { break };
+        markers.extend(ended.swap_remove(part).1.root_markers());
+    }
+    ended.into_iter().for_each(|(_, state)| state.root.clear());
 }
 
 /// An entry or a share.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use super::{DocumentError, DocumentLimit, JsonType, MOST_SOURCE_BYTES};
+use super::{DocumentError, DocumentLimit, JsonType, MOST_OBJECTS, MOST_SOURCE_BYTES};
 
 /// The fields of an object.
 pub(super) type Fields = BTreeMap<String, Json>;
@@ -43,6 +43,13 @@ impl Json {
             Self::Array(elements) => 1 + elements.iter().map(|it| levels_of(it)).max().unwrap_or(0),
             Self::Object(fields) => 1 + fields.values().map(Self::levels).max().unwrap_or(0),
         }
+    }
+
+    /// The length of its text.
+    pub fn length(&self) -> usize {
+        let mut length = 0;
+        self.write(&mut |part| length += part.len());
+        length
     }
 
     fn write(&self, out: &mut impl FnMut(&str)) {
@@ -94,6 +101,13 @@ pub(super) fn length_of(fields: &Fields) -> usize {
     length
 }
 
+/// How many objects are within an object, outside arrays.
+pub(super) fn objects_in(fields: &Fields) -> usize {
+    let objects =
+        |value: &Json| if let Json::Object(inner) = value { 1 + objects_in(inner) } else { 0 };
+    fields.values().map(objects).sum()
+}
+
 fn write_object(fields: &Fields, out: &mut impl FnMut(&str)) {
     out("{");
     for (index, (name, value)) in fields.iter().enumerate() {
@@ -112,44 +126,84 @@ fn write_string(string: &str, out: &mut impl FnMut(&str)) {
     ["\"", string, "\""].into_iter().for_each(out);
 }
 
-/// Parses an object with at most so many levels. `what` names it in errors.
-pub(super) fn parse_object(
-    source: &[u8],
-    most_levels: usize,
-    what: &str,
-) -> Result<Fields, DocumentError> {
+/// A kind of JSON object that clients send.
+pub(super) struct SourceKind {
+    /// Names it in errors.
+    pub name: &'static str,
+    /// The advice for JSON of another type.
+    pub advice: &'static str,
+    pub most_levels: usize,
+    /// Outside arrays, with the object itself.
+    pub most_objects: usize,
+}
+
+/// Parses an object.
+pub(super) fn parse_object(source: &[u8], kind: &SourceKind) -> Result<Fields, DocumentError> {
     if source.len() > MOST_SOURCE_BYTES {
-        return Err(DocumentLimit::Bytes.into());
+        return Err(DocumentLimit::SourceBytes.into());
     }
     let invalid =
-        |why: String| DocumentError::Invalid(format!("{what} is a JSON object, but {why}"));
+        |why: String| DocumentError::Invalid(format!("{} is a JSON object, but {why}", kind.name));
     let valid: &RawValue = serde_json::from_slice(source)
         .map_err(|error| invalid(format!("this is not valid JSON: {error}")))?;
-    // The walk is recursive, so the depth is checked first.
-    if valid.get().starts_with('{') && levels_of(valid.get()) > most_levels {
-        return Err(DocumentLimit::Levels.into());
-    }
     let other = match valid.get().as_bytes().first() {
-        Some(b'{') => return ValidJson(valid.get()).object().map_err(invalid),
+        Some(b'{') => {
+            check_shape(valid.get(), kind)?;
+            return ValidJson(valid.get()).object().map_err(invalid);
+        }
         Some(b'[') => JsonType::Array,
         _ => Json::Scalar(valid.get().into()).json_type(),
     };
-    Err(invalid(format!("this is {other}; put it into a field")))
+    Err(invalid(format!("this is {other}; {}", kind.advice)))
+}
+
+/// Checks the limits that bound the depth and the memory of the walk through valid JSON.
+fn check_shape(text: &str, kind: &SourceKind) -> Result<(), DocumentLimit> {
+    let (mut level, mut outermost_array) = (0, None);
+    let (mut outside_arrays, mut in_element) = (0, 0);
+    for byte in outside_strings(text) {
+        if outermost_array == Some(level) && matches!(byte, b',' | b']') {
+            in_element = 0;
+            outermost_array = outermost_array.filter(|_| byte == b',');
+        }
+        match byte {
+            b'{' if outermost_array.is_some() => (level, in_element) = (level + 1, in_element + 1),
+            b'{' => (level, outside_arrays) = (level + 1, outside_arrays + 1),
+            b'[' => (level, outermost_array) = (level + 1, outermost_array.or(Some(level + 1))),
+            b'}' | b']' => level -= 1,
+            _ => continue,
+        }
+        if level > kind.most_levels {
+            return Err(DocumentLimit::Levels);
+        }
+        if outside_arrays > kind.most_objects || in_element > MOST_OBJECTS {
+            return Err(DocumentLimit::Objects);
+        }
+    }
+    Ok(())
 }
 
 /// How many objects and arrays are within one another in valid JSON.
 fn levels_of(text: &str) -> usize {
-    let (mut rest, mut level, mut most) = (text.as_bytes(), 0_usize, 0);
-    while let Some(byte) = rest.first() {
+    let levels = outside_strings(text).scan(0_usize, |level, byte| {
         match byte {
-            b'{' | b'[' => level += 1,
-            b'}' | b']' => level = level.saturating_sub(1),
+            b'{' | b'[' => *level += 1,
+            b'}' | b']' => *level = level.saturating_sub(1),
             _ => {}
         }
-        most = most.max(level);
-        rest = &rest[if *byte == b'"' { string_length(rest) } else { 1 }..];
-    }
-    most
+        Some(*level)
+    });
+    levels.max().unwrap_or(0)
+}
+
+/// The bytes of valid JSON, with one quote in place of each string.
+fn outside_strings(text: &str) -> impl Iterator<Item = u8> {
+    let mut rest = text.as_bytes();
+    std::iter::from_fn(move || {
+        let byte = *rest.first()?;
+        rest = &rest[if byte == b'"' { string_length(rest) } else { 1 }..];
+        Some(byte)
+    })
 }
 
 /// The length of the string at the start of valid JSON, with its quotes.

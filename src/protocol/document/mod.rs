@@ -47,6 +47,9 @@ pub const MOST_LEVELS: usize = 32;
 /// No write makes the JSON of a document longer than this.
 pub const MOST_DOCUMENT_BYTES: usize = 1 << 20;
 
+/// The most objects of a document outside its arrays, and of one element of an array. A parsed object takes kilobytes.
+pub const MOST_OBJECTS: usize = 10_000;
+
 /// The longest JSON that is parsed. It leaves room for white space, and for documents that merges have enlarged.
 pub const MOST_SOURCE_BYTES: usize = 4 * MOST_DOCUMENT_BYTES;
 
@@ -78,8 +81,8 @@ pub enum DocumentError {
     Invalid(String),
     /// The bucket takes no edits.
     #[error(
-        "bucket {0} takes no edits; use an empty bucket after `starling bucket set BUCKET --documents true`, or an exact \
-         one"
+        "bucket {0} takes no edits; if it is empty, run `starling bucket set {0} --documents true`. Otherwise use a document \
+         bucket or an exact one"
     )]
     Off(Bucket),
     /// The stored value can't be edited.
@@ -124,6 +127,17 @@ pub enum DocumentLimit {
         "the stored document would exceed max_value_bytes; remove something, or spread it over several keys"
     )]
     StoredBytes,
+    /// [`MOST_OBJECTS`].
+    #[error(
+        "a document has at most {MOST_OBJECTS} objects, and so has each element of an array; put them into an array, or \
+         spread them over several keys"
+    )]
+    Objects,
+    /// [`MOST_SOURCE_BYTES`].
+    #[error(
+        "the JSON is longer than 4 MiB, and a document has at most 1 MiB without white space; send less"
+    )]
+    SourceBytes,
 }
 
 /// The type of a JSON value, as errors name it.

@@ -1,11 +1,45 @@
 //! Applies an edit to plain JSON. This defines what an edit means, in both kinds of bucket.
 
 use super::edit::{Bound, DocumentEdit, PathAction, Pointer};
-use super::json::{self, Fields, Json};
+use super::json::{self, Fields, Json, SourceKind};
 use super::{
     Counters, DocumentError, DocumentLimit, JSON_TYPE, JsonType, MOST_DOCUMENT_BYTES, MOST_LEVELS,
+    MOST_OBJECTS,
 };
 use crate::causality::{Text, Value};
+
+const DOCUMENT: SourceKind = SourceKind {
+    name: "each value of a document bucket",
+    advice: "put it into a field",
+    most_levels: MOST_LEVELS,
+    most_objects: MOST_OBJECTS,
+};
+
+/// The size of a document's JSON.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct DocumentSize {
+    pub bytes: usize,
+    /// Outside arrays, with the document itself.
+    objects: usize,
+}
+
+impl DocumentSize {
+    pub fn of(fields: &Fields) -> Self {
+        Self { bytes: json::length_of(fields), objects: 1 + json::objects_in(fields) }
+    }
+
+    /// Refuses a size beyond a limit, unless the document was at least as large before the write.
+    pub fn check(self, before: Self) -> Result<(), DocumentLimit> {
+        if self.bytes > MOST_DOCUMENT_BYTES.max(before.bytes) {
+            return Err(DocumentLimit::Bytes);
+        }
+        if self.objects > MOST_OBJECTS.max(before.objects) {
+            Err(DocumentLimit::Objects)
+        } else {
+            Ok(())
+        }
+    }
+}
 
 /// Edits the value of a key in an exact bucket. Returns `None` if the result is outside the edit's bounds.
 ///
@@ -34,8 +68,9 @@ pub fn edit_value(
         }
     }
     let (text, mut value) = (json::text_of(&fields), value.unwrap_or_default());
-    if text.len() > value.body.len() {
-        check_lengths(text.len(), text.len(), most_bytes)?;
+    DocumentSize::of(&fields).check(DocumentSize { bytes: value.body.len(), objects: 0 })?;
+    if text.len() > most_bytes.max(value.body.len()) {
+        return Err(DocumentLimit::StoredBytes.into());
     }
     value.content_type = value
         .content_type
@@ -49,23 +84,11 @@ pub fn edit_value(
 /// # Errors
 /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
 pub fn check_document(source: &[u8]) -> Result<(), DocumentError> {
-    Ok(check_lengths(json::length_of(&parse_document(source)?), 0, 0)?)
+    Ok(DocumentSize::of(&parse_document(source)?).check(DocumentSize::default())?)
 }
 
 pub(super) fn parse_document(source: &[u8]) -> Result<Fields, DocumentError> {
-    json::parse_object(source, MOST_LEVELS, "each value of a document bucket")
-}
-
-/// Checks a document that a write has enlarged.
-pub(super) fn check_lengths(
-    json_bytes: usize,
-    stored_bytes: usize,
-    most_stored_bytes: usize,
-) -> Result<(), DocumentLimit> {
-    if json_bytes > MOST_DOCUMENT_BYTES {
-        return Err(DocumentLimit::Bytes);
-    }
-    if stored_bytes > most_stored_bytes { Err(DocumentLimit::StoredBytes) } else { Ok(()) }
+    json::parse_object(source, &DOCUMENT)
 }
 
 impl DocumentEdit {

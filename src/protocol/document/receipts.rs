@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::edit::pointer_to;
-use super::state::{DocumentState, Field, WriteTime};
+use super::state::{CounterShare, DocumentState, Field, WriteTime};
 use crate::causality::{Intent, MOST_RECEIPTS};
 
 /// The hash of a `Starling-Sender`. A sender's write takes the place of the receipt of its last one.
@@ -26,6 +26,7 @@ pub(super) struct DocumentReceipt {
 pub(super) struct DoneIncrement {
     /// A hash, so that long paths don't make receipts large.
     pub path: u64,
+    /// 0 once another attempt of the write is known to be removed.
     pub amount: i64,
     /// The number that the client was told.
     pub result: i64,
@@ -36,25 +37,45 @@ pub(super) fn path_hash(pointer: &str) -> u64 {
     xxh3_64(pointer.as_bytes())
 }
 
-/// Increments that were done again, by the hashes of their paths.
-type Repeats = BTreeMap<u64, Vec<(WriteTime, i64)>>;
+/// An attempt of an increment that was done again later.
+struct EarlierAttempt {
+    at: WriteTime,
+    amount: i64,
+    /// The places of the latest attempt's receipt, and of the increment in it.
+    latest: (usize, usize),
+}
+
+/// By the hashes of their paths.
+type EarlierAttempts = BTreeMap<u64, Vec<EarlierAttempt>>;
 
 impl DocumentState {
     /// Counts each write of the united receipts once. Only then may receipts be dropped: an attempt whose later attempt is
     /// forgotten counts again.
     pub(super) fn settle_receipts(&mut self) {
-        self.receipts.sort_by_key(|receipt| std::cmp::Reverse(receipt.at));
-        self.receipts.dedup_by_key(|receipt| receipt.at);
-        let (mut writes, mut repeats) = (BTreeSet::new(), Repeats::new());
-        self.receipts.retain(|DocumentReceipt { at, intent, increments, .. }| {
-            let is_latest = writes.insert((intent.key, intent.request));
-            for increment in increments.iter().filter(|_| !is_latest) {
-                repeats.entry(increment.path).or_default().push((*at, increment.amount));
+        let mut all = std::mem::take(&mut self.receipts);
+        all.sort_by_key(|receipt| std::cmp::Reverse(receipt.at));
+        all.dedup_by(|copy, kept| kept.take_copy(copy));
+        let (mut writes, mut earlier) = (BTreeMap::new(), EarlierAttempts::new());
+        for receipt in all {
+            let (at, next) = (receipt.at, self.receipts.len());
+            let latest =
+                *writes.entry((receipt.intent.key, receipt.intent.request)).or_insert(next);
+            if latest == next {
+                self.receipts.push(receipt);
+                continue;
             }
-            is_latest
-        });
-        if !repeats.is_empty() {
-            self.root.note_repeats("", &repeats);
+            for (place, &DoneIncrement { path, amount, .. }) in
+                receipt.increments.iter().enumerate()
+            {
+                earlier.entry(path).or_default().push(EarlierAttempt {
+                    at,
+                    amount,
+                    latest: (latest, place),
+                });
+            }
+        }
+        if !earlier.is_empty() {
+            self.root.note_repeats("", &earlier, &mut self.receipts);
         }
         let mut senders = BTreeSet::new();
         self.receipts.retain(|it| it.sender.is_none() || senders.insert((it.sender, it.at.slot)));
@@ -72,18 +93,45 @@ impl DocumentState {
     }
 }
 
+impl DocumentReceipt {
+    /// Returns whether another sibling's receipt is of the same attempt. If so, learns which increments it knows as removed.
+    fn take_copy(&mut self, other: &Self) -> bool {
+        if self.at == other.at {
+            let pairs = self.increments.iter_mut().zip(&other.increments);
+            pairs.filter(|(_, other)| other.amount == 0).for_each(|(own, _)| own.amount = 0);
+        }
+        self.at == other.at
+    }
+}
+
 impl Field {
-    fn note_repeats(&mut self, pointer: &str, repeats: &Repeats) {
-        for (at, amount) in repeats.get(&path_hash(pointer)).into_iter().flatten() {
-            let counted = self.shares.iter_mut().find(|share| {
-                share.first.slot == at.slot
-                    && (share.first.time..=share.sum.time).contains(&at.time)
-                    && share.cut.time < at.time
-            });
-            counted.map(|share| share.repeats.insert(at.time, *amount));
+    /// Makes the earlier attempts repeats. If one of them was removed, the latest attempt becomes a repeat too.
+    fn note_repeats(
+        &mut self,
+        pointer: &str,
+        earlier: &EarlierAttempts,
+        receipts: &mut [DocumentReceipt],
+    ) {
+        for attempt in earlier.get(&path_hash(pointer)).into_iter().flatten() {
+            let is_removed = !self.note_repeat(attempt.at, attempt.amount);
+            let receipt = &mut receipts[attempt.latest.0];
+            if is_removed && let Some(latest) = receipt.increments.get_mut(attempt.latest.1) {
+                self.note_repeat(receipt.at, std::mem::take(&mut latest.amount));
+            }
         }
         for (name, child) in &mut self.children {
-            child.note_repeats(&pointer_to(pointer, name), repeats);
+            child.note_repeats(&pointer_to(pointer, name), earlier, receipts);
         }
+    }
+
+    /// Makes an increment a repeat. Returns false if it was removed.
+    fn note_repeat(&mut self, at: WriteTime, amount: i64) -> bool {
+        let holds = |share: &&mut CounterShare| {
+            share.first.slot == at.slot
+                && (share.first.time..=share.sum.time).contains(&at.time)
+                && share.cut.time < at.time
+        };
+        let share = self.shares.iter_mut().find(holds).filter(|_| amount != 0);
+        share.map(|share| share.repeats.insert(at.time, amount)).is_some()
     }
 }

@@ -207,8 +207,8 @@ impl Restoring<'_> {
         let (client, BucketJob { source, destination, .. }) = (&self.client, job);
         ensure!(
             !job.would_block_properties,
-            "it is empty, and lacks the backup's exact or group_by, which can't be set once it has keys. Restore it \
-             without --only-missing and --prefix, or add --keep-properties"
+            "it is empty, and lacks the backup's exact, documents or group_by, which can't be set once it has keys. \
+             Restore it without --only-missing and --prefix, or add --keep-properties"
         );
         job.properties.apply(client, destination).await?;
         if let Some(revision) = self.contents.merged.revisions().get(source) {

@@ -138,6 +138,53 @@ fn limits_hold_exactly() {
 }
 
 #[test]
+fn objects_are_counted_outside_arrays_and_in_each_element() {
+    let tree = |objects: usize| {
+        format!(
+            "{{{}}}",
+            Vec::from_iter((1..objects).map(|at| format!(r#""{at}":{{}}"#))).join(",")
+        )
+    };
+    let (full, beyond) = (tree(MOST_OBJECTS), tree(MOST_OBJECTS + 1));
+    let too_many = DocumentError::TooLarge(DocumentLimit::Objects);
+    assert_eq!(check_document(full.as_bytes()), Ok(()));
+    assert_eq!(check_document(beyond.as_bytes()), Err(too_many.clone()));
+    let arrays =
+        edited(&full, &format!(r#"{{"add": {{"/a": [{full}, "{{"], "/b": [{full}]}}}}"#)).unwrap();
+    assert!(edited(&arrays, &format!(r#"{{"set": {{"/a": [{full}, {full}]}}}}"#)).is_ok());
+    assert_eq!(
+        edited("", &format!(r#"{{"add": {{"/a": [[{full}, {{}}]]}}}}"#)),
+        Err(too_many.clone())
+    );
+    let one_more = r#"{"set": {"/a": {}}}"#;
+    assert_eq!(edited(&full, one_more), Err(too_many.clone()));
+    let [mut a, mut b] = replicas();
+    assert_eq!(a.write(put(&full)).try_write(&edit(one_more)), Err(too_many));
+    a.take(b.write(edit(one_more))).write(plus(1));
+}
+
+#[test]
+fn an_edit_that_writes_more_than_a_document_holds_is_refused_by_the_parser() {
+    let long = "x".repeat(MOST_DOCUMENT_BYTES / 2);
+    let source = format!(r#"{{"set": {{"/a": "{long}"}}, "add": {{"/b": ["{long}"]}}}}"#);
+    assert_eq!(DocumentEdit::parse(source.as_bytes()).err(), Some(DocumentLimit::Bytes.into()));
+}
+
+#[test]
+fn receipts_do_not_count_towards_max_value_bytes() {
+    let [mut a] = replicas();
+    for key in 0..128 {
+        a.write(named(plus(1), key, None));
+    }
+    a.write(delete());
+    for (text, fits) in [("x".repeat(100), true), ("x".repeat(1_000), false)] {
+        let mut draft = a.draft();
+        draft.apply(&put(&format!(r#"{{"a": "{text}"}}"#))).unwrap();
+        assert_eq!(draft.finish(1_000).is_ok(), fits);
+    }
+}
+
+#[test]
 fn a_document_that_merges_have_enlarged_refuses_only_writes_that_enlarge_it() {
     let [mut a, mut b] = replicas();
     let half = |name| edit(&format!(r#"{{"set": {{"/{name}": "{}"}}}}"#, "x".repeat(600_000)));

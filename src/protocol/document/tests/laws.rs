@@ -87,8 +87,11 @@ fn naive(history: &[Done], known: &BTreeSet<usize>) -> (Option<i64>, Vec<u64>) {
             history[*it].seen.contains(&at) && history[*it].deed.removes(history[at].deed)
         })
     };
-    let is_repeated =
-        |at: usize| known.range(at + 1..).any(|it| history[*it].name == history[at].name);
+    let is_repeated = |at: usize| {
+        known
+            .iter()
+            .any(|it| history[*it].name == history[at].name && (*it > at || is_removed(*it)))
+    };
     let (mut base, mut sum, mut elements) = (None, None::<i64>, BTreeMap::new());
     for at in known.iter().copied().filter(|at| !is_removed(*at)) {
         match history[at].deed {

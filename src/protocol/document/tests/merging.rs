@@ -78,6 +78,21 @@ fn an_expired_sibling_counts_while_its_document_lives() {
 }
 
 #[test]
+fn documents_that_were_created_concurrently_live_until_the_last_expiry() {
+    let [mut a, mut b, mut c] = replicas();
+    let plus_for = |amount: i64, ttl| {
+        parsed(WriteKind::Edit, &format!(r#"{{"increment": {{"/n": {amount}}}}}"#), ttl)
+    };
+    a.write(plus_for(100, "2s"));
+    b.at(2_000).write(plus_for(10, "3s"));
+    c.at(4_000).write(plus_for(1, "5s")).take(&a).take(&b);
+    for now_ms in [4_000, 5_000, 8_999] {
+        assert_eq!(c.at(now_ms).shows(), r#"{"n":111}"#, "at {now_ms}");
+    }
+    assert_eq!(c.at(9_000).shows(), "");
+}
+
+#[test]
 fn an_expired_document_adds_nothing_to_a_new_one() {
     let [mut b, mut c] = replicas();
     b.write(parsed(WriteKind::Whole, r#"{"n": 100}"#, "1s")).write(plus(1));
@@ -111,6 +126,18 @@ fn an_increment_that_two_replicas_did_counts_once_also_after_a_delete() {
     assert_eq!(b.take(&a).shows(), r#"{"n":5}"#);
     assert_eq!(b.write(plus(1)).take(a.write(plus(1))).shows(), r#"{"n":7}"#);
     assert_eq!(deleting.write(delete()).take(&a).shows(), r#"{"n":1}"#);
+}
+
+#[test]
+fn attempts_that_are_minted_after_their_increment_was_removed_do_not_count() {
+    for removal in [delete(), edit(r#"{"set": {"/n": 0}}"#)] {
+        let [mut a, mut b, mut c] = replicas();
+        b.write(named(plus(5), 1, None)).write(removal);
+        a.at(2_000).write(named(plus(5), 1, None));
+        c.at(3_000).write(named(plus(5), 1, None));
+        assert_eq!(b.take(&a).shows(), r#"{"n":0}"#);
+        assert_eq!(b.write(plus(1)).take(a.write(plus(1))).take(&c).shows(), r#"{"n":2}"#);
+    }
 }
 
 #[test]
