@@ -30,7 +30,8 @@ pub(super) struct EditArgs {
     /// How long the value lives from now on, such as 30m (ms, s, m, h or d); `none`: no expiry. Default: keep its expiry
     #[arg(long, value_name = "TIME")]
     ttl: Option<Lifespan>,
-    /// Runs of one edit with the same text count once. Default: a random one
+    /// Runs of one edit with the same text count once, in a document bucket if fewer than 128 writes of the key come in
+    /// between. Default: a random text
     #[arg(long, value_name = "TEXT")]
     idempotency_key: Option<String>,
     #[command(flatten)]
@@ -125,8 +126,10 @@ pub(super) async fn run(args: EditArgs) -> anyhow::Result<Outcome> {
     };
     let drawn: u128 = StdRng::try_from_rng(&mut SysRng)?.random();
     let key = args.idempotency_key.unwrap_or_else(|| format!("{drawn:032x}"));
-    let in_doubt =
-        format!("it may have been applied all the same: repeat it with --idempotency-key {key}");
+    let in_doubt = format!(
+        "it may have been applied all the same: repeat it with --idempotency-key {key}. In a document bucket, that counts once \
+         if the key has had fewer than 128 writes since"
+    );
     let add_edit = |mut request: Request| {
         if let Some(ttl) = args.ttl {
             request = request.header("starling-ttl", &ttl.to_string());

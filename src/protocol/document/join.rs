@@ -73,7 +73,7 @@ fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<Write
         let Some(part) = ended.iter().position(is_part) else { break };
         markers.extend(ended.swap_remove(part).1.root_markers());
     }
-    ended.into_iter().for_each(|(_, state)| state.root.clear());
+    ended.into_iter().for_each(|(_, state)| state.expire());
 }
 
 /// An entry or a share.

@@ -24,13 +24,16 @@ pub(super) struct DocumentReceipt {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DoneIncrement {
-    /// A hash, so that long paths don't make receipts large.
+    /// A hash, so that long paths don't make receipts large. [`NO_PATH`] once the increment has expired.
     pub path: u64,
     /// 0 once another attempt of the write is known to be removed.
     pub amount: i64,
     /// The number that the client was told.
     pub result: i64,
 }
+
+/// Stands in the receipt of an increment that has expired.
+const NO_PATH: u64 = 0;
 
 /// The hash of a JSON Pointer.
 pub(super) fn path_hash(pointer: &str) -> u64 {
@@ -83,6 +86,16 @@ impl DocumentState {
         self.receipts.reverse();
     }
 
+    /// Clears a state whose document has expired. An expiry is no removal: later attempts of its increments still count.
+    pub(super) fn expire(&mut self) {
+        let is_deleted = self.root_markers().next().is_none();
+        if !is_deleted {
+            let increments = self.receipts.iter_mut().flat_map(|receipt| &mut receipt.increments);
+            increments.for_each(|increment| increment.path = NO_PATH);
+        }
+        self.root.clear();
+    }
+
     /// Adds the receipt of the latest write.
     pub(super) fn add_receipt(&mut self, receipt: DocumentReceipt) {
         if receipt.sender.is_some() {
@@ -94,13 +107,20 @@ impl DocumentState {
 }
 
 impl DocumentReceipt {
-    /// Returns whether another sibling's receipt is of the same attempt. If so, learns which increments it knows as removed.
+    /// Returns whether another sibling's receipt is of the same attempt. If so, learns which increments have ended there.
     fn take_copy(&mut self, other: &Self) -> bool {
-        if self.at == other.at {
-            let pairs = self.increments.iter_mut().zip(&other.increments);
-            pairs.filter(|(_, other)| other.amount == 0).for_each(|(own, _)| own.amount = 0);
+        if self.at != other.at {
+            return false;
         }
-        self.at == other.at
+        for (own, other) in self.increments.iter_mut().zip(&other.increments) {
+            if other.amount == 0 {
+                own.amount = 0;
+            }
+            if other.path == NO_PATH {
+                own.path = NO_PATH;
+            }
+        }
+        true
     }
 }
 

@@ -141,6 +141,17 @@ fn attempts_that_are_minted_after_their_increment_was_removed_do_not_count() {
 }
 
 #[test]
+fn a_retry_counts_in_a_new_document_if_its_first_attempt_has_expired() {
+    let [mut a, mut b, mut c] = replicas();
+    b.take(a.write(parsed(WriteKind::Whole, r#"{"n": 100}"#, "1s")));
+    c.take(a.write(named(plus(5), 1, None)));
+    b.at(3_000).write(named(plus(5), 1, None));
+    assert_eq!(b.clone().take(&a).shows(), r#"{"n":5}"#);
+    c.write(plus(0));
+    assert_eq!(b.take(a.at(4_000).write(plus(1))).take(&c).shows(), r#"{"n":6}"#);
+}
+
+#[test]
 fn a_sender_keeps_its_receipt_behind_any_number_of_other_senders_writes() {
     for (sender, is_remembered) in [(Some(2), true), (None, false)] {
         let [mut a] = replicas();
