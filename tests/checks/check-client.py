@@ -34,7 +34,8 @@ def check(outcome: Any, status: int) -> Any:
 def check_edit(client: Any) -> None:
     check(client.get_httpx_client().put(f"/v1/buckets/{BUCKET}-documents", json={"documents": True}), 200)
     edit = importlib.import_module(f"{NAME}.api.keys.edit_kv").sync_detailed
-    body = importlib.import_module(f"{NAME}.models").Edit.from_dict({"increment": {"/n": 2}, "add": {"/tags": [1, "a"]}})
+    models = importlib.import_module(f"{NAME}.models")
+    body = models.Edit.from_dict({"increment": {"/n": 2}, "add": {"/tags": [1, "a"]}})
     edited = check(edit(f"{BUCKET}-documents", "key", client=client, body=body), 200)
     if edited.parsed.counters["/n"] != 2:
         sys.exit(f"another number came back: {edited.content!r}")
