@@ -278,10 +278,15 @@ async fn the_command_edits_and_the_benchmark_counts_every_increment() {
     let (code, why) = starling("edit exact k --increment /n=-1 --at-least /n=0").await;
     assert!(code == Some(1) && why.contains("at_least or at_most; nothing"), "{why}");
     assert_eq!(starling("edit documents k --set /a={").await.0, Some(2));
+    // A busy node may refuse requests beyond 32 at once, and the benchmark does not repeat them.
+    let bench = "bench counter --keys 1 --count 300 --warm-up 0 --connections 16";
     for (bucket, option) in [("bench-counter", ""), ("exact", " --bucket exact")] {
-        let (code, printed) =
-            starling(&format!("bench counter --keys 1 --count 300 --warm-up 0{option}")).await;
+        let (code, printed) = starling(&format!("{bench}{option}")).await;
         assert_eq!(code, Some(0), "{printed}");
-        assert_eq!(starling(&format!("get {bucket} key-00000000")).await.1.trim(), r#"{"n":300}"#);
+        assert_eq!(
+            starling(&format!("get {bucket} key-00000000")).await.1.trim(),
+            r#"{"n":300}"#,
+            "{printed}"
+        );
     }
 }
