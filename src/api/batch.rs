@@ -257,6 +257,9 @@ pub struct FailedOperation<'a> {
     /// The token of what is there now, or of the write that may be there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context: Option<Cow<'a, str>>,
+    /// With `not-unique`: the index that has refused the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<Cow<'a, str>>,
     /// The entity tag of what is there now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<Cow<'a, str>>,

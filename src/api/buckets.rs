@@ -6,10 +6,12 @@ use std::num::NonZeroU8;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
 
 use super::display_as_in_json;
+use super::indexes::{IndexState, IndexView, IndexesShape};
 pub use starling_protocol::causality::Resolve;
-use starling_types::{Bucket, Level, NodeId, Separator, Ttl};
+use starling_types::{Bucket, IndexName, Level, NodeId, Separator, Ttl};
 
 /// The buckets with properties of their own, and with `all` also those that hold keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -78,6 +80,14 @@ pub struct BucketView<Policy = Resolve> {
     /// Whether it was declared. Absent: it was not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub declared: bool,
+    /// Its indexes, by their names. Absent: it has none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, IndexView>")]
+    pub indexes: BTreeMap<IndexName, IndexView>,
+    /// The state of each index.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, IndexState>")]
+    pub index_states: BTreeMap<IndexName, IndexState>,
     /// Present while the bucket is being dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DroppingView")]
@@ -229,6 +239,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub declared: Option<bool>,
+    /// All its indexes, by their names. Left out: as they are.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "IndexesShape")]
+    pub indexes: Option<Value>,
 }
 
 /// A change of some of a bucket's properties (RFC 7396): what is absent stays as it is, and `null` returns a property to
@@ -282,6 +296,10 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub declared: Option<Option<bool>>,
+    /// The indexes to declare, by their names. `null` drops one, or all.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "IndexesShape")]
+    pub indexes: Option<Value>,
     /// In an exact bucket: later writes get greater revisions than this, which is at most 2^53 - 2^50.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_revision: Option<u64>,
@@ -299,7 +317,7 @@ impl BucketPatch {
     }
 }
 
-/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents` and `declared`.
+/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents`, `declared` and `indexes`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
         let BucketChange {
@@ -314,6 +332,7 @@ impl From<BucketChange> for BucketPatch {
             exact,
             documents,
             declared,
+            indexes,
         } = change;
         Self {
             n: Some(n),
@@ -327,6 +346,7 @@ impl From<BucketChange> for BucketPatch {
             exact: exact.map(Some),
             documents: documents.map(Some),
             declared: declared.map(Some),
+            indexes,
             min_revision: None,
         }
     }

@@ -45,6 +45,8 @@ pub enum Code {
     NoSuchToken,
     /// No such hold, checkpoint or file of one.
     NoSuchCheckpoint,
+    /// The bucket has no index of this name.
+    NoSuchIndex,
     /// The path takes other methods.
     MethodNotAllowed,
     /// Neither form of siblings is acceptable.
@@ -73,6 +75,10 @@ pub enum Code {
     DocumentsOff,
     /// An edit does not fit the stored value.
     WrongType,
+    /// Another key has the same term in a unique index.
+    NotUnique,
+    /// The build of a unique index has found duplicates.
+    IndexFailed,
     /// The cluster state is not the one that the call names.
     EpochChanged,
     /// There is no transition to act on.
@@ -103,6 +109,8 @@ pub enum Code {
     Unavailable,
     /// The node can't serve now.
     NotReady,
+    /// Too few replicas have built the index.
+    IndexBuilding,
     /// Too many connections at once.
     TooManyConnections,
     /// The level was not reached in time.

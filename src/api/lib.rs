@@ -21,6 +21,7 @@ pub mod explain;
 pub mod feed;
 pub mod health;
 pub mod index;
+pub mod indexes;
 pub mod invitations;
 pub mod keys;
 pub mod log;

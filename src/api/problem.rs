@@ -46,6 +46,10 @@ pub struct Problem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<ReplicaView>")]
     pub replicas: Option<Vec<ReplicaView>>,
+    /// With `not-unique`: the index that has refused the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub index: Option<Cow<'a, str>>,
     /// Of an atomic batch whose condition failed: how many operations it has.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "usize")]

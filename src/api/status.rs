@@ -46,6 +46,9 @@ pub struct StatusView {
     /// The exact buckets that it should hold, and in which it has not caught up.
     #[serde(default)]
     pub behind_in: Vec<Bucket>,
+    /// The buckets in which it is building an index.
+    #[serde(default)]
+    pub indexing: Vec<Bucket>,
     /// The nodes that are up, and that it does not reach.
     #[serde(default)]
     pub unreached: Vec<NodeId>,

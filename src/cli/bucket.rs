@@ -189,6 +189,7 @@ async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow:
         exact: exact.map(Some),
         documents: documents.map(Some),
         declared: declared.map(Some),
+        indexes: None,
         min_revision,
     };
     of.change(of.node.client()?.request("PATCH", &of.path()).json(&patch)).await

@@ -174,8 +174,12 @@ pub fn bearer(value: &HeaderValue) -> Option<BearerToken> {
 
 /// The bucket that the path names. One that is malformed is refused by whoever reads the whole path.
 fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
-    let names_one =
-        |group| matches!(group, Group::Keys | Group::Lists | Group::Changes | Group::Explain);
+    let names_one = |group| {
+        matches!(
+            group,
+            Group::Keys | Group::Lists | Group::Queries | Group::Changes | Group::Explain
+        )
+    };
     call.route.filter(|route| names_one(route.group))?;
     target::bucket(call.rest().split('/').next().unwrap_or_default()).ok()
 }

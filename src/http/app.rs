@@ -351,7 +351,7 @@ impl App {
         let admitted = match group {
             // An overloaded node must still report its health and metrics.
             Group::Operations => return Ok(None),
-            Group::Keys | Group::Batch | Group::Lists | Group::Changes => {
+            Group::Keys | Group::Batch | Group::Lists | Group::Queries | Group::Changes => {
                 self.admission.admit(idle)
             }
             // The node must stay manageable while requests for keys are refused.
@@ -420,7 +420,7 @@ impl App {
     pub(super) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
         let is_key = matches!(
             call.group(),
-            Some(Group::Keys | Group::Batch | Group::Lists | Group::Changes)
+            Some(Group::Keys | Group::Batch | Group::Lists | Group::Queries | Group::Changes)
         );
         let is_write = !call.head.method.is_safe();
         let told = ErrorContext { request_id: &call.request_id, is_write };
@@ -554,6 +554,7 @@ fn operation(group: Option<Group>, method: &Method) -> &'static str {
         },
         Some(Group::Batch) => "batch",
         Some(Group::Lists) => "list",
+        Some(Group::Queries) => "find",
         Some(Group::Changes) => "changes",
         Some(Group::Explain) => "explain",
         Some(Group::Buckets) => "buckets",

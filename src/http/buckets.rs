@@ -36,6 +36,9 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
             buckets.insert(bucket, ListedBucket { properties, contents: Some(contents) });
         }
     }
+    app.service
+        .add_index_states(buckets.iter_mut().map(|(name, it)| (name, &mut it.properties)).collect())
+        .await;
     Ok(answer::json(&BucketsView { buckets }))
 }
 
@@ -52,7 +55,8 @@ fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
 pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     let bucket = target::bucket(name)?;
     query::none(call.head.uri.query())?;
-    let view = app.service.bucket(&bucket)?;
+    let mut view = app.service.bucket(&bucket)?;
+    app.service.add_index_states(vec![(&bucket, &mut view)]).await;
     let group = match may_count(app, call, &bucket) {
         true => app.service.exact_group(&bucket).await,
         false => None,
@@ -61,7 +65,7 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
 }
 
 /// `PUT` and `DELETE /v1/buckets/{bucket}`: answers with the bucket's new properties; 202 if its
-/// data has to move.
+/// data has to move, or an index that it declares is still being built.
 ///
 /// # Errors
 /// `invalid-bucket`, `unsupported-media-type`, `value-too-large`, `invalid-request`,
@@ -114,9 +118,9 @@ pub async fn drop_bucket(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
     Ok(changed((view, goes_on)))
 }
 
-fn changed((view, moves): (BucketView, bool)) -> Answer {
+fn changed((view, goes_on): (BucketView, bool)) -> Answer {
     let mut answer = answer::json(&view);
-    if moves {
+    if goes_on {
         *answer.status_mut() = StatusCode::ACCEPTED;
     }
     answer

@@ -45,6 +45,8 @@ pub(super) enum Group {
     Batch,
     /// The keys of a bucket.
     Lists,
+    /// The keys that an index finds.
+    Queries,
     /// The changes of a bucket.
     Changes,
     /// Where a key lies.
@@ -133,7 +135,7 @@ const TOKENS: &[Operation] = &[
 ];
 
 /// All routes.
-pub static ROUTES: [Route; 41] = [
+pub static ROUTES: [Route; 42] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -145,6 +147,11 @@ pub static ROUTES: [Route; 41] = [
         "/v1/keys/{bucket}",
         Group::Lists,
         &[(READ, TO_READ, |app, call, _| Box::pin(listing::list(app, call)))],
+    ),
+    route(
+        "/v1/index/{bucket}/{name}",
+        Group::Queries,
+        &[(READ, TO_READ, |app, call, _| Box::pin(listing::find(app, call)))],
     ),
     route(
         "/v1/changes/{bucket}",

@@ -13,7 +13,8 @@ const SLOW_PART: u32 = 4;
 
 /// Where a request collects its times; `None` if it can't appear in this log.
 pub(super) fn timeline(app: &App, call: &Call<'_>) -> Option<Arc<Timeline>> {
-    let is_for_keys = matches!(call.route?.group, Group::Keys | Group::Batch | Group::Lists);
+    let is_for_keys =
+        matches!(call.route?.group, Group::Keys | Group::Batch | Group::Lists | Group::Queries);
     (is_for_keys && !app.limits.slow_request.is_zero()).then(Arc::default)
 }
 

@@ -3,6 +3,8 @@
 //! A value is its key's number, a place in a pool of random bytes, and the pool's bytes from there
 //! on. So it costs one copy to make and does not compress. Any process can check every byte of it,
 //! as the pool is the same in each.
+//!
+//! JSON values are for buckets with indexes, and are not checked.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -19,6 +21,11 @@ const POOL_BYTES: usize = 65_537;
 const POOL_SEED: u64 = 0x5741_524c;
 /// The key's number and the place.
 const HEAD_BYTES: usize = 12;
+
+/// The length of the shortest JSON value: the field `term` with 16 hex digits, and an empty field `rest`.
+pub const LEAST_JSON_BYTES: u32 = 37;
+/// The length of each further field of a JSON value, with its comma.
+const FIELD_BYTES: usize = 32;
 
 /// How long values are.
 #[derive(Clone, Debug, PartialEq)]
@@ -116,6 +123,8 @@ pub struct Values {
     /// The pool, and as much of it again as the longest value has bytes, so that no value wraps
     /// around.
     pool: Vec<u8>,
+    /// The pool holds fields of JSON.
+    is_json: bool,
 }
 
 impl Values {
@@ -125,7 +134,16 @@ impl Values {
         StdRng::seed_from_u64(POOL_SEED).fill_bytes(&mut once);
         let length = POOL_BYTES + sizes.longest() as usize;
         let pool = once.iter().copied().cycle().take(length).collect();
-        Self { sizes, pool }
+        Self { sizes, pool, is_json: false }
+    }
+
+    /// JSON objects of these lengths, but at least [`LEAST_JSON_BYTES`]. Each has a random string as its field `term`, and
+    /// many short fields.
+    pub fn json(sizes: ValueSizes) -> Self {
+        let mut rng = StdRng::seed_from_u64(POOL_SEED);
+        let field = |number| format!(r#""f{number:09}":"{:016x}","#, rng.next_u64());
+        let fields = (POOL_BYTES + sizes.longest() as usize) / FIELD_BYTES + 1;
+        Self { sizes, pool: (0..fields).map(field).collect::<String>().into_bytes(), is_json: true }
     }
 
     /// How long they are.
@@ -135,16 +153,28 @@ impl Values {
 
     /// The length of the next value, in bytes.
     pub(super) fn choose_size(&self, rng: &mut StdRng) -> usize {
-        self.sizes.choose(rng)
+        self.sizes.choose(rng).max(if self.is_json { LEAST_JSON_BYTES as usize } else { 0 })
     }
 
     /// Appends a value of a key with this length.
     pub(super) fn write(&self, key: u64, size: usize, rng: &mut StdRng, into: &mut Vec<u8>) {
         let place = rng.random_range(0..POOL_BYTES);
+        if self.is_json {
+            return self.write_json(place, size, rng.next_u64(), into);
+        }
         let head = head(key, place);
         let head_bytes = size.min(HEAD_BYTES);
         into.extend_from_slice(&head[..head_bytes]);
         into.extend_from_slice(&self.pool[place..place + size - head_bytes]);
+    }
+
+    fn write_json(&self, place: usize, size: usize, term: u64, into: &mut Vec<u8>) {
+        let (first, more) = (place - place % FIELD_BYTES, size - LEAST_JSON_BYTES as usize);
+        into.extend_from_slice(format!(r#"{{"term":"{term:016x}","#).as_bytes());
+        into.extend_from_slice(&self.pool[first..first + more - more % FIELD_BYTES]);
+        into.extend_from_slice(br#""rest":""#);
+        into.resize(into.len() + more % FIELD_BYTES, b'x');
+        into.extend_from_slice(br#""}"#);
     }
 
     /// Whether this is a value that was stored under the key, by this process or another one.
@@ -234,6 +264,18 @@ mod tests {
         }
         for text in ["", "x", "5-3", "-1", "1:", "1:0", "1:1,"] {
             text.parse::<ValueSizes>().expect_err(text);
+        }
+    }
+
+    #[test]
+    fn json_values_have_their_length_and_a_term() {
+        let (values, mut rng) =
+            (Values::json(ValueSizes::Between(0..=200)), StdRng::seed_from_u64(1));
+        for _ in 0..500 {
+            let (size, mut value) = (values.choose_size(&mut rng), Vec::new());
+            values.write(1, size, &mut rng, &mut value);
+            let json: serde_json::Value = serde_json::from_slice(&value).expect("it is JSON");
+            assert!(value.len() == size && json["term"].is_string());
         }
     }
 }

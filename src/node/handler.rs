@@ -327,6 +327,7 @@ impl Node {
             Request::Changes(ask) => Ok(Answer::Changes(Box::new(
                 self.replica.answer_changes(&at, *ask, deadline).await?,
             ))),
+            Request::Index(ask) => Ok(Answer::Index(Box::new(self.answer_index(&at, *ask).await?))),
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }

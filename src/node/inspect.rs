@@ -10,8 +10,11 @@ use crate::replica::{is_left_over, is_to_be_dropped};
 use starling_peer::messages::ExactTrouble;
 use starling_protocol::causality::Record;
 use starling_protocol::cluster::ClusterState;
+use starling_protocol::index::RecordRows;
 use starling_protocol::merkle::{Tree, entry_hash};
 use starling_storage::Space;
+use starling_storage::frame;
+use starling_storage::schema::IndexRows;
 use starling_storage::schema::{parse_noted_key, parse_record_key, parse_tree_key, tree_key};
 use starling_types::{Bucket, KeyPath, NodeId, VnodeId};
 
@@ -55,6 +58,43 @@ impl Node {
     pub fn peers_taken_for_down(&self) -> Vec<NodeId> {
         let Some(layout) = self.layout.get() else { return Vec::new() };
         layout.others().filter(|peer| !peer.is_up()).map(|peer| peer.id.clone()).collect()
+    }
+
+    /// Has the rows of all indexes swept, as a scrub does.
+    pub fn sweep_indexes(&self) {
+        self.replica.indexes.sweep_soon();
+    }
+
+    /// Computes the rows of all indexes from the records, and returns where those on disk differ.
+    pub async fn wrong_index_rows(&self) -> Vec<String> {
+        let Some(layout) = self.layout.get() else { return Vec::new() };
+        let (features, mut wrong) = (&layout.state.features, Vec::new());
+        let mut left: BTreeMap<_, _> = self.all(Space::Index).await.into_iter().collect();
+        for index in features.indexed().flat_map(|(_, indexes)| indexes) {
+            left.remove(&IndexRows(index.id).progress());
+        }
+        for (key, stored) in self.all(Space::Records).await {
+            let (Ok((vnode, path)), Ok(record)) =
+                (parse_record_key(&key), Record::from_stored_bytes(stored))
+            else {
+                continue;
+            };
+            let (indexes, is_document) =
+                (features.indexes(&path.bucket), features.has_documents(&path.bucket));
+            for ((id, position), expires_ms) in
+                RecordRows::of(&record, &path.key, indexes, is_document).expiries
+            {
+                let there = left.remove(&IndexRows(id).row(&position, vnode.table));
+                let there = there.and_then(|value| frame::decode::<u64>(&value, 1).ok());
+                if there != Some(if expires_ms == u64::MAX { 0 } else { expires_ms }) {
+                    wrong.push(format!(
+                        "{path:?} has the row {position:?} with {there:?} in place of {expires_ms}"
+                    ));
+                }
+            }
+        }
+        wrong.extend(left.keys().map(|row| format!("the row {row:?} belongs to no record")));
+        wrong
     }
 
     /// Rebuilds all hash trees naively from the records, and returns where those on disk or in

@@ -32,6 +32,7 @@ mod explain;
 mod forwarded;
 mod handler;
 mod handoff;
+mod indexes;
 #[cfg(any(test, feature = "sim"))]
 mod inspect;
 mod keys;

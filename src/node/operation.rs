@@ -4,6 +4,7 @@
 mod access;
 mod changes;
 mod exact;
+mod find;
 mod list;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ pub use self::changes::{
 pub use self::exact::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead,
 };
+pub(crate) use self::find::FoundPage;
+pub use self::find::{FindError, IndexQuery, QueryParts};
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
 use crate::memory::{Memory, Share};
 use crate::peers::calls::CallTerms;
@@ -243,6 +246,22 @@ pub trait Service: Send + Sync + 'static {
     /// Lists the keys of a bucket that have values.
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>>;
 
+    /// Finds keys by an index. The list has the bucket, the order and the page. Its level and its range of keys are ignored.
+    fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
+        Box::pin(std::future::ready(Err(FindError::NoSuchIndex(
+            list.selection.bucket,
+            query.index,
+        ))))
+    }
+
+    /// Fills in `index_states` of buckets. Asks all nodes, if any of the buckets has an index.
+    fn add_index_states<'a>(
+        &'a self,
+        _: Vec<(&'a Bucket, &'a mut BucketView)>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Begins to follow the changes of a bucket.
     ///
     /// # Errors
@@ -398,7 +417,7 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Gives a bucket these properties, or the defaults again. Returns the properties that it then
-    /// has, and whether data has to move for that.
+    /// has, and whether the change goes on: data has to move, or an index is being built.
     ///
     /// # Errors
     /// [`TopologyError`].

@@ -13,7 +13,7 @@ use crate::operation::{
     ClusterPatch, Get, GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof,
     RecoverRequest, Service, TokenEntry, TokenFailure, TopologyError, Tracer, Write,
 };
-use crate::operation::{Follow, FollowError, Follower, KeyWatch};
+use crate::operation::{FindError, Follow, FollowError, Follower, IndexQuery, KeyWatch};
 use crate::view::{
     BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
     TasksView,
@@ -159,6 +159,17 @@ impl Service for Arc<Node> {
         }
     }
 
+    fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
+        Box::pin(Node::find(self, list, query))
+    }
+
+    fn add_index_states<'a>(
+        &'a self,
+        buckets: Vec<(&'a Bucket, &'a mut BucketView)>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(Node::add_index_states(self, buckets))
+    }
+
     fn follow(&self, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
         self.changes.follow(follow)
     }
@@ -265,7 +276,7 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         change: Option<BucketChange>,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(self.cluster.topology.change_bucket(bucket, change))
+        Box::pin(self.edit_bucket(bucket, change.map(BucketPatch::from), true))
     }
 
     fn patch_bucket(
@@ -273,7 +284,7 @@ impl Service for Arc<Node> {
         bucket: Bucket,
         patch: BucketPatch,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>> {
-        Box::pin(self.cluster.topology.patch_bucket(bucket, patch))
+        Box::pin(self.edit_bucket(bucket, Some(patch), false))
     }
 
     fn drop_bucket(&self, bucket: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {

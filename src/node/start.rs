@@ -52,6 +52,7 @@ use super::peers::{Learn, Peers};
 use super::repair::{Doubts, Repair};
 use super::replica::Replica;
 use super::replica::feed::FeedUpkeep;
+use super::replica::index::IndexUpkeep;
 use super::replica::vnodes::Retirement;
 use super::runtime::instruments::{Instruments, PlantedBug};
 use super::runtime::opened::Opened;
@@ -275,6 +276,7 @@ impl Node {
         self.handoff.start();
         self.repair.start();
         self.runtime.run(FeedUpkeep::new(&self.replica));
+        self.runtime.run(IndexUpkeep::new(&self.replica));
         self.transfer.start_receiving();
         self.transfer.release.start();
         self.cluster.transitions.start();

@@ -63,6 +63,12 @@ pub(super) fn view_of(
         exact,
         documents,
         declared: features.is_declared(bucket),
+        indexes: features
+            .indexes(bucket)
+            .iter()
+            .map(|it| (it.name.clone(), (&it.definition).into()))
+            .collect(),
+        index_states: <_>::default(),
         dropping: None,
         group: None,
     }

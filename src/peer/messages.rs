@@ -15,6 +15,7 @@ mod changes;
 mod exact;
 mod fixed;
 mod holdings;
+mod index;
 mod kinds;
 mod list;
 mod mint;
@@ -51,6 +52,7 @@ pub use exact::{
     MemberReport, QueriedKeys, Relayed,
 };
 pub use holdings::Holdings;
+pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
 pub use mint::{DocumentMint, Mint, Minted};
 pub use packed::Packed;
@@ -309,6 +311,8 @@ pub enum Request {
     Dropped,
     /// Takes the place of [`Request::Mint`] in a document bucket. Since version 14.
     MintDocument(Box<DocumentMint>),
+    /// About indexes. Since version 14.
+    Index(Box<IndexAsk>),
 }
 
 impl Request {

@@ -12,6 +12,7 @@ pub mod changes;
 pub mod cluster;
 pub mod document;
 pub mod exact;
+pub mod index;
 pub mod listing;
 pub mod merkle;
 pub mod operation;

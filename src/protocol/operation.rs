@@ -323,6 +323,12 @@ pub enum ExactFailure {
          values before the batch, and name their ETags in it"
     )]
     TooLarge,
+    /// Nothing was written.
+    #[error(
+        "another key has the same value in the unique index {0}, so nothing was written; use another value, or change that \
+         key in the same atomic batch"
+    )]
+    NotUnique(starling_types::IndexName),
     /// No leader has taken the request. Nothing was written.
     #[error(
         "{}. Nothing was done; retry, and see `starling cluster status`", without_leader(.0)

@@ -26,11 +26,21 @@ impl Snapshot for RocksSnapshot {
         range: KeyRange,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        self.walk(space, range, Order::Ascending, limit)
+    }
+
+    fn walk(
+        &self,
+        space: Space,
+        range: KeyRange,
+        order: Order,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
         let (inner, number) = (Arc::clone(&self.inner), self.number);
         Box::pin(read::blocking(Arc::clone(&self.inner.slots), move || {
             let database = inner.database.load_full().ok_or(ReadError::Closed)?;
             let snapshot = database.snapshot(number).ok_or(ReadError::Closed)?;
-            read::walk_at(&database, Some(&snapshot), space, &[range], Order::Ascending, limit)
+            read::walk_at(&database, Some(&snapshot), space, &[range], order, limit)
         }))
     }
 }

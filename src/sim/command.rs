@@ -117,6 +117,7 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .into_iter()
             .chain(PlantedBug::OF_CHANGES)
             .chain(PlantedBug::OF_DOCUMENTS)
+            .chain(PlantedBug::OF_INDEXES)
             .chain(PlantedBug::OF_EXACT_BUCKETS)
     };
     let known = all().find(|bug| format!("{bug:?}") == name);

@@ -20,6 +20,7 @@ use super::followers::reader::through;
 use super::properties::p17_merged_documents::{
     self as p17, DocumentRead, KeyStory, SentWrite, WriteEnd,
 };
+use super::scenario::Workload;
 use super::world::World;
 use starling_node::operation::{
     BucketPatch, Get, Mutation, OperationError, Seen, Sender, Service, Terms, Write, WriteKind,
@@ -61,8 +62,10 @@ impl Editors {
             is_over: AtomicBool::new(false),
             stories: Mutex::default(),
         };
-        let (shared, count) =
-            (Arc::new(shared), if world.scenario.has_editors { EDITORS } else { 0 });
+        let (shared, count) = (
+            Arc::new(shared),
+            if world.scenario.workload == Workload::Editors { EDITORS } else { 0 },
+        );
         let running =
             (0..count).map(|number| tokio::spawn(Arc::clone(&shared).work(number))).collect();
         Self { shared, running }

@@ -85,8 +85,7 @@ pub struct Evidence {
 impl Evidence {
     /// Sorts what was recorded by key.
     pub fn new(scenario: &Scenario, recorded: Recorded, mut keys: Vec<KeyEvidence>) -> Self {
-        if scenario.has_editors {
-            // Editors keep a history of their own, which P17 judges.
+        if scenario.workload != crate::scenario::Workload::Listed {
             return Self { promises: Promises::of(scenario), keys: Vec::new() };
         }
         for (number, attempt) in recorded.attempts.iter().enumerate() {

@@ -23,6 +23,7 @@ mod disk;
 mod editors;
 mod evidence;
 pub mod exact;
+mod finders;
 mod followers;
 mod history;
 pub mod levels;

@@ -16,6 +16,7 @@ use super::client::Client;
 use super::disk::DiskFaults;
 use super::editors::Editors;
 use super::evidence::{KeyEvidence, Violation};
+use super::finders::Finders;
 use super::followers::Followers;
 use super::machine::Machine;
 use super::nemesis;
@@ -57,7 +58,11 @@ const BOUNDED: &str = "P11 bounded";
 const NO_FALSE_ALARM: &str = "no false alarm";
 
 /// Plays a whole scenario; returns what was broken while it ran, and the last state of the keys.
-pub async fn play(world: &Arc<World>, editors: &mut Editors) -> (Vec<Violation>, Vec<KeyEvidence>) {
+pub async fn play(
+    world: &Arc<World>,
+    editors: &mut Editors,
+    finders: &mut Finders,
+) -> (Vec<Violation>, Vec<KeyEvidence>) {
     for number in 0..world.machines.len() {
         let world = Arc::clone(world);
         tokio::spawn(async move { world.power_on(number).await });
@@ -85,6 +90,7 @@ pub async fn play(world: &Arc<World>, editors: &mut Editors) -> (Vec<Violation>,
         Err(_) => violations.push(Violation::new(CONVERGES, "a client was never answered")),
     }
     editors.stop().await;
+    finders.stop().await;
     sleep(LONGEST_OPERATION).await;
     if violations.is_empty() {
         converge(world, &mut violations).await;
@@ -92,6 +98,7 @@ pub async fn play(world: &Arc<World>, editors: &mut Editors) -> (Vec<Violation>,
     if violations.is_empty() {
         violations = followers.finish(world).await;
         violations.extend(editors.finish().await);
+        violations.extend(finders.finish().await);
     }
     false_alarms(world, &mut violations);
     (violations, last_state(world))

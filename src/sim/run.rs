@@ -7,6 +7,7 @@ use std::sync::Once;
 
 use super::editors::Editors;
 use super::evidence::{Evidence, Violation};
+use super::finders::Finders;
 use super::followers::plots;
 use super::history::ClientOutcome;
 use super::log::TraceLog;
@@ -100,10 +101,10 @@ async fn play(world: &Arc<World>) -> RunOutcome {
             ..RunOutcome::default()
         };
     }
-    let mut editors = Editors::start(world);
-    let (mut violations, keys) = phases::play(world, &mut editors).await;
+    let (mut editors, mut finders) = (Editors::start(world), Finders::start(world));
+    let (mut violations, keys) = phases::play(world, &mut editors, &mut finders).await;
     let recorded = world.history.recorded();
-    let operations = recorded.attempts.len() + editors.writes();
+    let operations = recorded.attempts.len() + editors.writes() + finders.queries();
     let has_succeeded = |told: &ClientOutcome| {
         matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
     };

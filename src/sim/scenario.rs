@@ -7,7 +7,6 @@ mod clocks;
 mod copies;
 mod crowds;
 mod damage;
-mod editors;
 mod faults;
 mod followers;
 mod identity;
@@ -19,18 +18,19 @@ mod releases;
 mod succession;
 mod turnover;
 mod workload;
+mod workloads;
 
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-pub use self::editors::EDITORS_FROM;
 pub use self::faults::{Fault, PlannedFault, Weather};
 pub use self::followers::{Following, PLOT_COUNT, PLOTS_FROM, READERS_FROM};
 pub use self::levels::{LEVELS_PLAYED_FOR, Levels, Situation};
 pub use self::operators::{Action, PlannedAction};
 pub use self::workload::{Call, ClientPlan, FREE_KEYS, KeyKind, KeyPlan, Step, With};
+pub use self::workloads::{EDITORS_FROM, FINDERS_FROM, Workload};
 use starling_protocol::causality::REMEMBERED_MS;
 use starling_storage::Durability;
 
@@ -77,8 +77,8 @@ pub struct Scenario {
     pub has_least_tokens: bool,
     /// Whether clients follow changes.
     pub following: Following,
-    /// The keys are documents, and editors take the place of the clients.
-    pub has_editors: bool,
+    /// The kind of its clients.
+    pub workload: Workload,
     /// Lists read few records at once, and skip short runs of deleted keys.
     pub has_short_lists: bool,
     /// The peers always notice a disk that is put back, because nothing else fails.
@@ -136,7 +136,7 @@ impl Scenario {
             // Not drawn, so that the rest of each seed's scenario stays the same.
             has_least_tokens: seed % 2 == 1,
             following: Following::Nobody,
-            has_editors: false,
+            workload: Workload::Listed,
             has_short_lists: false,
             are_snapshots_noticed: false,
         };
@@ -156,7 +156,7 @@ impl Scenario {
         crowds::turn_some(&mut scenario);
         identity::turn_some(&mut scenario);
         followers::turn_some(&mut scenario);
-        editors::turn_some(&mut scenario);
+        workloads::turn_some(&mut scenario);
         scenario
     }
 

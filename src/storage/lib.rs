@@ -27,7 +27,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use starling_types::{FeatureLevel, Order};
+use starling_types::{FeatureLevel, INDEXES_SINCE, Order};
 
 pub use batch::{Batch, BatchEntry};
 pub use error::{CommitError, EngineError, NotAppliedCause, OpenError, ReadError};
@@ -73,11 +73,13 @@ pub enum Space {
     Exact,
     /// The logs of exact buckets, and the votes of their members.
     Log,
+    /// The rows of the indexes that ordinary buckets declare.
+    Index,
 }
 
 impl Space {
     /// All of them.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Meta,
         Self::Records,
         Self::Vnodes,
@@ -88,6 +90,7 @@ impl Space {
         Self::Changes,
         Self::Exact,
         Self::Log,
+        Self::Index,
     ];
 
     /// The feature level that a store has to [require](Store::require) before this space takes writes. Until then the
@@ -95,6 +98,7 @@ impl Space {
     pub const fn since(self) -> FeatureLevel {
         match self {
             Self::Changes | Self::Exact | Self::Log => FeatureLevel::new(2),
+            Self::Index => INDEXES_SINCE,
             _ => FeatureLevel::new(0),
         }
     }
@@ -112,6 +116,7 @@ impl Space {
             Self::Changes => "changes",
             Self::Exact => "exact",
             Self::Log => "log",
+            Self::Index => "index",
         }
     }
 }
@@ -209,6 +214,26 @@ pub trait Snapshot: Send + Sync + 'static {
         range: KeyRange,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>>;
+
+    /// The first page of a range in this order.
+    ///
+    /// # Errors
+    /// [`ReadError`]. A snapshot that does not implement this reads only in key order.
+    fn walk(
+        &self,
+        space: Space,
+        range: KeyRange,
+        order: Order,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        match order {
+            Order::Ascending => self.scan(space, range, limit),
+            Order::Descending => {
+                let cause = EngineError::new(&"this snapshot can't be read backwards");
+                Box::pin(std::future::ready(Err(ReadError::Io { space, cause })))
+            }
+        }
+    }
 }
 
 /// Durable, ordered storage of one node. Object-safe: the node holds an `Arc<dyn Store>`.

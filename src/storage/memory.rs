@@ -270,7 +270,17 @@ impl Snapshot for Maps {
         range: KeyRange,
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>> {
-        Box::pin(ready(Ok(page_of(self, space, &[range], Order::Ascending, limit))))
+        Snapshot::walk(self, space, range, Order::Ascending, limit)
+    }
+
+    fn walk(
+        &self,
+        space: Space,
+        range: KeyRange,
+        order: Order,
+        limit: ScanLimit,
+    ) -> BoxFuture<'_, Result<Page, ReadError>> {
+        Box::pin(ready(Ok(page_of(self, space, &[range], order, limit))))
     }
 }
 

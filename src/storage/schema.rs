@@ -9,6 +9,7 @@
 //! | `Deletes` | as in `Records`; for a record that may be purged from a date on: 0, n, partition, the date in ms since 1970 (8, big-endian), bucket, 0, key | [`frame`](super::frame) |
 //! | `Quarantine` | as in `Records` | [`frame`](super::frame) |
 //! | `Changes` | see [`FeedRows`] | |
+//! | `Index` | see [`IndexRows`] | |
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
 //! | `Exact`, `Log` | see [`CopyKeys`] | [`frame`](super::frame) |
 //!
@@ -19,6 +20,7 @@
 mod changes;
 mod dates;
 mod exact;
+mod index;
 
 use std::fmt;
 
@@ -34,6 +36,7 @@ pub use dates::{
     Noted, dated, dated_key, dated_of, dated_prefix, dated_until, parse_noted_key, undated,
 };
 pub use exact::CopyKeys;
+pub use index::IndexRows;
 
 /// The format of a new data directory as a whole, kept under [`MetaKey::Format`]. Each feature level that
 /// the node promises makes it one higher.

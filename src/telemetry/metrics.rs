@@ -64,6 +64,10 @@ struct MetricFamilies {
     exact_groups: Family<StateLabel, Gauge>,
     exact_elections: Counter,
     exact_foundings: Counter,
+    index_building: Gauge,
+    /// The parts of `index_building`: of ordinary buckets, and of exact ones.
+    index_building_parts: [AtomicU64; 2],
+    index_skipped: Counter,
     hedged_reads: Counter,
     failed_over_reads: Counter,
     actors_retired: Family<ReasonLabel, Counter>,
@@ -174,6 +178,20 @@ impl Metrics {
     /// This node's part in so many groups of exact buckets is in a state.
     pub fn exact_groups(&self, state: &'static str, groups: usize) {
         self.shared.exact_groups.get_or_create(&StateLabel { state }).set(groups as i64);
+    }
+
+    /// This node is building so many indexes, of exact buckets or of the others.
+    pub fn indexes_building(&self, of_exact: bool, count: usize) {
+        let parts = &self.shared.index_building_parts;
+        parts[usize::from(of_exact)].store(count as u64, std::sync::atomic::Ordering::SeqCst);
+        let sum: u64 =
+            parts.iter().map(|part| part.load(std::sync::atomic::Ordering::SeqCst)).sum();
+        self.shared.index_building.set(sum as i64);
+    }
+
+    /// Values were indexed without all their terms.
+    pub fn index_skipped(&self, values: u64) {
+        self.shared.index_skipped.inc_by(values);
     }
 
     /// This node has become the leader of an exact bucket.
@@ -404,6 +422,19 @@ impl MetricFamilies {
                 r,
                 "exact_groups",
                 "Exact buckets that this node holds, by the state of its part in them",
+                <_>::default(),
+            ),
+            index_building: add(
+                r,
+                "index_building",
+                "Indexes that this node is building",
+                <_>::default(),
+            ),
+            index_building_parts: <_>::default(),
+            index_skipped: add(
+                r,
+                "index_skipped",
+                "Values in indexed buckets that are no JSON, or whose array has more than 256 elements",
                 <_>::default(),
             ),
             exact_elections: add(

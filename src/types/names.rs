@@ -1,4 +1,4 @@
-//! Names that people choose: nodes, zones, buckets.
+//! Names that people choose: nodes, zones, buckets, indexes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -103,6 +103,11 @@ macro_rules! name {
             }
         }
     };
+}
+
+name! {
+    /// An index's name, unique in its bucket.
+    IndexName, "name of an index"
 }
 
 name! {

@@ -52,6 +52,9 @@ pub const DROPS_SINCE: FeatureLevel = FeatureLevel(3);
 /// The feature level from which on values can be edited, and buckets can hold documents.
 pub const DOCUMENTS_SINCE: FeatureLevel = FeatureLevel(3);
 
+/// From this level on, buckets can have indexes.
+pub const INDEXES_SINCE: FeatureLevel = FeatureLevel(3);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];

@@ -33,6 +33,7 @@ mod failures;
 mod garbage;
 mod growing;
 mod hang_ups;
+mod indexes;
 mod installed;
 mod invited;
 mod local_cluster;

@@ -72,7 +72,7 @@ fn needed(method: &Method, template: &str) -> &'static str {
         "/v1/keys/{bucket}" | "/v1/explain/{bucket}/{key}" | "/v1/explain64/{bucket}/{key}" => {
             "read"
         }
-        "/v1/changes/{bucket}" => "read",
+        "/v1/changes/{bucket}" | "/v1/index/{bucket}/{name}" => "read",
         "/v1/batch" => "a token",
         // It shows keys of all buckets.
         "/v1/top" => "admin",
@@ -113,7 +113,7 @@ async fn every_route_asks_for_the_right_that_it_needs() {
         for route in &ROUTES {
             let filled = route.template.replace("{bucket}", "b").replace("{key}", "aw");
             let filled = filled.replace("{code}", "internal").replace("{file}", "page.mjs");
-            let target = filled.replace("{id}", "00000000000000ab");
+            let target = filled.replace("{id}", "00000000000000ab").replace("{name}", "i");
             for method in route.methods() {
                 let needed = needed(method, route.template);
                 for (at, (who, id, ..)) in CALLERS.iter().enumerate() {

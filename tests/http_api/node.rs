@@ -414,6 +414,8 @@ impl Service for Script {
             documents: false,
             group: None,
             declared: false,
+            indexes: <_>::default(),
+            index_states: <_>::default(),
             dropping: None,
         })
     }

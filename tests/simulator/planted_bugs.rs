@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use starling_node::PlantedBug;
-use starling_sim::scenario::{EDITORS_FROM, PLOT_COUNT, PLOTS_FROM, Scenario};
+use starling_sim::scenario::{EDITORS_FROM, FINDERS_FROM, PLOT_COUNT, PLOTS_FROM, Scenario};
 use starling_sim::{Options, exact, run};
 
 /// The seed that found each bug last. It is tried first, and the test rewrites the file if another seed was needed.
@@ -30,6 +30,8 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
         PLOTS_FROM..PLOTS_FROM + 4 * exact::PLOT_COUNT
     } else if PlantedBug::OF_DOCUMENTS.contains(&bug) {
         EDITORS_FROM..EDITORS_FROM + 200
+    } else if PlantedBug::OF_INDEXES.contains(&bug) {
+        FINDERS_FROM..FINDERS_FROM + 200
     } else {
         0..200
     }
@@ -71,6 +73,7 @@ fn every_planted_bug_is_found() {
         &PlantedBug::ALL[..],
         &PlantedBug::OF_CHANGES,
         &PlantedBug::OF_DOCUMENTS,
+        &PlantedBug::OF_INDEXES,
         &PlantedBug::OF_EXACT_BUCKETS,
         &PlantedBug::OF_EXACT_PLOTS,
     ]

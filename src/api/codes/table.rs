@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 52] = [
+pub static ABOUT: [About; 56] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -213,6 +213,16 @@ pub static ABOUT: [About; 52] = [
         ],
     ),
     about(
+        Code::NoSuchIndex,
+        "no-such-index",
+        StatusCode::NOT_FOUND,
+        "There is no such index",
+        [
+            "The bucket has no index of this name.",
+            "Check the name with `starling bucket get BUCKET`, or declare the index with `starling index create`.",
+        ],
+    ),
+    about(
         Code::MethodNotAllowed,
         "method-not-allowed",
         StatusCode::METHOD_NOT_ALLOWED,
@@ -358,6 +368,27 @@ pub static ABOUT: [About; 52] = [
         [
             "A path meets another type, a number would overflow, or the value is not a JSON object. Nothing was written.",
             "Read the key. Correct the path, or replace the field with `set`.",
+        ],
+    ),
+    about(
+        Code::NotUnique,
+        "not-unique",
+        StatusCode::CONFLICT,
+        "Another key has this value in a unique index",
+        [
+            "The write would give two keys the same values in the fields of a unique index. The field index names it. \
+             Nothing was written.",
+            "Use other values, or change the other key in the same atomic batch. A query of the index finds that key.",
+        ],
+    ),
+    about(
+        Code::IndexFailed,
+        "index-failed",
+        StatusCode::CONFLICT,
+        "The index could not be built",
+        [
+            "The index is unique, and two keys had the same values when it was built. It enforces nothing.",
+            "Change or delete one of the keys that the detail names, and declare the index again.",
         ],
     ),
     about(
@@ -523,6 +554,19 @@ pub static ABOUT: [About; 52] = [
             [
                 "The node is starting or stopping, or has no layout yet.",
                 "Retry later, or through another node; GET /readyz tells when.",
+            ],
+        ),
+        1,
+    ),
+    later(
+        about(
+            Code::IndexBuilding,
+            "index-building",
+            StatusCode::SERVICE_UNAVAILABLE,
+            "The index is being built",
+            [
+                "Too few replicas have indexed all their keys, so a query could miss some.",
+                "Retry later. `starling cluster status` shows the progress.",
             ],
         ),
         1,

@@ -67,6 +67,9 @@ pub(crate) struct BenchArgs {
     /// 1024; for YCSB 1000]
     #[arg(long, value_name = "SIZES")]
     value_bytes: Option<String>,
+    /// Write JSON objects with a random string in the field /term, to measure a bucket with an index
+    #[arg(long, conflicts_with = "verify")]
+    json_values: bool,
     /// The share of reads in the workload `mixed`
     #[arg(long, value_name = "PERCENT", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=100))]
@@ -186,7 +189,11 @@ impl BenchArgs {
             },
             keys: Keys::new(self.first_key, self.keys),
             distribution,
-            values: Arc::new(Values::new(sizes)),
+            values: Arc::new(if self.json_values {
+                Values::json(sizes)
+            } else {
+                Values::new(sizes)
+            }),
             is_verifying: self.verify,
             connections: self.connections,
             threads: self.threads,

@@ -194,6 +194,9 @@ fn missing_of(node: &NodeView) -> Option<String> {
         }
         (NodeState::Up, _) if status.is_some_and(|it| !it.takes_writes) => "refuses writes",
         (NodeState::Up, _) if node.http.is_none() => "has not been heard yet",
+        (NodeState::Up, _) if status.is_some_and(|it| !it.indexing.is_empty()) => {
+            "is building an index"
+        }
         (NodeState::Up, _) => {
             return behind_in
                 .map(|it| format!("{} has not caught up in exact bucket {it}", node.id));

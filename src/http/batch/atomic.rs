@@ -17,7 +17,7 @@ use starling_node::operation::{Atomic, AtomicAnswer, AtomicOperation, AtomicResu
 /// Carries out an atomic batch, whose body has these bytes.
 ///
 /// # Errors
-/// `precondition-failed` or `wrong-type` with the result of each operation, `not-exact`, and those of a write. The error of a single
+/// `precondition-failed`, `wrong-type` or `not-unique` with the result of each operation, `not-exact`, and those of a write. The error of a single
 /// operation is that of the whole batch.
 pub async fn run(
     app: &App,

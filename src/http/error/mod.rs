@@ -13,12 +13,12 @@ use starling_api::batch::FailedOperation;
 pub use starling_api::codes::{ABOUT, About, Code};
 use starling_api::problem::{Problem, ReplicaView};
 use starling_node::operation::{
-    Acks, EtagSet, ExactFailure, InvitationError, ListError, OperationError, Reached,
+    Acks, EtagSet, ExactFailure, FindError, InvitationError, ListError, OperationError, Reached,
     ReplicaReport, TopologyError,
 };
 use starling_protocol::cluster::TokenError;
 use starling_protocol::document::DocumentError;
-use starling_types::{Epoch, RequestId};
+use starling_types::{Epoch, IndexName, RequestId};
 
 pub use page::error_page;
 
@@ -37,6 +37,8 @@ struct Cause {
     maybe_applied: bool,
     acks: Option<Acks>,
     replicas: Option<Vec<ReplicaReport>>,
+    /// The unique index that has refused a write.
+    index: Option<IndexName>,
     /// Of the operations of an atomic batch.
     results: Option<Vec<Failure>>,
     headers: HeaderMap,
@@ -60,6 +62,7 @@ impl Failure {
             maybe_applied: false,
             acks: None,
             replicas: None,
+            index: None,
             results: None,
             headers: HeaderMap::new(),
         };
@@ -127,6 +130,7 @@ impl Failure {
 
     /// Adds why each operation of an atomic batch was not done.
     pub fn with_results(mut self, results: Vec<Self>) -> Self {
+        self.0.index = results.iter().find_map(|result| result.0.index.clone());
         self.0.results = Some(results);
         self
     }
@@ -192,6 +196,7 @@ impl Failure {
             maybe_applied: cause.maybe_applied,
             retry_after: about.retry_after_seconds,
             context: header(&headers::CONTEXT).map(Cow::from),
+            index: cause.index.as_ref().map(|index| index.as_str().into()),
             etag: header(&ETAG).map(Cow::from),
         }
     }
@@ -212,6 +217,7 @@ impl Failure {
             required: cause.acks.map(|acks| acks.required),
             acknowledged: cause.acks.map(|acks| acks.got),
             replicas: replicas.map(|all| all.map(ReplicaView::from).collect()),
+            index: cause.index.as_ref().map(|index| index.as_str().into()),
             failed: cause.results.as_ref().map(Vec::len),
             results: cause.results.as_ref().map(|all| all.iter().map(Self::as_result).collect()),
         }
@@ -245,6 +251,9 @@ impl From<OperationError> for Failure {
                     None => failure,
                 }
             }
+            OperationError::Exact(ExactFailure::NotUnique(index)) => {
+                Self(Box::new(Cause { index: Some(index), ..*failure.0 }))
+            }
             _ => failure,
         }
     }
@@ -259,6 +268,24 @@ impl From<ListError> for Failure {
             ListError::OldNodes => Code::UpgradeUnfinished,
         };
         Self::new(code, error.to_string())
+    }
+}
+
+impl From<FindError> for Failure {
+    fn from(error: FindError) -> Self {
+        let detail = error.to_string();
+        let code = match error {
+            FindError::Operation(error) => return error.into(),
+            FindError::Unavailable(reached) => {
+                return Self::new(Code::Unavailable, detail).with_reached(reached);
+            }
+            FindError::NoSuchIndex(..) => Code::NoSuchIndex,
+            FindError::Unfit(_) => Code::InvalidParameter,
+            FindError::Cursor(_) => Code::InvalidCursor,
+            FindError::Building(_) => Code::IndexBuilding,
+            FindError::Failed(..) => Code::IndexFailed,
+        };
+        Self::new(code, detail)
     }
 }
 
@@ -313,6 +340,7 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::LevelTooLow(_) => Code::UpgradeUnfinished,
         OperationError::Undeclared(_) => Code::BucketUndeclared,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
+        OperationError::Exact(ExactFailure::NotUnique(_)) => Code::NotUnique,
         OperationError::Exact(ExactFailure::TooLarge) => Code::ValueTooLarge,
         OperationError::Exact(ExactFailure::NoMajority(_) | ExactFailure::TooFewCopies(_)) => {
             Code::Unavailable

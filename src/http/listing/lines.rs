@@ -13,7 +13,7 @@ use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep};
 
-use super::render;
+use super::{Listing, render};
 use crate::access::Reader;
 use crate::admission::Admission;
 use crate::answer::{Answer, Payload};
@@ -21,7 +21,7 @@ use crate::app::{App, Observer};
 use crate::error::{ErrorContext, Failure};
 use crate::usage;
 use starling_api::keys::EndOfKeys;
-use starling_node::operation::{BoxFuture, List, ListAnswer, Scope, Service};
+use starling_node::operation::{BoxFuture, ListAnswer, Scope, Service};
 
 /// How soon a page is tried again that was not admitted.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ struct Lines {
     /// `None`: anybody may have the list.
     reader: Option<Arc<Reader>>,
     /// The last page that was asked for.
-    list: List,
+    listing: Listing,
     /// How long each page may take.
     timeout: Duration,
     /// How long nothing may be sent.
@@ -57,9 +57,9 @@ enum Next {
 ///
 /// # Errors
 /// `overloaded`.
-pub async fn stream(
+pub(super) async fn stream(
     app: &App,
-    (list, timeout): (List, Duration),
+    (listing, timeout): (Listing, Duration),
     reader: Option<Reader>,
     first: ListAnswer,
 ) -> Result<Answer, Failure> {
@@ -69,7 +69,7 @@ pub async fn stream(
         observer: Arc::clone(&app.observer),
         admission: Arc::clone(&app.admission),
         reader: reader.map(Arc::new),
-        list,
+        listing,
         timeout,
         pause: app.limits.body_timeout / 3,
         next: Next::Send(first),
@@ -114,12 +114,12 @@ impl Lines {
     fn lines_of(&mut self, page: ListAnswer) -> Payload {
         // The empty page that ends a list was not read from anywhere.
         if !page.keys.is_empty() {
-            usage::note_page(&*self.observer, &self.list.selection.bucket, &page);
+            usage::note_page(&*self.observer, &self.listing.list.selection.bucket, &page);
         }
-        let lines = render::lines(&page, self.list.with_values);
-        self.list.cursor = page.next;
+        let lines = render::lines(&page, self.listing.list.with_values);
+        self.listing.list.cursor = page.next;
         drop(page.shares);
-        if self.list.cursor.is_some() {
+        if self.listing.list.cursor.is_some() {
             self.next = Next::Read(self.read());
             // All keys of this page may have been deleted.
             return if lines.is_empty() { sign_of_life() } else { self.counted(lines) };
@@ -142,8 +142,9 @@ impl Lines {
     }
 
     fn last_line(&self, failure: Option<&Failure>) -> Payload {
-        let told = ErrorContext { request_id: &self.list.terms.request_id, is_write: false };
-        let next = self.list.cursor.clone().filter(|_| failure.is_some());
+        let told =
+            ErrorContext { request_id: &self.listing.list.terms.request_id, is_write: false };
+        let next = self.listing.list.cursor.clone().filter(|_| failure.is_some());
         let end = EndOfKeys { next, error: failure.map(|failure| failure.problem(told)) };
         let end = serde_json::to_string(&end).expect("it has string keys only");
         Payload::from(end + "\n")
@@ -151,12 +152,12 @@ impl Lines {
 
     fn read(&self) -> BoxFuture<'static, Result<ListAnswer, Failure>> {
         let (service, admission) = (Arc::clone(&self.service), Arc::clone(&self.admission));
-        let (mut list, reader) = (self.list.clone(), self.reader.clone());
+        let (mut listing, reader) = (self.listing.clone(), self.reader.clone());
         let timeout = self.timeout;
         Box::pin(self.scope.clone().run(async move {
             reader.map_or(Ok(()), |reader| reader.check())?;
             let deadline = Instant::now() + timeout;
-            list.terms.deadline = deadline;
+            listing.list.terms.deadline = deadline;
             let _permit = loop {
                 match admission.admit(service.memory().waiting()) {
                     Ok(permit) => break permit,
@@ -166,7 +167,7 @@ impl Lines {
                     Err(_) => sleep(TRY_AGAIN).await,
                 }
             };
-            Ok(service.list(list).await?)
+            listing.read(&*service).await
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! What a list of keys can be asked for, beside level and deadline.
+//! The options of a list of keys and of a query, beside level and deadline.
 
 use std::borrow::Cow;
 
@@ -8,8 +8,8 @@ use crate::error::{Code, Failure};
 use crate::parameters::{Given, give, parse_flag};
 use crate::query;
 use crate::target::percent_decode;
-use starling_node::operation::Selection;
-use starling_types::{Bucket, Order};
+use starling_node::operation::{IndexQuery, QueryParts, Selection};
+use starling_types::{Bucket, IndexName, Order};
 
 /// How many keys a page has if the client does not say.
 const DEFAULT_LIMIT: usize = 100;
@@ -78,6 +78,50 @@ impl<'a> Options<'a> {
             with_values: is_set(values)?.unwrap_or_default(),
             cursor,
         })
+    }
+}
+
+/// The options of a query of an index, not parsed yet. Its bounds are those of a field, not of the key.
+#[derive(Debug, Default)]
+pub struct QueryOptions<'a> {
+    equal: Option<Given<'a>>,
+    others: Options<'a>,
+}
+
+impl<'a> QueryOptions<'a> {
+    /// Takes an option, if it is one of these.
+    ///
+    /// # Errors
+    /// `invalid-parameter` if it came before with another value, or is a consistency level.
+    pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
+        match name {
+            "consistency" | "r" | "w" | "sloppy" => {
+                Err(query::unknown(name, "a query always reads at quorum"))
+            }
+            "equal" => {
+                let name = if is_header { "Starling-Equal" } else { "equal" };
+                give(&mut self.equal, name, Cow::Borrowed(text)).map(|()| true)
+            }
+            _ => self.others.take(name, is_header, text),
+        }
+    }
+
+    /// Parses the options.
+    ///
+    /// # Errors
+    /// `invalid-parameter`.
+    pub fn parse(
+        mut self,
+        bucket: Bucket,
+        index: IndexName,
+    ) -> Result<(ListOptions, IndexQuery), Failure> {
+        let [prefix, start, end, ..] = &mut self.others.0;
+        let bytes = |given: &mut Option<Given<'_>>| given.take().as_ref().map(decode).transpose();
+        let (equal, prefix) = (bytes(&mut self.equal)?, bytes(prefix)?);
+        let parts = QueryParts { equal, start: bytes(start)?, end: bytes(end)?, prefix };
+        let query = IndexQuery::new(index, &parts)
+            .map_err(|why| Failure::new(Code::InvalidParameter, why))?;
+        Ok((self.others.parse(bucket)?, query))
     }
 }
 

@@ -88,11 +88,7 @@ fn put_version(json: &mut LateJson, version: &Version, with_values: bool) {
 
 /// All of a key but its versions and values.
 fn view_of(listed: &ListedKey) -> KeyView {
-    let versions = match &listed.shown {
-        Shown::Nothing { .. } => &[],
-        Shown::One(version) => std::slice::from_ref(version),
-        Shown::Siblings(versions) => versions.as_slice(),
-    };
+    let versions = listed.shown.versions();
     let only = match versions {
         [only] => Some(only),
         _ => None,

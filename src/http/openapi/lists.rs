@@ -1,13 +1,20 @@
-//! The description of lists of keys.
+//! The description of lists of keys, and of queries.
 
 use serde_json::{Value, json};
 
 use super::parts::{parameters, schema, with_errors};
 use super::{Paths, operation, reading};
 
-/// `/v1/keys/{bucket}`.
+/// `/v1/keys/{bucket}` and `/v1/index/{bucket}/{name}`.
 pub fn lists() -> Paths {
-    let mut parameters = parameters(&[
+    vec![
+        ("/v1/keys/{bucket}".into(), reading(list()).into()),
+        ("/v1/index/{bucket}/{name}".into(), reading(find()).into()),
+    ]
+}
+
+fn list() -> Value {
+    let shared = [
         "Bucket",
         "Consistency",
         "ConsistencyHeader",
@@ -16,44 +23,77 @@ pub fn lists() -> Paths {
         "Timeout",
         "TimeoutHeader",
         "RequestId",
-    ]);
+    ];
+    let own = [
+        ("prefix", "Only keys that begin with this. + is a space here, %XX any byte"),
+        ("start", "The least key; + is a space"),
+        ("end", "The first key that is left out; + is a space"),
+    ];
+    let parameters =
+        with_paging(&shared, &own, "The greatest key first; only within a group of keys");
+    let responses =
+        with_errors(pages_of("The keys that have values"), &[400, 405, 409, 429, 500, 503, 504]);
+    operation("keys", "getKeys", "List the keys of a bucket", parameters, responses)
+}
+
+fn find() -> Value {
+    let own = [
+        ("equal", "A JSON array with the values of the first fields, such as [\"paid\"]"),
+        (
+            "start",
+            "A JSON scalar: the least value of the next field. Only values of its type match",
+        ),
+        ("end", "A JSON scalar: the first value of the next field that is left out"),
+        (
+            "prefix",
+            "Instead of start and end: the next field is a string that begins with this text",
+        ),
+    ];
+    let mut parameters = with_paging(
+        &["Bucket", "Timeout", "TimeoutHeader", "RequestId"],
+        &own,
+        "The greatest values first",
+    );
     if let Some(parameters) = parameters.as_array_mut() {
-        parameters.extend(own_parameters());
+        parameters.push(json!({
+            "name": "name", "in": "path", "required": true, "description": "The index", "schema": {"type": "string"}
+        }));
     }
-    let found = json!({"200": {
-        "description": "The keys that have values, a page at a time. As application/x-ndjson: all of them, a Key a \
-            line. The last line is {\"next\": null}, or {\"next\": \"<cursor>\", \"error\": <Problem>}",
+    let found = pages_of(
+        "The matching keys, sorted by the index's fields and then by key, once for each matching term",
+    );
+    let responses = with_errors(found, &[400, 404, 405, 409, 429, 500, 503, 504]);
+    operation("keys", "getIndexedKeys", "Find keys by an index", parameters, responses)
+}
+
+fn pages_of(keys: &str) -> Value {
+    json!({"200": {
+        "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, a Key a \
+            line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}"),
         "headers": {"Starling-Request-Id": {"$ref": "#/components/headers/Starling-Request-Id"}},
         "content": {
             "application/json": {"schema": schema("Keys")},
             "application/x-ndjson": {"schema": schema("Key")}
         }
-    }});
-    let get = operation(
-        "keys",
-        "getKeys",
-        "List the keys of a bucket",
-        parameters,
-        with_errors(found, &[400, 405, 409, 429, 500, 503, 504]),
-    );
-    vec![("/v1/keys/{bucket}".into(), reading(get).into())]
+    }})
 }
 
-fn own_parameters() -> Vec<Value> {
+/// The shared parameters with these names, the texts that choose the keys, and the parameters of pages.
+fn with_paging(shared: &[&str], texts: &[(&str, &str)], reverse: &str) -> Value {
     let text = json!({"type": "string"});
     let flag = json!({"enum": ["true", "false"], "default": "false"});
     let limit = json!({"type": "integer", "minimum": 1, "maximum": 1_000, "default": 100});
-    [
-        ("prefix", "Only keys that begin with this. + is a space here, %XX any byte", &text),
-        ("start", "The least key; + is a space", &text),
-        ("end", "The first key that is left out; + is a space", &text),
+    let own = texts.iter().map(|(name, description)| (*name, *description, &text)).chain([
         ("limit", "At most so many keys a page", &limit),
-        ("reverse", "The greatest key first; only within a group of keys", &flag),
+        ("reverse", reverse, &flag),
         ("values", "Whether the values come too", &flag),
         ("cursor", "`next` of the page before; holds for 24 hours. Empty: the first page", &text),
-    ]
-    .map(|(name, description, schema)| {
-        json!({"name": name, "in": "query", "description": description, "schema": schema})
-    })
-    .into()
+    ]);
+    let mut all = parameters(shared);
+    if let Some(all) = all.as_array_mut() {
+        all.extend(own.map(|(name, description, schema)| {
+            json!({"name": name, "in": "query", "description": description, "schema": schema})
+        }));
+    }
+    all
 }

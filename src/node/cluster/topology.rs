@@ -13,21 +13,20 @@ use crate::cluster::register::ProposeError;
 use crate::cluster::transitions::Unfit;
 use crate::layout::Layout;
 use crate::operation::{
-    BucketChange, BucketPatch, ChangeRequest, ClusterPatch, OperationError, RecoverRequest,
-    TopologyError,
+    BucketPatch, ChangeRequest, ClusterPatch, OperationError, RecoverRequest, TopologyError,
 };
 use crate::view::view_of;
 use crate::view::{BucketView, PlanView};
 use starling_peer::messages::Candidate;
 use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::{
-    BucketProperties, Change, ChangeError, ClusterState, Features, Joiner, edited, with_changes,
-    with_declared, with_ttl,
+    BucketProperties, Change, ChangeError, ClusterState, Features, IndexChange, Joiner, edited,
+    with_changes, with_declared, with_indexes, with_ttl,
 };
 use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
 use starling_types::{
-    Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, Level, NodeId,
-    ReplicationFactor, Ttl,
+    Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, INDEXES_SINCE,
+    Level, NodeId, ReplicationFactor, Ttl,
 };
 
 /// How long a candidate has to say who it is.
@@ -82,35 +81,18 @@ impl Topology {
         Ok(self.layout.serving()?.state.features.level().get())
     }
 
-    /// Gives a bucket its own properties, or the defaults again. The flag says whether data has to
-    /// move for that.
-    pub async fn change_bucket(
-        self: &Arc<Self>,
-        bucket: Bucket,
-        change: Option<BucketChange>,
-    ) -> Result<(BucketView, bool), TopologyError> {
-        self.edit_bucket(bucket, change.map(BucketPatch::from)).await
-    }
-
-    /// Changes some of a bucket's properties. The flag says whether data has to move for that.
-    pub async fn patch_bucket(
-        self: &Arc<Self>,
-        bucket: Bucket,
-        patch: BucketPatch,
-    ) -> Result<(BucketView, bool), TopologyError> {
-        self.edit_bucket(bucket, Some(patch)).await
-    }
-
-    /// Changes a bucket's properties. `None` returns all of them to their defaults.
-    async fn edit_bucket(
+    /// Changes a bucket's properties. `None` returns all of them to their defaults. `indexes` takes the place of the
+    /// patch's own. The flag says whether data has to move.
+    pub async fn edit_bucket(
         self: &Arc<Self>,
         bucket: Bucket,
         patch: Option<BucketPatch>,
+        indexes: &IndexChange,
     ) -> Result<(BucketView, bool), TopologyError> {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
         let declared = patch.as_ref().map_or(Some(None), |patch| patch.declared);
-        check_features(&layout.state, patch.as_ref())?;
+        check_features(&layout.state, patch.as_ref(), indexes)?;
         let changes =
             patch.as_ref().map_or(Some(None), |patch| patch.changes).map(|it| it == Some(true));
         // Reports what is wrong with the properties before the groups change.
@@ -123,6 +105,8 @@ impl Topology {
         if let Some(revision) = min_revision {
             check_min_revision(&layout.state, &bucket, revision, is_exact)?;
         }
+        let was_exact = layout.state.features.exact(&bucket).is_some();
+        indexes.applied(&layout.state, &bucket, is_exact.unwrap_or(was_exact))?;
         self.groups.change(&bucket, group_by, is_exact, has_documents).await?;
         if let Some(revision) = min_revision {
             self.raise_revisions(&bucket, revision).await?;
@@ -137,7 +121,7 @@ impl Topology {
             let is_declared =
                 declared.map_or(state.features.is_declared(&bucket), |it| it == Some(true));
             let next = with_changes(state, with_ttl(state, &change, &bucket, ttl), &bucket, is_on);
-            with_declared(state, next, &bucket, is_declared)
+            with_indexes(state, with_declared(state, next, &bucket, is_declared), &bucket, indexes)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
             // A transition that runs is another change's.
@@ -147,9 +131,9 @@ impl Topology {
             begun => (begun?, true),
         };
         // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
-        let was_exact = layout.state.features.exact(&bucket).is_some();
         if (changes.is_some() && patch.is_some())
             || state.features.is_declared_only()
+            || state.features.indexes(&bucket) != layout.state.features.indexes(&bucket)
             || is_exact.is_some_and(|is_exact| is_exact || was_exact)
             || has_documents
                 .is_some_and(|is_on| is_on || layout.state.features.has_documents(&bucket))
@@ -408,13 +392,18 @@ fn change_of(
 }
 
 /// Refuses properties that the cluster's feature level does not have.
-fn check_features(state: &ClusterState, patch: Option<&BucketPatch>) -> Result<(), TopologyError> {
+fn check_features(
+    state: &ClusterState,
+    patch: Option<&BucketPatch>,
+    indexes: &IndexChange,
+) -> Result<(), TopologyError> {
     let Some(patch) = patch else { return Ok(()) };
     for (is_asked, since, what) in [
         (patch.ttl.flatten().is_some(), EXPIRY_SINCE, "a bucket can have a ttl"),
         (patch.changes == Some(Some(true)), CHANGES_SINCE, "a bucket can list its changes"),
         (patch.declared == Some(Some(true)), DROPS_SINCE, "a bucket can be declared"),
         (patch.has_documents() == Some(true), DOCUMENTS_SINCE, "a bucket can hold documents"),
+        (indexes.named.values().any(Option::is_some), INDEXES_SINCE, "a bucket can have indexes"),
     ] {
         if is_asked && state.features.level() < since {
             return Err(TopologyError::LevelTooLow(what.into()));
@@ -457,6 +446,7 @@ fn keeps_own(patch: &BucketPatch) -> bool {
         exact: _,
         documents: _,
         declared: _,
+        indexes: _,
         min_revision: _,
     } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()

@@ -22,7 +22,7 @@ pub struct ChangedRecord {
     /// The time by which to judge what has expired, in ms since 1970.
     pub time_ms: u64,
     /// The memory reserved for its values.
-    pub _share: Option<Share>,
+    pub share: Option<Share>,
 }
 
 impl Coordinator {
@@ -58,7 +58,7 @@ impl Coordinator {
             let reading = readings.next().expect("it was prepared");
             let found = reading.take_outcome()?;
             let (record, time_ms) = (found.finished.merged.record, found.time_ms);
-            Ok(ChangedRecord { record, time_ms, _share: reading.share.take_share() })
+            Ok(ChangedRecord { record, time_ms, share: reading.share.take_share() })
         };
         prepared.into_iter().map(outcome).collect()
     }

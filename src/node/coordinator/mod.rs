@@ -5,6 +5,7 @@
 
 mod changed;
 pub(crate) mod fetched;
+mod find;
 mod get;
 mod list;
 mod read;

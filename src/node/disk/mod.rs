@@ -10,6 +10,7 @@ mod renewal;
 pub mod skipping;
 mod starts;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -54,12 +55,19 @@ pub struct Disk {
     pub store: Arc<dyn Store>,
     condition: Mutex<Condition>,
     deleted_runs: Arc<DeletedRuns>,
+    failed_batches: AtomicU64,
 }
 
 impl Disk {
     pub fn new(runtime: &Arc<Runtime>, store: Arc<dyn Store>) -> Self {
         let (runtime, condition) = (Arc::clone(runtime), Mutex::new(Condition::Fine));
-        Self { runtime, store, condition, deleted_runs: Arc::default() }
+        Self {
+            runtime,
+            store,
+            condition,
+            deleted_runs: Arc::default(),
+            failed_batches: AtomicU64::new(0),
+        }
     }
 
     /// The metadata of the data directory.
@@ -122,7 +130,13 @@ impl Disk {
     pub fn note_failed(&self, error: &CommitError) {
         tracing::error!(%error, "a batch failed");
         self.runtime.metrics.alarm("failed-batch");
+        self.failed_batches.fetch_add(1, Ordering::SeqCst);
         self.look();
+    }
+
+    /// How many batches have failed since the start.
+    pub fn failed_batches(&self) -> u64 {
+        self.failed_batches.load(Ordering::SeqCst)
     }
 
     /// Checks the disk: regularly, and after a failed write.

@@ -78,6 +78,7 @@ impl ApplyRound {
                 break;
             }
         }
+        self.exact.runtime.metrics.index_skipped(machine.skipped_values);
         let (head, mut rows) = machine.into_changes();
         if self.exact.runtime.instruments.has(PlantedBug::RefusalForgotten) {
             rows.retain(|(_, row)| {

@@ -18,6 +18,7 @@ mod applying;
 mod copying;
 mod disk_work;
 mod driver;
+mod indexing;
 mod operations;
 mod routing;
 mod running;

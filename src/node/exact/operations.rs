@@ -15,14 +15,16 @@ use super::{Exact, disk_of, holders, peer_with};
 use crate::layout::{Layout, Peer};
 use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{
-    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, Get, GetAnswer,
-    List, ListAnswer, ListError, ListedKey, Terms, Write, WriteKind,
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, FindError,
+    FoundPage, Get, GetAnswer, List, ListAnswer, ListError, ListedKey, Terms, Write, WriteKind,
 };
 use crate::runtime::instruments::PlantedBug;
 use crate::view::{
     ExplainReplica, ExplainVersion, ExplainView, GroupMemberView, GroupView, MemberRole, rfc3339,
 };
-use starling_peer::messages::{ExactAnswer, ExactAsk, ExactPage, ExactQuery, QueriedKeys};
+use starling_peer::messages::{
+    ExactAnswer, ExactAsk, ExactPage, ExactQuery, IndexPageEnd, IndexRange, QueriedKeys,
+};
 use starling_protocol::causality::{
     BodyLengths, Content, ContextToken, Intent, New, Shown, Version, VersionHead,
 };
@@ -37,7 +39,7 @@ use starling_protocol::operation::{
     Acks, ExactFailure, OperationError, Reached, ReplicaOutcome, WriteAnswer,
 };
 use starling_types::{
-    Bucket, DOCUMENTS_SINCE, ERAS_SINCE, GroupId, Key, KeyPath, Level, PartitionId,
+    Bucket, DOCUMENTS_SINCE, ERAS_SINCE, GroupId, IndexName, Key, KeyPath, Level, PartitionId,
 };
 
 /// How soon a wait for changes asks all members again, after one of them has failed.
@@ -194,11 +196,33 @@ impl Exact {
         Ok(ListAnswer { keys, is_sorted: true, is_stale: call.is_stale, next, shares })
     }
 
+    /// The first keys in a range of an index, all at one moment.
+    pub(crate) async fn find(
+        &self,
+        list: &List,
+        index: &IndexName,
+        range: IndexRange,
+    ) -> Result<FoundPage, FindError> {
+        let terms = Terms { level: None, sloppy: None, ..list.terms.clone() };
+        let mut call = self.begin(&list.selection.bucket, &terms, false)?;
+        let page = call.query(QueriedKeys::Indexed(range), list.limit, list.with_values).await?;
+        let last = match page.index_end {
+            Some(IndexPageEnd::Read(last)) => last,
+            Some(IndexPageEnd::Failed(one, other)) => {
+                return Err(FindError::Failed(index.clone(), one, other));
+            }
+            Some(IndexPageEnd::Building) | None => return Err(FindError::Building(index.clone())),
+        };
+        let keys =
+            page.keys.into_iter().map(|(key, state)| call.listed(key, state, list.with_values));
+        Ok(FoundPage { keys: keys.collect(), last, shares: call.share.into_iter().collect() })
+    }
+
     /// The keys of a list's bucket and prefix that have changed behind a revision, deleted ones too.
     pub async fn changes(&self, list: &List, after: u64) -> Result<ExactChanges, OperationError> {
         let mut call = self.begin(&list.selection.bucket, &list.terms, false)?;
         let keys = QueriedKeys::Changed(after, Bytes::clone(&list.selection.prefix));
-        let ExactPage { keys, has_more, read_to, revision, complete_after } =
+        let ExactPage { keys, has_more, read_to, revision, complete_after, .. } =
             call.query(keys, list.limit, list.with_values).await?;
         let keys = keys
             .into_iter()
@@ -373,6 +397,7 @@ impl BucketCall<'_> {
             let found = results.iter_mut().zip(keys).nth(place as usize);
             found.into_iter().for_each(|(it, (key, _))| *it = result(key));
         };
+        let failed = |error| AtomicResult::Refused { error, was_deleted: false };
         let (states, counted) = match end {
             TransactionEnd::Done(states) => (states, Vec::new()),
             TransactionEnd::Counted(states, counted) => (states, counted),
@@ -383,10 +408,11 @@ impl BucketCall<'_> {
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::Uneditable(place, error) => {
-                refuse(place, &|_| AtomicResult::Refused {
-                    error: error.clone().into(),
-                    was_deleted: false,
-                });
+                refuse(place, &|_| failed(error.clone().into()));
+                return Ok(AtomicAnswer { is_done: false, is_replay, results });
+            }
+            TransactionEnd::NotUnique(place, index) => {
+                refuse(place, &|_| failed(ExactFailure::NotUnique(index.clone()).into()));
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
@@ -476,7 +502,7 @@ impl BucketCall<'_> {
         let (mut share, room) = (Growing::default(), &self.exact.runtime.memory.clients);
         loop {
             share.begin();
-            let ExactAnswer::Found(page) = self.ask(&ask).await? else {
+            let Some(page) = self.ask(&ask).await?.into_page() else {
                 return Err(ExactFailure::NoMajority(self.reached()).into());
             };
             if share.has_room(room, page.value_bytes()) {

@@ -317,7 +317,8 @@ impl<'a> LeaderSearch<'a> {
                 done @ (ExactAnswer::Ended(_)
                 | ExactAnswer::Found(_)
                 | ExactAnswer::Stored(..)
-                | ExactAnswer::Confirmed(..)),
+                | ExactAnswer::Confirmed(..)
+                | ExactAnswer::Indexed(..)),
             ) => return Some(Ok(done)),
             Ok(ExactAnswer::Elsewhere(leader)) => {
                 self.hint = leader.map(|id| id.disk());

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::copying::CopySources;
 use super::driver::MemberDriver;
 use super::seats::Seat;
+use super::stored::ExactStoreError;
 use super::{Exact, lock};
 use crate::runtime::watched::Watched;
 use starling_peer::messages::ExactAnswer;
@@ -18,6 +19,7 @@ use starling_protocol::exact::{
     HeldState, Holding, LogPosition, MemberId, MemberLog, Packet, SeatReport, StateHead,
     Transaction, Work,
 };
+use starling_protocol::index::{BuildState, IndexId};
 use starling_types::{Bucket, GroupId};
 
 /// Gets the response to a command.
@@ -85,6 +87,8 @@ pub(super) struct RunningMember {
     /// The state may have receipts, so their clock has to run.
     pub has_receipts: AtomicBool,
     pub sources: Mutex<CopySources>,
+    /// The states of the indexes, as of the last look at them.
+    pub builds: Mutex<Vec<(IndexId, BuildState)>>,
     /// The transactions under way by session and number, each with the copies of it that have come since.
     under_way: Mutex<BTreeMap<(u64, u64), Vec<Proposer>>>,
     inbox: mpsc::UnboundedSender<MemberEvent>,
@@ -123,6 +127,7 @@ impl RunningMember {
             tidy_at_ms: AtomicU64::new(0),
             has_receipts: AtomicBool::new(false),
             sources: Mutex::default(),
+            builds: Mutex::default(),
             under_way: Mutex::default(),
             inbox,
         });
@@ -138,6 +143,16 @@ impl RunningMember {
     /// Tells the task something. A task that has ended drops the event, with its channel for the response.
     pub fn tell(&self, event: MemberEvent) {
         drop(self.inbox.send(event));
+    }
+
+    /// The result of a read of a copy, if it counts: a copy that was replaced meanwhile reads as empty. Ends the task if
+    /// the copy is damaged.
+    pub fn checked<T>(&self, copy: u32, read: Result<T, ExactStoreError>) -> Option<T> {
+        (self.view.borrow().copy == Some(copy)).then_some(())?;
+        if read.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {
+            self.tell(MemberEvent::End(MemberEnd::Damaged));
+        }
+        read.ok()
     }
 
     /// Ends the task, and tells why it has ended.

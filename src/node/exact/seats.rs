@@ -15,7 +15,7 @@ use super::{Exact, lock, wanted_members};
 use crate::layout::Layout;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::exact::{
-    EraTrail, ExactGroup, GroupFounding, HeldState, Holding, LogHead, MemberId, MemberLog,
+    EraTrail, ExactGroup, GroupFounding, HeldState, Holding, LogHead, MemberId, MemberLog, RowName,
     SeatReport, StateHead, StateMachine,
 };
 use starling_storage::schema::{CopyKeys, MetaKey};
@@ -217,6 +217,10 @@ impl Exact {
             let (keys, head) = (CopyKeys { group: group.id, copy }, head.founded(group));
             let founder = Seat { copy, remnant: None, ..*seat };
             let mut batch = state_batch(keys, &head, &[]);
+            if seat.remnant.is_some_and(|remnant| remnant.is_damaged) {
+                // The copy may lack any row. The leader declares the indexes again, and builds them from the values.
+                batch.delete_prefix(Space::Exact, keys.row(&RowName::Indexes));
+            }
             batch.delete_range(Space::Log, keys.entry(0), keys.entry(u64::MAX));
             batch.put(Space::Log, keys.head(), encode(&LogHead::behind(&head)));
             founder.replace_all(group.id, &mut batch);

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use super::running::{MemberEnd, MemberEvent, RunningMember};
-use super::stored::{ExactStoreError, StateCopy};
+use super::running::{MemberEvent, RunningMember};
+use super::stored::{ExactStoreError, PAGE_BYTES, StateCopy};
 use super::{Exact, holders, peer_with};
 use crate::layout::Layout;
 use crate::memory::Growing;
@@ -20,9 +20,6 @@ use starling_protocol::exact::{Dated, KeyState, MemberId, Work};
 use starling_protocol::operation::Acks;
 use starling_storage::ScanLimit;
 use starling_types::{ERAS_SINCE, Key};
-
-/// A page ends once its values have this many bytes.
-const PAGE_BYTES: usize = 2 << 20;
 
 impl Exact {
     /// Responds to a node that works with the same cluster state.
@@ -138,7 +135,7 @@ impl Exact {
                     holders(layout, &member.bucket).n(),
                 );
                 let got = got.min(n);
-                return Some(ExactAnswer::Confirmed(page, Acks { got, required: got, n }));
+                return Some(ExactAnswer::of_read(page, Acks { got, required: got, n }));
             }
             matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
         }
@@ -185,16 +182,14 @@ impl Exact {
                 keys: found.unwrap_or_default(),
                 ..ExactPage::default()
             }),
+            QueriedKeys::Indexed(range) => {
+                Box::pin(copy.find(range, query.limit.max(1) as usize)).await
+            }
             QueriedKeys::Changed(after, prefix) => {
                 changed(copy, *after, prefix, query.limit, revision).await
             }
         };
-        // A copy that was replaced meanwhile reads as empty.
-        (member.view.borrow().copy == Some(number)).then_some(())?;
-        if page.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {
-            member.tell(MemberEvent::End(MemberEnd::Damaged));
-        }
-        let mut page = page.ok()?;
+        let mut page = member.checked(number, page)?;
         if !query.with_bodies {
             let values = page.keys.iter_mut().filter_map(|(_, state)| state.value.as_mut());
             values.for_each(|value| value.body = Bytes::new());
@@ -230,5 +225,5 @@ async fn changed(
     // Read last: a deletion may have left the list while it was read.
     let complete_after = copy.head().await?.unwrap_or_default().complete_after;
     let read_to = if has_more { read_to } else { read_to.max(revision) };
-    Ok(ExactPage { keys, has_more, read_to, revision, complete_after })
+    Ok(ExactPage { keys, has_more, read_to, revision, complete_after, index_end: None })
 }

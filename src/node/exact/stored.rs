@@ -8,13 +8,17 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use starling_peer::messages::{ExactPage, IndexPageEnd, IndexRange};
 use starling_protocol::causality::Value;
 use starling_protocol::exact::{
-    Dated, EraHead, KeyHead, KeyState, LogCommand, LogEntry, LogHead, LogPayload, LogPosition,
-    LogWrite, MOST_READ_BYTES, MemberId, MemberLog, RowName, StateHead, StateMachine, StateRow,
+    Dated, EraHead, GroupBuild, GroupIndexes, KeyHead, KeyState, LogCommand, LogEntry, LogHead,
+    LogPayload, LogPosition, LogWrite, MOST_READ_BYTES, MemberId, MemberLog, RowName, StateHead,
+    StateMachine, StateRow,
 };
 use starling_storage::schema::CopyKeys;
-use starling_storage::{Batch, CommitError, KeyRange, ReadError, ScanLimit, Space, Store, frame};
+use starling_storage::{
+    Batch, CommitError, KeyRange, ReadError, ScanLimit, Snapshot, Space, Store, frame,
+};
 use starling_types::{GroupId, Key, Order};
 
 /// The format of the values of exact buckets.
@@ -28,6 +32,9 @@ const ROWS_AT_ONCE: usize = 16;
 
 /// How much is read at once.
 pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
+
+/// A page for a client ends once its values have this many bytes.
+pub(super) const PAGE_BYTES: usize = 2 << 20;
 
 /// Why the data of an exact bucket could not be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -155,12 +162,7 @@ impl StateCopy<'_> {
     /// These keys with their values, all at one moment; `None` if the values are too large together.
     pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot()?;
-        let row = async |name: RowName| {
-            let key = self.keys.row(&name);
-            let range = KeyRange::new(key.clone(), [&key[..], &[0]].concat());
-            let page = snapshot.scan(Space::Exact, range, ScanLimit::ONE).await?;
-            page.entries.first().map(|(_, stored)| decode::<StateRow>(stored)).transpose()
-        };
+        let row = |name| self.row_in(&*snapshot, name);
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         for key in keys {
             let state = match row(RowName::Value(key.clone())).await? {
@@ -177,6 +179,68 @@ impl StateCopy<'_> {
             found.push((key.clone(), state));
         }
         Ok(Some(found))
+    }
+
+    async fn row_in(
+        self,
+        snapshot: &dyn Snapshot,
+        name: RowName,
+    ) -> Result<Option<StateRow>, ExactStoreError> {
+        let page = snapshot
+            .scan(Space::Exact, KeyRange::only(self.keys.row(&name)), ScanLimit::ONE)
+            .await?;
+        page.entries.first().map(|(_, stored)| decode(stored)).transpose()
+    }
+
+    /// The declarations of the indexes, and their progress.
+    pub async fn indexes(self) -> Result<GroupIndexes, ExactStoreError> {
+        indexes_in(self.get(Space::Exact, self.keys.row(&RowName::Indexes)).await?)
+    }
+
+    /// The first keys in a range of an index with their values, all at one moment.
+    pub async fn find(
+        self,
+        range: &IndexRange,
+        limit: usize,
+    ) -> Result<ExactPage, ExactStoreError> {
+        let snapshot = self.store.snapshot()?;
+        let page_of = |keys, end| ExactPage { keys, index_end: Some(end), ..ExactPage::default() };
+        match indexes_in(self.row_in(&*snapshot, RowName::Indexes).await?)?
+            .build_of(range.id)
+            .cloned()
+        {
+            Some(GroupBuild::Ended) => {}
+            Some(GroupBuild::Failed(one, other)) => {
+                return Ok(page_of(Vec::new(), IndexPageEnd::Failed(one, other)));
+            }
+            Some(GroupBuild::Running { .. }) | None => {
+                return Ok(page_of(Vec::new(), IndexPageEnd::Building));
+            }
+        }
+        let (rows, most) = (
+            self.keys.index_entries(range.id, &range.positions),
+            ScanLimit { entries: limit, ..PAGE },
+        );
+        let page = snapshot.walk(Space::Exact, rows, range.order, most).await?;
+        let (mut keys, mut bytes) = (Vec::with_capacity(page.entries.len()), 0);
+        for (_, stored) in &page.entries {
+            let StateRow::IndexEntry(key) = decode(stored)? else {
+                return Err(ExactStoreError::Damaged);
+            };
+            let Some(StateRow::Value(head, value)) =
+                self.row_in(&*snapshot, RowName::Value(key.clone())).await?
+            else {
+                return Err(ExactStoreError::Damaged);
+            };
+            bytes += value.body.len();
+            keys.push((key, KeyState { head, value: Some(value) }));
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        let has_more = page.next.is_some() || keys.len() < page.entries.len();
+        let last = page.entries[..keys.len()].last().filter(|_| has_more);
+        Ok(page_of(keys, IndexPageEnd::Read(last.map(|(row, _)| CopyKeys::position_of_entry(row)))))
     }
 
     /// The first values of a range, all at one moment, and whether there are more.
@@ -268,6 +332,14 @@ impl StateCopy<'_> {
     }
 }
 
+fn indexes_in(row: Option<StateRow>) -> Result<GroupIndexes, ExactStoreError> {
+    match row {
+        Some(StateRow::Indexes(indexes)) => Ok(indexes),
+        Some(_) => Err(ExactStoreError::Damaged),
+        None => Ok(GroupIndexes::default()),
+    }
+}
+
 /// The command in an entry, if it has one.
 pub(super) fn command_of(entry: &LogEntry) -> Result<Option<LogCommand>, ExactStoreError> {
     match &entry.payload {
@@ -296,6 +368,9 @@ pub(super) fn state_batch(
     for (name, row) in rows {
         match row {
             Some(row) => batch.put(Space::Exact, keys.row(name), encode(row)),
+            None if matches!(name, RowName::WholeIndex(_)) => {
+                batch.delete_prefix(Space::Exact, keys.row(name))
+            }
             None => batch.delete(Space::Exact, keys.row(name)),
         }
     }

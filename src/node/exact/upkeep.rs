@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
+use super::indexing::IndexRounds;
 use super::running::{MemberEvent, RunningMember};
 use super::{Exact, disk_of, lock, peer_with, wanted_members};
 use crate::layout::{Layout, Peer};
@@ -104,6 +105,7 @@ impl Exact {
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(SeatRounds { exact: Arc::clone(self), seen: None, ring: None });
         self.runtime.run(ExactRounds(Arc::clone(self)));
+        self.runtime.run(IndexRounds { exact: Arc::clone(self), seen: None, has_work: false });
     }
 
     /// Asks all nodes for their parts in a bucket's group; `None` if the bucket is not exact.

@@ -211,6 +211,11 @@ impl CurrentLayout {
         if self.get().as_ref().is_some_and(is_closed) { Err(Refusal::Closed) } else { Ok(()) }
     }
 
+    /// Whether a bucket has indexes. Every change of a record asks.
+    pub fn has_indexes(&self, bucket: &Bucket) -> bool {
+        self.layout.load().as_ref().is_some_and(|it| !it.state.features.indexes(bucket).is_empty())
+    }
+
     /// Refuses to show what a closed bucket holds. The other nodes may have changed its kind, and taken writes since.
     pub fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
         let is_closed =

@@ -55,9 +55,9 @@ pub enum AtomicResult {
     Read(Box<GetAnswer>),
     /// It has written its key.
     Wrote(WriteAnswer),
-    /// Its condition failed, or it is an edit that can't be applied.
+    /// Its condition failed, it is an edit that can't be applied, or a unique index refuses it.
     Refused {
-        /// [`OperationError::PreconditionFailed`] or [`OperationError::Document`].
+        /// [`OperationError::PreconditionFailed`], [`OperationError::Document`] or [`OperationError::Exact`].
         error: OperationError,
         /// The key had a value that was deleted.
         was_deleted: bool,

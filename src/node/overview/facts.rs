@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use super::copies::Copies;
 use super::groups::ReportedGroup;
-use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts};
+use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts, UnreadyIndex};
 use super::{Overview, Said, clocks};
 use crate::layout::{Layout, Peer};
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
 use starling_peer::messages::{Refusal, StartStage, Status};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
+use starling_protocol::index::BuildState;
 use starling_types::{NodeId, Weight};
 
 /// Replicas that were not compared for so long are told of, unless comparing is set to be rare.
@@ -95,6 +96,24 @@ impl Look<'_> {
             let (other, _) = self.statuses().find(|(_, other)| !other.takes_contexts_of(status))?;
             Some((id.clone(), other.clone()))
         })
+    }
+
+    fn unready_indexes(&self) -> Vec<UnreadyIndex> {
+        let (features, mut unready) = (&self.layout.state.features, Vec::new());
+        for (bucket, indexes) in features.indexed() {
+            for index in indexes {
+                let reports = self.statuses().flat_map(|(_, status)| &status.builds);
+                let states = reports.filter_map(|report| report.state_of(index.id));
+                let state = BuildState::of_nodes(states, features.exact(bucket).is_some());
+                let state = state.filter(|state| *state != BuildState::Built);
+                unready.extend(state.map(|state| UnreadyIndex {
+                    bucket: bucket.clone(),
+                    index: index.clone(),
+                    state,
+                }));
+            }
+        }
+        unready
     }
 
     /// The same key may be lost to several nodes.
@@ -294,6 +313,7 @@ impl Overview {
             slow_disks: look.slow_disks(),
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
             differing_limit: look.differing_limit(),
+            indexes: look.unready_indexes(),
             dropping: state.features.drops().running().cloned(),
         }
     }

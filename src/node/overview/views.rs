@@ -154,6 +154,12 @@ fn status_view(said: &Said) -> StatusView {
         clock_ahead_ms: None,
         slow_sync_ms: None,
         behind_in: Vec::new(),
+        indexing: status
+            .builds
+            .iter()
+            .filter(|it| it.is_building())
+            .map(|it| it.bucket.clone())
+            .collect(),
         unreached: Vec::new(),
     }
 }

@@ -120,6 +120,7 @@ impl Doubts {
                 }
                 Space::Meta | Space::Trees | Space::Deletes => {}
                 Space::Changes => self.replica.empty_feeds(&layout).await?,
+                Space::Index => self.replica.empty_indexes().await?,
                 // The members of exact buckets retire by themselves.
                 Space::Exact | Space::Log => {}
             }

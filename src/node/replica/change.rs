@@ -106,7 +106,7 @@ impl Replica {
             let known = earlier.as_deref().and_then(Option::as_ref);
             let is_repeated = known.is_some();
             all.push(self.staged(&place, edit, known, terms, &changing.guard).await.map(
-                |(staged, entry)| {
+                |(mut staged, entry)| {
                     entry.into_iter().for_each(|entry| changing.moves.push(*entry, is_repeated));
                     let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();
                     match is_repeated.then(|| hinted.iter_mut().find(is_same)).flatten() {
@@ -114,7 +114,7 @@ impl Replica {
                         None if targets.is_empty() => {}
                         None => hinted.push((place.clone(), targets)),
                     }
-                    self.add_to(&mut changing, place, &staged, earlier);
+                    self.add_to(&mut changing, place, &mut staged, earlier);
                     staged.changed
                 },
             ));
@@ -156,8 +156,12 @@ impl Replica {
         self.prepare(place, &stored, &next, held).await?;
         let stripped = matches!(next, Next::Strip)
             .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
-        let staged = self.stage(place, stored, next, terms)?;
+        let indexed = self.layout.has_indexes(&place.path.bucket).then(|| stored.record.clone());
+        let mut staged = self.stage(place, stored, next, terms)?;
         refuse_if_full(&self.disk, terms, &staged)?;
+        if let Some(before) = indexed.filter(|_| !matches!(staged.act, Act::Nothing)) {
+            staged.index_rows = self.changed_rows(place, &before, &staged.changed.record);
+        }
         let entry = self.entry_move(place, &staged, stripped).await?;
         Ok((staged, entry))
     }
@@ -218,7 +222,7 @@ impl Replica {
         &self,
         changing: &mut Changing,
         place: Place,
-        staged: &Staged,
+        staged: &mut Staged,
         repeated: Option<&mut Repeated>,
     ) {
         let Changing { batch, changes, is_minted, .. } = changing;
@@ -227,6 +231,9 @@ impl Replica {
             Act::Nothing => {}
             Act::Put(record) => batch.put(Space::Records, place.key().clone(), record.clone()),
             Act::Delete => batch.delete(Space::Records, place.key().clone()),
+        }
+        if !staged.index_rows.is_empty() {
+            batch.append(std::mem::take(&mut staged.index_rows));
         }
         if staged.ends_quarantine {
             batch.delete(Space::Quarantine, place.key().clone());

@@ -126,6 +126,9 @@ impl Disposal {
                 None => break,
             }
         }
+        if has_emptied {
+            self.replica.indexes.sweep_after(batch);
+        }
         if has_damaged {
             self.forget_dates_of(batch, vnode, bucket).await?;
         }
@@ -200,6 +203,7 @@ impl Disposal {
             batch.delete(Space::Vnodes, prefix);
         }
         batch.delete(Space::Meta, MetaKey::TakeIn(vnode));
+        self.replica.indexes.sweep_after(batch);
     }
 
     /// Forgets what is in memory of a vnode that was dropped on disk.

@@ -48,7 +48,8 @@ impl Replica {
     ) -> Result<Vec<Result<ListedPage, Refusal>>, Refusal> {
         self.layout.refuse_stale(at)?;
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        self.wait_if_uncompared(&layout, ask).await;
+        let vnodes: Vec<VnodeId> = ask.vnodes.iter().map(|(vnode, _)| *vnode).collect();
+        self.wait_if_uncompared(&layout, &vnodes).await;
         let findings = self.vnodes.findings();
         if let [(vnode, Part::Heads)] = ask.vnodes[..] {
             let page = checkpoints(self, ask, vnode).await;

@@ -11,6 +11,7 @@ pub mod hints;
 mod holdings;
 pub mod holds;
 pub mod imprint;
+pub mod index;
 mod listing;
 pub mod locks;
 pub mod merge;
@@ -39,6 +40,7 @@ use crate::layout::{CurrentLayout, Place};
 use crate::replica::feed::Feeds;
 use crate::replica::feed::waiters::KeyWaiters;
 use crate::replica::hints::Hints;
+use crate::replica::index::Indexes;
 use crate::replica::locks::{KeyGuard, KeyLocks};
 use crate::replica::past_roots::PastRoots;
 use crate::replica::quarantine::Quarantine;
@@ -69,6 +71,8 @@ pub struct Replica {
     pub hints: Hints,
     /// The lists of changes.
     pub feeds: Feeds,
+    /// The indexes that buckets declare.
+    pub indexes: Indexes,
     key_waiters: KeyWaiters,
     pub holds: holds::Holds,
     pub sending: Sending,
@@ -96,6 +100,7 @@ impl Replica {
             quarantine: Quarantine::load(directory).await?,
             hints: Hints::load(runtime, layout, disk).await?,
             feeds: Feeds::load(runtime, disk).await?,
+            indexes: Indexes::load(disk).await?,
             key_waiters: KeyWaiters::default(),
             holds: holds::Holds::default(),
             sending: Sending::default(),

@@ -14,6 +14,7 @@ use crate::replica::vnodes::{Minter, PurgeStanding};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_digest};
+use starling_storage::Batch;
 use starling_types::ActorId;
 
 /// What a change does to the stored record.
@@ -28,6 +29,8 @@ pub(super) struct Staged {
     pub changed: Changed,
     pub act: Act,
     pub ends_quarantine: bool,
+    /// The changes in the indexes that the bucket declares.
+    pub index_rows: Batch,
 }
 
 impl Staged {
@@ -36,7 +39,7 @@ impl Staged {
         let Stored { record, imprint, health, .. } = stored;
         let changed =
             Changed { before: imprint, after: imprint, health, record, carried: None, wrote: None };
-        Self { changed, act: Act::Nothing, ends_quarantine: false }
+        Self { changed, act: Act::Nothing, ends_quarantine: false, index_rows: Batch::default() }
     }
 
     /// Whether a value is written. Deletions write none.

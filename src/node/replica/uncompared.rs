@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::layout::{Layout, Peer, Place};
 use crate::replica::Replica;
 use crate::runtime::watched::Watched;
-use starling_peer::messages::ListAsk;
 use starling_storage::BoxFuture;
 use starling_types::{NodeId, VnodeId};
 
@@ -132,13 +131,12 @@ impl Replica {
         drop(Box::pin(timeout_at(deadline, fetching)).await);
     }
 
-    /// Gives the first comparisons of the vnodes of a list a moment.
-    pub(super) async fn wait_if_uncompared(&self, layout: &Layout, ask: &ListAsk) {
+    /// Gives the first comparisons of the vnodes of a list or a query a moment.
+    pub(super) async fn wait_if_uncompared(&self, layout: &Layout, vnodes: &[VnodeId]) {
         let uncompared = &self.uncompared;
         if uncompared.since.get().is_some_and(|since| since.elapsed() < LISTS_WAIT_FOR) {
-            let are_compared = |left: &_| {
-                ask.vnodes.iter().all(|(vnode, _)| open_peers(left, layout, *vnode).is_empty())
-            };
+            let are_compared =
+                |left: &_| vnodes.iter().all(|vnode| open_peers(left, layout, *vnode).is_empty());
             drop(timeout(PATIENCE, uncompared.left.wait_for(are_compared)).await);
         }
     }

@@ -182,6 +182,22 @@ pub enum PlantedBug {
     UnjoinedVersionsReplaced,
     /// A node goes on in its slot of a document after its actor was retired.
     SlotKeptByNewActor,
+    /// A change of a record does not put the rows that the old record has too.
+    UnchangedRowsSkipped,
+    /// The build of an index reads a record before it locks the key.
+    BuildOutsideTheLock,
+    /// The sweep of an index reads a record only before it locks the key.
+    SweepOutsideTheLock,
+    /// An index counts as built after its damaged rows were removed.
+    DamagedIndexKept,
+    /// A node sends rows of an index that it is still building.
+    UnbuiltCounts,
+    /// A vnode with a key in quarantine counts for a query.
+    QuarantineCounts,
+    /// A query takes the rows of one replica of each partition.
+    OneReplicaQueried,
+    /// A query needs no majority of the next replicas during the switch.
+    OldSetQueried,
 }
 
 impl PlantedBug {
@@ -234,6 +250,9 @@ impl PlantedBug {
 
     /// The bugs that only runs of a document bucket meet.
     pub const OF_DOCUMENTS: [Self; 2] = [Self::UnjoinedVersionsReplaced, Self::SlotKeptByNewActor];
+
+    /// The bugs that runs with an index meet. Tests of whole nodes aim at the other bugs of indexes.
+    pub const OF_INDEXES: [Self; 2] = [Self::UnbuiltCounts, Self::OneReplicaQueried];
 
     /// All others.
     pub const ALL: [Self; 35] = [

@@ -102,8 +102,8 @@ impl Tally {
     /// A request was answered. `operation` and `outcome` are as in the metrics; only requests for keys count.
     pub fn count(&self, operation: &str, outcome: &str, took: Duration) {
         let is_write = match operation {
-            "get" | "head" | "list" => false,
-            "put" | "delete" | "batch" => true,
+            "get" | "head" | "list" | "find" => false,
+            "put" | "edit" | "delete" | "batch" => true,
             _ => return,
         };
         let total = if is_write { &self.writes } else { &self.reads };

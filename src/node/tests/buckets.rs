@@ -8,7 +8,7 @@ use serde_json::json;
 use super::topology::{assert_converged, assert_read_everywhere, write_all};
 use super::world::{World, path};
 use crate::layout::Place;
-use crate::operation::{BucketChange, BucketPatch, TopologyError};
+use crate::operation::{BucketChange, BucketPatch, Service, TopologyError};
 use crate::replica::edit::{ChangeTerms, Look};
 use crate::view::BucketView;
 use starling_storage::Space;
@@ -28,23 +28,19 @@ async fn a_bucket_gets_an_n_of_its_own_and_loses_it_again() {
     for n in [5, 1, 3] {
         let change = BucketChange { n: Some(n), ..BucketChange::default() };
         let node = &world.member(2).node;
-        let (view, moves) = node
-            .cluster
-            .topology
-            .change_bucket(bucket.clone(), Some(change))
-            .await
-            .expect("it fits");
+        let (view, moves) =
+            node.change_bucket(bucket.clone(), Some(change)).await.expect("it fits");
         assert_eq!((view.n, moves), (n, true));
         // How long values live has nothing to do with where they are.
         let patch = BucketPatch { ttl: Some("30m".parse().ok()), ..BucketPatch::default() };
-        let patched = node.cluster.topology.patch_bucket(bucket.clone(), patch).await;
+        let patched = node.patch_bucket(bucket.clone(), patch).await;
         assert_eq!(patched.expect("it fits").0.n, n);
         let other = BucketChange { n: Some(2), ..BucketChange::default() };
         let present = BucketChange { n: Some(before), ..BucketChange::default() };
         // A change without n asks for the default.
         let unnamed = (n != 3).then(BucketChange::default);
         for change in [other, present].into_iter().chain(unnamed) {
-            let refused = node.cluster.topology.change_bucket(bucket.clone(), Some(change)).await;
+            let refused = node.change_bucket(bucket.clone(), Some(change)).await;
             assert!(matches!(refused, Err(TopologyError::Running(_))), "{refused:?}");
         }
         before = n;
@@ -65,11 +61,11 @@ async fn a_bucket_gets_an_n_of_its_own_and_loses_it_again() {
 #[tokio::test(start_paused = true)]
 async fn a_patch_changes_only_what_it_names_and_null_returns_to_the_default() {
     let world = World::new(3).started().await;
-    let topology = &world.member(1).node.cluster.topology;
+    let node = &world.member(1).node;
     let bucket = Bucket::new("b").expect("valid");
     let patch = |json: &str| {
         let patch = serde_json::from_str(json).expect("a patch");
-        topology.patch_bucket(bucket.clone(), patch)
+        node.patch_bucket(bucket.clone(), patch)
     };
     let view = |outcome: Result<(BucketView, bool), TopologyError>| {
         serde_json::to_value(outcome.expect("it fits").0).expect("JSON")
@@ -100,7 +96,7 @@ async fn patches_of_different_properties_at_the_same_time_all_count() {
     let bucket = Bucket::new("b").expect("valid");
     let patch = |i: usize, json: &str| {
         let patch = serde_json::from_str(json).expect("a patch");
-        world.member(i).node.cluster.topology.patch_bucket(bucket.clone(), patch)
+        world.member(i).node.patch_bucket(bucket.clone(), patch)
     };
     let all = tokio::join!(
         patch(1, r#"{"ttl": "30m"}"#),
@@ -126,10 +122,10 @@ async fn patches_of_different_properties_at_the_same_time_all_count() {
 async fn a_bucket_that_is_changed_to_what_it_is_does_not_move_with_another() {
     let world = World::new(4).started().await;
     world.settle().await;
-    let topology = &world.member(1).node.cluster.topology;
+    let node = &world.member(1).node;
     let change = |name, n| {
         let change = BucketChange { n, ..BucketChange::default() };
-        topology.change_bucket(Bucket::new(name).expect("valid"), Some(change))
+        node.change_bucket(Bucket::new(name).expect("valid"), Some(change))
     };
     let moves = |changed: Result<(_, bool), _>| changed.expect("it fits").1;
     assert!(!moves(change("other", Some(3)).await));
@@ -149,7 +145,7 @@ async fn a_damaged_record_of_a_bucket_that_has_moved_leaves_nothing_behind() {
     let places: Vec<Place> = keys.iter().map(place).collect();
     let change = BucketChange { n: Some(1), ..BucketChange::default() };
     let bucket = Bucket::new("moving").expect("valid");
-    member.node.cluster.topology.change_bucket(bucket, Some(change)).await.expect("it fits");
+    member.node.change_bucket(bucket, Some(change)).await.expect("it fits");
     // From then on, no other node can give this one an intact copy.
     while world.state(1).transition.is_some() {
         tokio::time::sleep(Duration::from_micros(100)).await;
@@ -180,14 +176,7 @@ async fn a_bucket_that_wants_more_replicas_than_there_are_nodes_is_under_replica
     assert_eq!(short(), 0);
     let change = BucketChange { n: Some(5), ..BucketChange::default() };
     let bucket = Bucket::new("wide").expect("valid");
-    world
-        .member(2)
-        .node
-        .cluster
-        .topology
-        .change_bucket(bucket, Some(change))
-        .await
-        .expect("it fits");
+    world.member(2).node.change_bucket(bucket, Some(change)).await.expect("it fits");
     world.settled(60).await;
     assert_eq!(short(), 16);
 }
@@ -201,14 +190,7 @@ async fn what_a_bucket_has_left_in_another_table_is_not_taken_in_with_the_next_b
     let widen = async |bucket: &str| {
         let change = BucketChange { n: Some(5), ..BucketChange::default() };
         let bucket = Bucket::new(bucket).expect("valid");
-        world
-            .member(2)
-            .node
-            .cluster
-            .topology
-            .change_bucket(bucket, Some(change))
-            .await
-            .expect("it fits");
+        world.member(2).node.change_bucket(bucket, Some(change)).await.expect("it fits");
     };
     let [first, second] = ["first", "second"].map(|bucket| keys_of(bucket, 1).remove(0));
     write_all(&world, 1, &[first.clone(), second.clone()], "v").await;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::world::{Request, World, id, keys, path, values_of};
 use crate::Clock;
-use crate::operation::{BucketChange, TopologyError};
+use crate::operation::{BucketChange, Service, TopologyError};
 use crate::replica::Disposal;
 use starling_config::BucketSettings;
 use starling_protocol::causality::{Intent, Resolve, Shown};
@@ -230,9 +230,9 @@ async fn what_was_written_with_an_idempotency_key_is_not_purged_for_a_day() {
 async fn a_ttl_is_kept_left_to_the_bucket_or_overridden() {
     let world = three().await;
     let bucket = Bucket::new("b").expect("valid");
-    let topology = &world.member(2).node.cluster.topology;
+    let node = &world.member(2).node;
     let change = BucketChange { ttl: "1h".parse().ok(), ..BucketChange::default() };
-    let (view, moves) = topology.change_bucket(bucket.clone(), Some(change)).await.expect("fits");
+    let (view, moves) = node.change_bucket(bucket.clone(), Some(change)).await.expect("fits");
     assert_eq!((view.ttl, moves), ("1h".parse().ok(), false));
     let seconds = async |through: usize, key: &KeyPath| {
         let expires_ms = world.get(through, key).await.expires_ms?;
@@ -253,7 +253,7 @@ async fn a_ttl_is_kept_left_to_the_bucket_or_overridden() {
     assert!(is_deleted(&world, 3, &key, Level::Quorum).await);
     world.put(2, &key, "anew").ttl("keep").ok().await;
     assert_eq!(seconds(3, &key).await, Some(3_600), "nothing was live: the bucket's");
-    topology.change_bucket(bucket, None).await.expect("it fits");
+    node.change_bucket(bucket, None).await.expect("it fits");
     world.put(1, &key, "for ever").ok().await;
     assert_eq!(seconds(2, &key).await, None);
 }
@@ -284,8 +284,8 @@ async fn a_bucket_that_moves_takes_its_dates_along() {
     let bucket = Bucket::new("moving").expect("valid");
     for n in [2, 4, 3] {
         let change = BucketChange { n: Some(n), ..BucketChange::default() };
-        let topology = &world.member(2).node.cluster.topology;
-        topology.change_bucket(bucket.clone(), Some(change)).await.expect("it fits");
+        let node = &world.member(2).node;
+        node.change_bucket(bucket.clone(), Some(change)).await.expect("it fits");
         world.settled(60).await;
         world.assert_trees_are_right().await;
         let noted: usize = (1..=4).map(|i| world.count(i, Space::Deletes)).sum();
@@ -307,8 +307,8 @@ async fn before_all_nodes_are_upgraded_nothing_expires() {
         assert_eq!(world.values(2, &key).await, [ttl]);
     }
     let change = BucketChange { ttl: "1h".parse().ok(), ..BucketChange::default() };
-    let topology = &world.member(2).node.cluster.topology;
-    let refused = topology.change_bucket(key.bucket.clone(), Some(change)).await;
+    let node = &world.member(2).node;
+    let refused = node.change_bucket(key.bucket.clone(), Some(change)).await;
     assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::lists::{all_of, listed, page};
 use super::topology::{assert_converged, join, write_all};
 use super::world::{World, path, values_of};
-use crate::operation::{BucketChange, List, ListError, TopologyError};
+use crate::operation::{BucketChange, List, ListError, Service, TopologyError};
 use starling_protocol::cluster::groups::closed;
 use starling_storage::Space;
 use starling_types::{Bucket, KeyPath, Order, PartitionCount, Release, Separator, Ttl};
@@ -30,8 +30,8 @@ async fn group(
 ) -> Result<Option<String>, TopologyError> {
     let change = BucketChange { group_by: Some(separator), ..BucketChange::default() };
     let bucket = Bucket::new(bucket).expect("valid");
-    let topology = &world.member(through).node.cluster.topology;
-    topology.change_bucket(bucket, Some(change)).await.map(|(view, _)| view.group_by)
+    let node = &world.member(through).node;
+    node.change_bucket(bucket, Some(change)).await.map(|(view, _)| view.group_by)
 }
 
 pub(super) async fn grouped(size: usize) -> World {
@@ -119,8 +119,8 @@ async fn a_large_group_is_listed_while_its_bucket_changes_its_n() {
     let keys: Vec<KeyPath> = (0..200).map(|i| path("log", &format!("ada/{i:03}"))).collect();
     write_all(&world, 1, &keys, "v").await;
     let change = BucketChange { n: Some(5), ..BucketChange::default() };
-    let topology = &world.member(1).node.cluster.topology;
-    topology.change_bucket(path("log", "ada/").bucket, Some(change)).await.expect("it fits");
+    let node = &world.member(1).node;
+    node.change_bucket(path("log", "ada/").bucket, Some(change)).await.expect("it fits");
     let mut lists = 0;
     while world.state(1).transition.is_some() {
         let found = listed(&world, &[1, 2, 3, 4, 5], of_group("ada/", 100, Order::Ascending)).await;
@@ -149,11 +149,11 @@ async fn groups_stay_until_the_last_deleted_key_is_purged() {
     assert_eq!(world.state(1).epoch, epoch, "nothing had to be closed for that");
     assert_eq!(group_by(&world, 2, Some("/")).await.expect("as it is"), Some("/".into()));
     let bucket = Bucket::new("log").expect("valid");
-    let topology = &world.member(3).node.cluster.topology;
-    let rest = topology.change_bucket(bucket.clone(), Some(BucketChange::default())).await;
+    let node = &world.member(3).node;
+    let rest = node.change_bucket(bucket.clone(), Some(BucketChange::default())).await;
     assert_eq!(rest.expect("it says nothing of groups").0.group_by, Some("/".into()));
     assert!(matches!(
-        topology.change_bucket(bucket.clone(), None).await,
+        node.change_bucket(bucket.clone(), None).await,
         Err(TopologyError::NotEmpty(_))
     ));
 
@@ -161,7 +161,7 @@ async fn groups_stay_until_the_last_deleted_key_is_purged() {
     assert!(why(group_by(&world, 1, None).await).contains("until its deleted keys are purged"));
     let is_purged = |world: &World| (1..=3).all(|i| world.count(i, Space::Records) == 0);
     world.within(20 * GRACE.as_secs(), "it is purged", is_purged).await;
-    assert_eq!(topology.change_bucket(bucket, None).await.expect("it is empty").0.group_by, None);
+    assert_eq!(node.change_bucket(bucket, None).await.expect("it is empty").0.group_by, None);
     world.put(1, &key, "again").ok().await;
     assert_eq!(world.values(2, &key).await, ["again"]);
 }
@@ -177,12 +177,12 @@ async fn writes_wait_for_the_change_and_are_found_after_it() {
         let bucket = keys[0].bucket.clone();
         let separator = Some(Separator::new("/").expect("valid"));
         let change = BucketChange { group_by: Some(separator), ..BucketChange::default() };
-        let topology = &world.member(1).node.cluster.topology;
+        let node = &world.member(1).node;
         let writing = async {
             tokio::time::sleep(Duration::from_millis(2 * round)).await;
             futures_util::future::join_all(keys.iter().map(|key| world.put(2, key, "v").ok())).await
         };
-        let (changed, _) = tokio::join!(topology.change_bucket(bucket, Some(change)), writing);
+        let (changed, _) = tokio::join!(node.change_bucket(bucket, Some(change)), writing);
         assert!(matches!(changed, Ok(_) | Err(TopologyError::NotEmpty(_))), "{changed:?}");
         for key in &keys {
             assert_eq!(values_of(&world.get(3, key).await), ["v"], "{round} {key:?}");
@@ -224,9 +224,9 @@ async fn buckets_get_their_groups_though_several_are_declared_at_once() {
     }
     // Others change buckets at the same time.
     let changed = (0..24).map(|i| {
-        let topology = &world.member(1 + i % 3).node.cluster.topology;
+        let node = &world.member(1 + i % 3).node;
         let change = BucketChange { ttl: "1h".parse::<Ttl>().ok(), ..BucketChange::default() };
-        topology.change_bucket(Bucket::new(&format!("e{i}")).expect("valid"), Some(change))
+        node.change_bucket(Bucket::new(&format!("e{i}")).expect("valid"), Some(change))
     });
     for outcome in futures_util::future::join_all(changed).await {
         outcome.expect("all nodes are up");

@@ -21,6 +21,7 @@ mod founders;
 mod groups;
 mod handoff;
 mod holds;
+mod indexes;
 mod late_handler;
 mod lists;
 mod meeting;

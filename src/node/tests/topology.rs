@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::world::{World, address, id, keys, path};
 use crate::Phase;
 use crate::layout::Place;
-use crate::operation::{BucketChange, ChangeRequest, JoinRequest, TopologyError};
+use crate::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
 use crate::replica::imprint::encode_digest;
 use crate::replica::trees::Trees;
 use starling_peer::messages::{Answer, Carried, Recovery, Refusal};
@@ -182,14 +182,7 @@ async fn deleted_keys_are_counted_where_they_are_after_a_change() {
         } else {
             let narrower = BucketChange { n: Some(1), ..BucketChange::default() };
             let bucket = Bucket::new("b").expect("valid");
-            world
-                .member(2)
-                .node
-                .cluster
-                .topology
-                .change_bucket(bucket, Some(narrower))
-                .await
-                .expect("it fits");
+            world.member(2).node.change_bucket(bucket, Some(narrower)).await.expect("it fits");
         }
         world.settled(60).await;
         let mut all = 0;

@@ -37,6 +37,7 @@ impl Transfer {
         found: BTreeSet<VnodeId>,
         before: Option<&Layout>,
     ) -> Result<(), RolesError> {
+        self.replica.indexes.adopt(layout);
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
         let transition = layout.state.transition_id();
         let kept = self.kept_vnodes(layout);

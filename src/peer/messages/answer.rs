@@ -124,6 +124,8 @@ pub enum Answer {
     Dropped(Option<u64>),
     /// Takes the place of [`Answer::Minted`] for an edit that has incremented numbers. Since version 14.
     Counted(Box<Minted>, starling_protocol::document::Counters),
+    /// To [`Request::Index`](super::Request::Index). Since version 14.
+    Index(Box<super::IndexAnswer>),
 }
 
 /// A node's keys in some leaves of a vnode.

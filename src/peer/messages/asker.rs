@@ -43,6 +43,7 @@ impl Request {
             | Self::Census(_)
             | Self::Witness(_)
             | Self::Dropped
+            | Self::Index(_)
             | Self::Page { .. }
             | Self::Digests { .. }
             | Self::Husks { .. }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::{IndexPageEnd, IndexRange};
 use crate::Lane;
 use starling_protocol::exact::{
     CopyOffer, EraHead, GroupMembers, KeyAction, KeyOperation, KeyState, LogPosition, MemberId,
@@ -92,6 +93,8 @@ pub enum QueriedKeys {
     Changed(u64, Bytes),
     /// These keys, all at one moment. The page is cut short if their values are too large. Since version 14.
     Each(Vec<Key>),
+    /// The keys at some positions of an index, all at one moment. Since version 14.
+    Indexed(IndexRange),
 }
 
 /// What a query found.
@@ -107,6 +110,9 @@ pub struct ExactPage {
     pub revision: u64,
     /// For changes: the list lacks no deletion behind this revision.
     pub complete_after: u64,
+    /// For an index. It is sent beside the other fields, in [`ExactAnswer::Indexed`].
+    #[serde(skip)]
+    pub index_end: Option<IndexPageEnd>,
 }
 
 /// What a node responds about a group.
@@ -138,6 +144,8 @@ pub enum ExactAnswer {
     TooFewCopies(Acks),
     /// Takes the place of [`Self::Seat`] if the node's data has eras. Since version 14.
     SeatWithEras(SeatReport, EraHead),
+    /// Takes the place of [`Self::Confirmed`] for a query of an index. Since version 14.
+    Indexed(ExactPage, IndexPageEnd),
 }
 
 impl ExactAnswer {
@@ -147,7 +155,8 @@ impl ExactAnswer {
             Self::Stored(..)
             | Self::Confirmed(..)
             | Self::TooFewCopies(_)
-            | Self::SeatWithEras(..) => 14,
+            | Self::SeatWithEras(..)
+            | Self::Indexed(..) => 14,
             _ => 13,
         }
     }
@@ -158,6 +167,23 @@ impl ExactAnswer {
         match (report, era) {
             (Some(report), Some(era)) => Self::SeatWithEras(report, era),
             (report, _) => Self::Seat(report),
+        }
+    }
+
+    /// A leader's response to a read.
+    pub fn of_read(mut page: ExactPage, acks: Acks) -> Self {
+        match page.index_end.take() {
+            Some(end) => Self::Indexed(page, end),
+            None => Self::Confirmed(page, acks),
+        }
+    }
+
+    /// The page in a response to a read; `None` for any other response.
+    pub fn into_page(self) -> Option<ExactPage> {
+        match self {
+            Self::Found(page) | Self::Confirmed(page, _) => Some(page),
+            Self::Indexed(page, end) => Some(ExactPage { index_end: Some(end), ..page }),
+            _ => None,
         }
     }
 
@@ -256,7 +282,9 @@ impl ExactAsk {
         match self {
             Self::Transact(transaction) if transaction.operations.iter().any(is_edit) => 14,
             Self::Relay(_)
-            | Self::Read(ExactQuery { keys: QueriedKeys::Each(_), .. })
+            | Self::Read(ExactQuery {
+                keys: QueriedKeys::Each(_) | QueriedKeys::Indexed(_), ..
+            })
             | Self::Packet(Packet { body: PacketBody::Summary(..), .. }) => 14,
             _ => 13,
         }

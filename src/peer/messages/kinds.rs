@@ -44,6 +44,7 @@ impl Request {
             Self::Batch(_) => ("batch", Lane::Data),
             Self::List(_) => ("list", Lane::Data),
             Self::Changes(ask) => (ask.name(), Lane::Data),
+            Self::Index(_) => ("index", Lane::Data),
             Self::Holdings { .. } => ("holdings", Lane::Data),
             Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),

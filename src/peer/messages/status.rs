@@ -68,6 +68,8 @@ pub struct Status {
     pub unreached: Vec<NodeId>,
     /// The names and values of the settings that limit what clients may store. Empty below feature level 3.
     pub limits: Vec<(String, u64)>,
+    /// The states of its indexes.
+    pub builds: Vec<super::BuildReport>,
 }
 
 /// How far a node is that runs and does not serve yet.
@@ -216,6 +218,7 @@ impl From<Tagged> for Status {
             members: fields.get(51).unwrap_or_default(),
             unreached: fields.get(52).unwrap_or_default(),
             limits: fields.get(53).unwrap_or_default(),
+            builds: fields.get(54).unwrap_or_default(),
         }
     }
 }
@@ -269,6 +272,9 @@ impl From<Status> for Tagged {
         }
         if !status.limits.is_empty() {
             fields.set(53, &status.limits);
+        }
+        if !status.builds.is_empty() {
+            fields.set(54, &status.builds);
         }
         fields
     }

@@ -131,7 +131,7 @@ impl Versioned for Request {
             | Self::Status => 12,
             Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
             Self::Exact(request) => request.ask.since(),
-            Self::Witness(_) | Self::Dropped | Self::MintDocument(_) => 14,
+            Self::Witness(_) | Self::Dropped | Self::MintDocument(_) | Self::Index(_) => 14,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -191,7 +191,9 @@ impl Versioned for Reply {
             | Err(Refusal::OtherStart) => 13,
             Ok(Answer::Changes(_)) => 13,
             Ok(Answer::Exact(answer)) => answer.since(),
-            Ok(Answer::Witness(_) | Answer::Dropped(_) | Answer::Counted(..)) => 14,
+            Ok(
+                Answer::Witness(_) | Answer::Dropped(_) | Answer::Counted(..) | Answer::Index(_),
+            ) => 14,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,
             Ok(Answer::Vote(vote)) => match &**vote {

@@ -36,6 +36,20 @@ pub enum Shown {
 }
 
 impl Shown {
+    /// The versions that a reader gets.
+    pub fn versions(&self) -> &[Version] {
+        match self {
+            Self::Nothing { .. } => &[],
+            Self::One(version) => std::slice::from_ref(version),
+            Self::Siblings(versions) => versions,
+        }
+    }
+
+    /// The total length of their values, in bytes.
+    pub fn body_bytes(&self) -> usize {
+        self.versions().iter().filter_map(Version::value).map(|value| value.body.len()).sum()
+    }
+
     /// `Starling-Siblings`: how many versions are shown as different.
     pub fn sibling_count(&self) -> usize {
         match self {

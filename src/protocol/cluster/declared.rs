@@ -68,6 +68,7 @@ impl ClusterState {
             .chain(self.features.grouped())
             .chain(exact)
             .chain(&self.features.documents)
+            .chain(self.features.indexes.keys())
             .chain(&self.features.declared)
     }
 

@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::declared::{DECLARED, DECLARED_ONLY};
 use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
+use super::indexes::INDEXES;
 use super::tokens::{TOKENS, Tokens};
 use super::{Change, ChangeError, ClusterState};
 use crate::changes::FeedId;
 use crate::exact::{ExactGroup, GroupOrders};
+use crate::index::DeclaredIndex;
 use crate::tagged::Tagged;
 use starling_types::{ACCESS_SINCE, Bucket, ERAS_SINCE, FeatureLevel, Separator, Ttl};
 
@@ -56,6 +58,7 @@ pub struct Features {
     exact: BTreeMap<Bucket, ExactGroup>,
     orders: BTreeMap<Bucket, GroupOrders>,
     pub(super) documents: BTreeSet<Bucket>,
+    pub(super) indexes: BTreeMap<Bucket, Arc<[DeclaredIndex]>>,
     pub(super) tokens: Arc<Tokens>,
     pub(super) drops: Drops,
     pub(super) declared: BTreeSet<Bucket>,
@@ -71,6 +74,7 @@ impl From<Tagged> for Features {
             exact: fields.get(EXACT).unwrap_or_default(),
             orders: fields.get(GROUP_ORDERS).unwrap_or_default(),
             documents: fields.get(DOCUMENTS).unwrap_or_default(),
+            indexes: fields.get(INDEXES).unwrap_or_default(),
             tokens: fields.get(TOKENS).unwrap_or_default(),
             drops: fields.get(DROPS).unwrap_or_default(),
             declared: fields.get(DECLARED).unwrap_or_default(),
@@ -253,6 +257,7 @@ impl Features {
         self.group(bucket, None);
         self.set_ttl(bucket, None);
         self.set_feed(bucket, None);
+        self.set_indexes(bucket, Vec::new());
         self.declare(bucket, false);
     }
 }

@@ -101,6 +101,10 @@ pub fn regrouped(
     let mut next = opened(state, bucket)?;
     next.features.group(bucket, separator);
     next.features.set_documents(bucket, has_documents);
+    // The request that changes the kind drops these in its next step, and may end before that.
+    let mut indexes = state.features.indexes(bucket).to_vec();
+    indexes.retain(|index| is_exact || !index.definition.is_unique());
+    next.features.set_indexes(bucket, indexes);
     if is_exact != state.features.exact(bucket).is_some() {
         // No other state of any cluster has this hash, so no other group has this id.
         let id = GroupId::new(state.stamp().hash);

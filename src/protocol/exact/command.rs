@@ -5,11 +5,14 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::era::NewEra;
+use super::indexes::BuildStep;
 use super::rows::Dated;
 use crate::causality::{Context, Dot, Intent, Value};
+use crate::cluster::StateStamp;
 use crate::document::{Counters, DocumentError};
+use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
-use starling_types::{ActorId, GroupId, HlcStamp, Key, Lifespan, Ttl};
+use starling_types::{ActorId, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl};
 
 /// The most bytes of values that the reads and edits of one transaction may read. Its receipt keeps those of the reads.
 pub const MOST_READ_BYTES: u64 = 8 << 20;
@@ -34,6 +37,10 @@ pub enum Work {
     BeginEra(NewEra),
     /// Advances the clock of the receipts by one step, if it has this reading. Since feature level 3.
     AdvanceClock(u64),
+    /// Takes the indexes that the bucket has in this cluster state. Since feature level 3.
+    DeclareIndexes(StateStamp, Vec<DeclaredIndex>),
+    /// Indexes the next keys. Since feature level 3.
+    BuildIndex(BuildStep),
 }
 
 /// Operations that take effect at one moment, or not at all.
@@ -171,6 +178,9 @@ pub enum TransactionEnd {
     Counted(Vec<KeyState>, Vec<(u32, Counters)>),
     /// Nothing was written: the edit at this place can't be applied. Since feature level 3.
     Uneditable(u32, DocumentError),
+    /// Nothing was written: the write at this place would give its key a term that another key has in this unique index.
+    /// Since feature level 3.
+    NotUnique(u32, IndexName),
 }
 
 impl TransactionEnd {

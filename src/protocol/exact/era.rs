@@ -45,6 +45,8 @@ pub struct EraHead {
     pub receipt_bytes: u64,
     /// From this length on, receipts take no more values.
     pub most_receipt_bytes: u64,
+    /// Whether the bucket has ever had an index. Otherwise no command has to read the row with their declarations.
+    pub has_indexes: bool,
 }
 
 impl EraHead {

@@ -4,12 +4,14 @@
 //! applies the command, and in the end stores the changed rows in one batch.
 
 mod draft;
+mod indexes;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::draft::Draft;
+use self::indexes::Duplicate;
 use super::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
     Transaction, TransactionEnd, TransactionOutcome, Work,
@@ -31,19 +33,24 @@ pub struct StateMachine {
     /// The rows that were loaded or changed; `None` for a row that does not exist.
     rows: BTreeMap<RowName, Option<StateRow>>,
     changed: BTreeSet<RowName>,
+    /// How many values were indexed without all their terms: they are no JSON, or an array was cut.
+    pub skipped_values: u64,
 }
 
 impl StateMachine {
     /// A machine for the state with this head.
     pub fn new(group: GroupId, head: StateHead) -> Self {
-        Self { group, head, rows: BTreeMap::new(), changed: BTreeSet::new() }
+        Self { group, head, rows: BTreeMap::new(), changed: BTreeSet::new(), skipped_values: 0 }
     }
 
     /// The rows to load before a command can be applied. Ask again after loading them, until there are none.
     pub fn lacks(&self, command: &LogCommand) -> BTreeSet<RowName> {
         let mut needed = BTreeSet::new();
         match &command.work {
-            Work::BeginEra(_) | Work::AdvanceClock(_) => {}
+            Work::BeginEra(_) | Work::AdvanceClock(_) | Work::DeclareIndexes(..) => {}
+            Work::BuildIndex(step) => {
+                needed.extend(step.keys.iter().map(|(key, _)| RowName::Key(key.clone())));
+            }
             Work::Tidy(all) => needed.extend(all.iter().flat_map(|dated| match &dated.row {
                 DatedRow::Expiry(key) | DatedRow::Deletion(key) => vec![RowName::Key(key.clone())],
                 DatedRow::Named(key) => {
@@ -63,7 +70,12 @@ impl StateMachine {
                 }
             }
         }
+        needed.extend(self.head.has_indexes().then_some(RowName::Indexes));
         needed.retain(|name| !self.rows.contains_key(name));
+        if needed.is_empty() {
+            self.add_index_rows(command, &mut needed);
+            needed.retain(|name| !self.rows.contains_key(name));
+        }
         needed
     }
 
@@ -78,6 +90,8 @@ impl StateMachine {
             Work::Transaction(transaction) => return self.once(transaction, command.time_ms),
             Work::Tidy(all) => all.into_iter().for_each(|dated| self.tidy(dated)),
             Work::BeginEra(era) => self.head.begin_era(era, command.time_ms),
+            Work::DeclareIndexes(stamp, declared) => self.declare_indexes(stamp, declared),
+            Work::BuildIndex(step) => self.build_index(&step, command.time_ms),
             Work::AdvanceClock(from_ms) => {
                 if let Some(era) = self.head.era.as_mut().filter(|era| era.clock.ms == from_ms) {
                     era.clock =
@@ -240,6 +254,10 @@ impl StateMachine {
                 self.expire(&operation.key);
             }
         }
+        // Only a unique index needs them, to name the operation that it refuses.
+        let writes = (0..).zip(&operations).take_while(|_| self.head.has_indexes());
+        let writes = writes.filter(|(_, it)| !matches!(it.action, KeyAction::Get));
+        let writes: Vec<(u32, Key)> = writes.map(|(place, it)| (place, it.key.clone())).collect();
         let mut draft = Draft::new(self, time_ms, ttl);
         let done = match draft.perform_all(operations) {
             Ok(done) => done,
@@ -253,13 +271,24 @@ impl StateMachine {
             return TransactionEnd::ReceiptsFull;
         }
         let Draft { revision, written, .. } = draft;
+        let positions = self.positions_of(&written);
+        let expired = match self.check_claims(&positions, time_ms) {
+            Ok(expired) => expired,
+            Err(Duplicate { index, holder, key }) => {
+                let place = writes.iter().rfind(|(_, it)| *it == key || *it == holder);
+                return TransactionEnd::NotUnique(place.map_or(0, |(place, _)| *place), index);
+            }
+        };
         self.head.revision = revision;
+        expired.iter().for_each(|holder| self.expire(holder));
+        self.set_positions(positions);
         written.into_iter().for_each(|(key, state)| self.replace(&key, state));
         done
     }
 
     /// Replaces an expired value by a deletion that is dated at its expiry.
     fn expire(&mut self, key: &Key) {
+        self.remove_positions(key);
         self.head.revision += 1;
         let before = self.key(key);
         let stamp = stamp_after(&before, before.expires_ms);

@@ -7,6 +7,7 @@
 //! | `group` | what the cluster state says of a group, and who its members are |
 //! | `command`, `rows`, `machine` | what a command does to the bucket's state |
 //! | `era` | which revisions and ETags a leader gives out, and how old a receipt is |
+//! | `indexes` | which indexes a group has, and how far they are built |
 //! | `member`, `log`, `packet` | what one member sends, stores and applies |
 //! | `steering` | how the members follow the ring |
 //! | `survey` | whether a group has lost its majority for good, and who founds it again |
@@ -14,6 +15,7 @@
 mod command;
 mod era;
 mod group;
+mod indexes;
 mod log;
 mod machine;
 mod member;
@@ -28,6 +30,7 @@ pub use command::{
 };
 pub use era::{CLOCK_STEP_MS, EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, ReceiptClock};
 pub use group::{DiskTag, ExactGroup, GroupFounding, GroupMembers, GroupOrders, MemberId};
+pub use indexes::{BuildStep, GroupBuild, GroupIndexes};
 pub use log::{LogEntry, LogHead, LogLimit, LogPayload, LogPosition, LogWrite, MemberLog};
 pub use machine::StateMachine;
 pub use member::{GroupMember, MemberEffect, TICK_MS};

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::command::{KeyHead, TransactionOutcome};
 use super::era::{EraHead, EraTrail, MOST_FIRST_REVISION, NewEra, ReceiptClock};
 use super::group::{ExactGroup, GroupMembers};
+use super::indexes::GroupIndexes;
 use super::log::LogPosition;
 use crate::causality::Value;
+use crate::index::IndexId;
 use starling_types::Key;
 
 /// Before the first era, each generation begins its revisions at a multiple of 2 to this power. So they keep growing even
@@ -46,6 +49,11 @@ impl StateHead {
     /// The salt of the present era; 0 before the first one.
     pub fn salt(&self) -> u64 {
         self.era.as_ref().map_or(0, |era| era.salt)
+    }
+
+    /// Whether the state may have indexes.
+    pub fn has_indexes(&self) -> bool {
+        self.era.as_ref().is_some_and(|era| era.has_indexes)
     }
 
     /// The eras that have led to this state.
@@ -95,6 +103,24 @@ pub enum RowName {
     Named(u128),
     /// Holds [`StateRow::NamedBytes`], beside a receipt that has values.
     NamedBytes(u128),
+    /// Holds [`StateRow::Indexes`].
+    Indexes,
+    /// Stands for all rows of an index, which are removed together. It sorts before them, so they can be written again.
+    WholeIndex(IndexId),
+    /// Holds [`StateRow::IndexPositions`], for a key that has terms.
+    IndexPositions(IndexId, Key),
+    /// Holds [`StateRow::IndexEntry`], for a position.
+    IndexEntry(IndexId, Bytes),
+}
+
+impl RowName {
+    /// The index that has this row.
+    pub(super) const fn index(&self) -> Option<IndexId> {
+        match self {
+            Self::IndexPositions(id, _) | Self::IndexEntry(id, _) => Some(*id),
+            _ => None,
+        }
+    }
 }
 
 /// What a row holds.
@@ -123,6 +149,13 @@ pub enum StateRow {
     Named(u64, TransactionOutcome),
     /// The length of the values in that response. So a receipt is removed without being read.
     NamedBytes(u64),
+    /// The declarations of the indexes, and their progress.
+    Indexes(GroupIndexes),
+    /// The sorted positions of a key in an index. Only this row says which entries a change of the key removes: during a
+    /// build, another key may hold one of its terms.
+    IndexPositions(Vec<Bytes>),
+    /// The key at a position.
+    IndexEntry(Key),
 }
 
 /// An entry in the index of what is to be removed some time.

@@ -88,6 +88,16 @@ impl Cursor {
         &self,
         (selection, separator): (&Selection, Option<&Separator>),
         key: &TokenKey,
+        of: (ClusterId, FeatureLevel),
+    ) -> String {
+        self.seal_for(&selection.to_bytes(separator), key, of)
+    }
+
+    /// The text for the client. `subject` names what was asked for; only that of a query of an index begins with 0.
+    pub fn seal_for(
+        &self,
+        subject: &[u8],
+        key: &TokenKey,
         (cluster, level): (ClusterId, FeatureLevel),
     ) -> String {
         let bytes = match level >= WITNESSES_SINCE {
@@ -95,7 +105,7 @@ impl Cursor {
             false => postcard::to_stdvec(&(FIRST_VERSION, self)),
         };
         let mut bytes = bytes.expect("plain data always encodes");
-        key.for_purpose(PURPOSE).sign(&selection.to_bytes(separator), &mut bytes);
+        key.for_purpose(PURPOSE).sign(subject, &mut bytes);
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
@@ -106,11 +116,24 @@ impl Cursor {
     pub fn open(
         text: &str,
         (selection, separator): (&Selection, Option<&Separator>),
+        of: (&TokenKey, ClusterId),
+        now_ms: u64,
+    ) -> Result<Self, CursorError> {
+        Self::open_for(text, &selection.to_bytes(separator), of, now_ms)
+    }
+
+    /// Opens a text that this cluster has made for this subject.
+    ///
+    /// # Errors
+    /// [`CursorError`].
+    pub fn open_for(
+        text: &str,
+        subject: &[u8],
         (key, cluster): (&TokenKey, ClusterId),
         now_ms: u64,
     ) -> Result<Self, CursorError> {
         let signed = URL_SAFE_NO_PAD.decode(text).map_err(|_| CursorError::Foreign)?;
-        let body = match key.for_purpose(PURPOSE).check(&selection.to_bytes(separator), &signed) {
+        let body = match key.for_purpose(PURPOSE).check(subject, &signed) {
             Some([FIRST_VERSION, body @ ..]) => Some(body),
             Some([VERSION, body @ ..]) => body.strip_suffix(&tag_of(cluster)),
             _ => None,

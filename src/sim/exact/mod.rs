@@ -26,7 +26,7 @@ use self::episodes::Episodes;
 pub use self::plots::PLOT_COUNT;
 use super::evidence::Violation;
 use super::run::{Options, RunOutcome, guarded, in_world};
-use super::scenario::{Following, PLOTS_FROM, Scenario, Weather};
+use super::scenario::{Following, PLOTS_FROM, Scenario, Weather, Workload};
 use super::world::{World, node_number};
 use starling_checkers::exact::{Contradiction, ExactCall, one_history};
 use starling_node::Node;
@@ -99,7 +99,7 @@ fn scenario(seed: u64, random: &mut StdRng) -> Scenario {
         victim: 0,
         has_least_tokens: false,
         following: Following::Nobody,
-        has_editors: false,
+        workload: Workload::Listed,
         has_short_lists: random.random_bool(0.8),
         are_snapshots_noticed: true,
     }

@@ -19,6 +19,7 @@ mod p14_whole_lists;
 pub(super) mod p15_latest_states;
 mod p16_truthful_failures;
 pub(super) mod p17_merged_documents;
+pub(super) mod p18_whole_queries;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;

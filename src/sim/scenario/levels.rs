@@ -98,7 +98,7 @@ impl Scenario {
             victim: 0,
             has_least_tokens: false,
             following: super::Following::Nobody,
-            has_editors: false,
+            workload: super::Workload::Listed,
             has_short_lists: false,
             are_snapshots_noticed: false,
         }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::{Batch, KeyRange, Space};
 use starling_protocol::exact::{Dated, DatedRow, RowName};
+use starling_protocol::index::IndexId;
 use starling_types::{GroupId, Key};
 
 /// The length of group and copy.
@@ -24,6 +25,8 @@ const PREFIX_BYTES: usize = 12;
 /// | `Exact` | `d`, kind (1), date (8), name | something to remove later |
 /// | `Exact` | `s`, session (8); `r`, session, number (8); `n`, hash (16) | a session; its receipts; the receipt of an `Idempotency-Key` |
 /// | `Exact` | `b`, hash (16) | the length of the values in that receipt |
+/// | `Exact` | `i` | the declarations of the indexes, and their progress |
+/// | `Exact` | `i`, index (8), `k`, key; `i`, index, `p`, position | the positions of the key; the key at the position |
 /// | `Log` | `h` | term, vote, and where the log begins |
 /// | `Log` | `l`, index (8) | an entry |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +86,10 @@ impl CopyKeys {
             }
             RowName::Named(hash) => self.key(&[b"n", &hash.to_be_bytes()]),
             RowName::NamedBytes(hash) => self.key(&[b"b", &hash.to_be_bytes()]),
+            RowName::Indexes => self.key(&[b"i"]),
+            RowName::WholeIndex(id) => self.key(&[b"i", &id.0]),
+            RowName::IndexPositions(id, key) => self.key(&[b"i", &id.0, b"k", key.as_bytes()]),
+            RowName::IndexEntry(id, position) => self.key(&[b"i", &id.0, b"p", position]),
             RowName::Dated(Dated { row, ms }) => {
                 let key =
                     |kind: u8, name: &[u8]| self.key(&[b"d", &[kind], &ms.to_be_bytes(), name]);
@@ -105,6 +112,18 @@ impl CopyKeys {
     pub fn values(self, keys: &KeyRange) -> KeyRange {
         let end = keys.end.as_ref().map_or_else(|| self.key(&[b"w"]), |end| self.key(&[b"v", end]));
         KeyRange::new(self.key(&[b"v", &keys.start]), end)
+    }
+
+    /// The entries of an index in a range of positions.
+    pub fn index_entries(self, id: IndexId, positions: &KeyRange) -> KeyRange {
+        let entry = |position| self.row(&RowName::IndexEntry(id, position));
+        let end = positions.end.clone().unwrap_or(Bytes::from_static(&[u8::MAX]));
+        KeyRange::new(entry(positions.start.clone()), entry(end))
+    }
+
+    /// The position in the key of an index's entry.
+    pub fn position_of_entry(key: &Bytes) -> Bytes {
+        key.slice((PREFIX_BYTES + size_of::<IndexId>() + 2).min(key.len())..)
     }
 
     /// The client's key in the key of a value.

@@ -27,7 +27,7 @@ use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{List, ListAnswer, ListError, ListedKey};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Part;
-use starling_protocol::causality::{BodyLengths, ContextToken, Liveness, Record, Shown, Version};
+use starling_protocol::causality::{BodyLengths, ContextToken, Liveness, Record, Shown};
 use starling_protocol::cluster::groups::partition_of_group;
 use starling_protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
 use starling_protocol::operation::OperationError;
@@ -50,7 +50,7 @@ const READ_BYTES: u32 = 1 << 20;
 const MOST_LOOKED_AT: usize = 16_384;
 
 /// A page ends once its values have so many bytes.
-const VALUE_BYTES: usize = 2 << 20;
+pub(super) const VALUE_BYTES: usize = 2 << 20;
 
 /// How many keys are read at once on which replicas differ, or whose values are large.
 const DIFFERING_AT_ONCE: usize = 16;
@@ -374,7 +374,7 @@ impl Paging<'_> {
             self.deleted_in_a_row += 1;
             if let Some(listed) = read.listed {
                 self.deleted_in_a_row = 0;
-                self.value_bytes += body_bytes(&listed.shown);
+                self.value_bytes += listed.shown.body_bytes();
                 self.keys.push(listed);
             }
             if left > 0 && self.is_full() {
@@ -395,14 +395,4 @@ impl Paging<'_> {
         self.at = next;
         Ok(is_done)
     }
-}
-
-/// How many bytes of values are shown.
-fn body_bytes(shown: &Shown) -> usize {
-    let versions = match shown {
-        Shown::Nothing { .. } => &[],
-        Shown::One(version) => std::slice::from_ref(version),
-        Shown::Siblings(versions) => versions.as_slice(),
-    };
-    versions.iter().filter_map(Version::value).map(|value| value.body.len()).sum()
 }

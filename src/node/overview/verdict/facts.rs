@@ -1,6 +1,7 @@
 //! What a verdict is made of.
 
 use starling_peer::messages::{ExactTrouble, StartStage};
+use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_types::{Bucket, NodeId, TokenId};
 
 /// The cluster as one node knows it. What is empty, or `None`, is not the case.
@@ -80,6 +81,16 @@ pub struct Facts {
     pub differing_limit: Option<DifferingLimit>,
     /// The bucket that is being dropped.
     pub dropping: Option<Bucket>,
+    /// The indexes that are being built, or have failed.
+    pub indexes: Vec<UnreadyIndex>,
+}
+
+/// An index that is not built on all nodes that are up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnreadyIndex {
+    pub bucket: Bucket,
+    pub index: DeclaredIndex,
+    pub state: BuildState,
 }
 
 /// A setting whose values differ between nodes.

@@ -7,6 +7,7 @@ mod certificates;
 mod changes;
 mod exact;
 mod facts;
+mod indexes;
 mod losses;
 mod machines;
 #[cfg(test)]
@@ -17,6 +18,7 @@ mod words;
 
 pub use facts::{
     Away, Change, CopiesLeft, DifferingLimit, ExpiringToken, Facts, GroupFacts, OfferedCopy,
+    UnreadyIndex,
 };
 
 use crate::view::{AdviceView, Severity, VerdictView};
@@ -72,6 +74,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     machines::wrong_clock,
     machines::slow_disk,
     machines::limits_differ,
+    indexes::failed,
     changes::running,
     changes::dropping,
     exact::unsettled,
@@ -80,6 +83,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     certificates::expires,
     tokens::expires,
     troubles::overloaded,
+    indexes::building,
     changes::candidate,
     changes::suspect,
     changes::catching_up,

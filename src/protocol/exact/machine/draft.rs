@@ -85,7 +85,7 @@ impl<'a> Draft<'a> {
         operation: KeyOperation,
     ) -> Result<(KeyState, Counters), OperationFailure> {
         let KeyOperation { key, conditions, action } = operation;
-        let before = self.written.get(&key).map_or_else(|| self.machine.key(&key), |it| it.head);
+        let before = self.written.get(&key).map_or_else(|| self.stored(&key), |it| it.head);
         if !conditions.iter().all(|condition| before.meets(condition, self.machine.group)) {
             return Err(OperationFailure::Condition);
         }
@@ -128,10 +128,19 @@ impl<'a> Draft<'a> {
         Ok((KeyState { head, value: None }, counters))
     }
 
+    /// A key before the transaction. A draft that only tries the operations meets expired values, which count as absent.
+    fn stored(&self, key: &Key) -> KeyHead {
+        Some(self.machine.key(key))
+            .filter(|head| !head.has_expired(self.time_ms))
+            .unwrap_or_default()
+    }
+
     fn value(&self, key: &Key) -> Option<Value> {
         match (self.written.get(key), self.machine.row(&RowName::Value(key.clone()))) {
             (Some(written), _) => written.value.clone(),
-            (None, Some(StateRow::Value(_, value))) => Some(value.clone()),
+            (None, Some(StateRow::Value(head, value))) if !head.has_expired(self.time_ms) => {
+                Some(value.clone())
+            }
             (None, _) => None,
         }
     }

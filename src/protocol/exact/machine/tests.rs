@@ -1,3 +1,5 @@
+mod indexes;
+
 use proptest::collection::vec;
 use proptest::prelude::{any, prop_assert_eq, proptest};
 
@@ -37,15 +39,25 @@ fn if_absent(operation: KeyOperation) -> KeyOperation {
 
 impl TestBucket {
     fn apply(&mut self, work: Work) -> Option<TransactionOutcome> {
-        let command = LogCommand { time_ms: self.now_ms, work };
-        let mut machine = StateMachine::new(GROUP, self.head.clone());
-        while let Some(name) = machine.lacks(&command).pop_first() {
-            machine.load(name.clone(), self.rows.get(&name).cloned());
+        self.apply_round(vec![work])
+    }
+
+    /// Applies commands, and stores their rows together. Returns the response to the last one.
+    fn apply_round(&mut self, all: Vec<Work>) -> Option<TransactionOutcome> {
+        let (mut machine, mut outcome) = (StateMachine::new(GROUP, self.head.clone()), None);
+        for work in all {
+            let command = LogCommand { time_ms: self.now_ms, work };
+            while let Some(name) = machine.lacks(&command).pop_first() {
+                machine.load(name.clone(), self.rows.get(&name).cloned());
+            }
+            outcome = machine.apply(command);
         }
-        let outcome = machine.apply(command);
         let (head, rows) = machine.into_changes();
         self.head = head;
         for (name, row) in rows {
+            if let RowName::WholeIndex(id) = name {
+                self.rows.retain(|name, _| name.index() != Some(id));
+            }
             match row {
                 Some(row) => self.rows.insert(name, row),
                 None => self.rows.remove(&name),

@@ -1,4 +1,4 @@
-//! Worlds whose clients edit documents. Their seeds have a range of their own.
+//! Worlds whose clients edit documents, or query an index. Their seeds have ranges of their own.
 
 use super::operators::RESIZED_BUCKET;
 use super::{Action, Fault, Following, KeyKind, KeyPlan, PLOTS_FROM, Scenario};
@@ -6,6 +6,20 @@ use starling_storage::Durability;
 
 /// The seeds from this one on have editors in place of the usual clients.
 pub const EDITORS_FROM: u64 = 2 * PLOTS_FROM;
+
+/// The seeds from this one on have clients that query an index.
+pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
+
+/// The clients of a run. Editors and finders keep a history of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// The scenario lists them, with their steps.
+    Listed,
+    /// The keys are documents, and P17 judges.
+    Editors,
+    /// The keys have an index, and P18 judges.
+    Finders,
+}
 
 /// Makes some scenarios one of these. They keep all faults that a write at `quorum` has to survive.
 pub(super) fn turn_some(scenario: &mut Scenario) {
@@ -18,7 +32,9 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         kind: KeyKind::Free,
     };
     (scenario.keys, scenario.clients) = ((0..5).map(key).collect(), Vec::new());
-    (scenario.has_editors, scenario.following) = (true, Following::Nobody);
+    scenario.workload =
+        if scenario.seed < FINDERS_FROM { Workload::Editors } else { Workload::Finders };
+    scenario.following = Following::Nobody;
     scenario.durability = Durability::Sync;
     scenario.upgraded_at_ms.fill(0);
     scenario

@@ -1,0 +1,140 @@
+//! Asks all nodes for their rows, until those that count are a majority of every partition.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::Finding;
+use crate::coordinator::Reports;
+use crate::layout::{Peer, ReplicaSet};
+use crate::operation::FindError;
+use crate::peers::calls::PeerFailure;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::{Answer, IndexAnswer, IndexAsk, Request, VnodeSet};
+use starling_protocol::index::RowPage;
+use starling_protocol::operation::{OperationError, ReplicaOutcome};
+use starling_protocol::quorum::{Group, ReplicaIndex};
+use starling_types::{Level, NodeId};
+
+/// The response of one node.
+enum NodeRows {
+    /// It has sent rows, and may lack some in these vnodes.
+    Sent(VnodeSet),
+    Building,
+    Failed(ReplicaOutcome),
+}
+
+/// The nodes that have responded.
+#[derive(Default)]
+struct Responses(BTreeMap<NodeId, NodeRows>);
+
+/// The replicas of a partition, and one set of them that needs a majority.
+type Quorum = (ReplicaSet, Group);
+
+impl Responses {
+    fn of(&self, set: &ReplicaSet, replica: ReplicaIndex) -> Option<&NodeRows> {
+        // A node that has taken its own place has the name of a disk that is gone.
+        Some(set.peer(replica)).filter(|peer| !peer.is_gone()).and_then(|peer| self.0.get(&peer.id))
+    }
+
+    /// How many replicas of a quorum count, or would count if they had built the index.
+    fn count(&self, (set, group): &Quorum, with_building: bool) -> u8 {
+        let counts = |replica: &ReplicaIndex| match self.of(set, *replica) {
+            Some(NodeRows::Sent(uncounted)) => !uncounted.has(set.vnode_at(*replica)),
+            Some(NodeRows::Building) => with_building,
+            Some(NodeRows::Failed(_)) | None => false,
+        };
+        set.indices().filter(|replica| group.members.has(*replica)).filter(counts).count() as u8
+    }
+
+    /// The error for a partition that lacks a majority, whatever the builds do.
+    fn failure(&self, quorum: &Quorum) -> FindError {
+        let (set, group) = quorum;
+        let mut reports = Reports::new(set);
+        for replica in set.indices() {
+            let outcome = match self.of(set, replica) {
+                Some(NodeRows::Sent(uncounted)) if !uncounted.has(set.vnode_at(replica)) => {
+                    ReplicaOutcome::Ok
+                }
+                Some(NodeRows::Sent(_) | NodeRows::Building) => ReplicaOutcome::Incomplete,
+                Some(NodeRows::Failed(outcome)) => *outcome,
+                None => ReplicaOutcome::Down,
+            };
+            reports.set(replica, outcome);
+        }
+        let reached = reports.reached(set, self.count(quorum, false), group.required);
+        match reached.replicas.iter().any(|it| it.outcome == ReplicaOutcome::Timeout) {
+            true => OperationError::Timeout { reached, maybe_applied: false, context: None }.into(),
+            false => FindError::Unavailable(reached),
+        }
+    }
+}
+
+impl Finding<'_> {
+    /// The first positions of the range. They include each position that a majority of its key's replicas has.
+    pub(super) async fn read_rows(&self) -> Result<RowPage, FindError> {
+        let up = self.layout.peers.iter().filter(|peer| self.layout.is_up(peer));
+        let mut calls: FuturesUnordered<_> = up.map(|peer| self.ask_for_rows(peer)).collect();
+        let (mut responses, mut pages, mut open) =
+            (Responses::default(), Vec::new(), self.quorums());
+        let is_open = |responses: &Responses, quorum: &Quorum, with_building| {
+            responses.count(quorum, with_building) < quorum.1.required
+        };
+        while let Some((node, answer)) = calls.next().await {
+            let rows = match answer {
+                Ok(IndexAnswer::Rows(page, uncounted)) => {
+                    pages.push(page);
+                    NodeRows::Sent(uncounted)
+                }
+                Ok(IndexAnswer::Building) => NodeRows::Building,
+                Ok(IndexAnswer::Builds(_)) => NodeRows::Failed(ReplicaOutcome::Error),
+                Err(failure) => NodeRows::Failed(failure.outcome()),
+            };
+            responses.0.insert(node, rows);
+            // Usually the first partition that is left shows that more responses are needed.
+            while open.pop_if(|quorum| !is_open(&responses, quorum, false)).is_some() {}
+            if open.is_empty() {
+                return Ok(RowPage::merge(pages, self.range.order, self.list.limit));
+            }
+        }
+        Err(match open.iter().find(|quorum| is_open(&responses, quorum, true)) {
+            Some(quorum) => responses.failure(quorum),
+            None => FindError::Building(self.index.name.clone()),
+        })
+    }
+
+    /// The sets that reads use, in every partition.
+    fn quorums(&self) -> Vec<Quorum> {
+        let has = |bug| self.coordinator.runtime.instruments.has(bug);
+        let level = if has(PlantedBug::OneReplicaQueried) { Level::One } else { Level::Quorum };
+        let most_sets = if has(PlantedBug::OldSetQueried) { 1 } else { 2 };
+        let mut quorums = Vec::with_capacity(self.layout.state.partitions.get() as usize);
+        for partition in self.layout.state.partitions.iter() {
+            let set = self.layout.set_in(&self.list.selection.bucket, partition);
+            let groups = self.coordinator.read_groups(&set, level).into_iter().take(most_sets);
+            quorums.extend(groups.map(|group| (set.clone(), group)));
+        }
+        quorums
+    }
+
+    async fn ask_for_rows(&self, peer: &Arc<Peer>) -> (NodeId, Result<IndexAnswer, PeerFailure>) {
+        let (bucket, terms) = (self.list.selection.bucket.clone(), &self.list.terms);
+        let limit = u32::try_from(self.list.limit).unwrap_or(u32::MAX);
+        let request = Request::Index(Box::new(IndexAsk::Rows(bucket, self.range.clone(), limit)));
+        let request_id = Some(terms.request_id.clone());
+        let call = self.coordinator.peers.call(
+            &self.layout.stamp,
+            peer,
+            request,
+            terms.deadline,
+            request_id,
+        );
+        let answer = call.await.and_then(|answer| match answer {
+            Answer::Index(answer) => Ok(*answer),
+            _ => Err(PeerFailure::WrongAnswer),
+        });
+        (peer.id.clone(), answer)
+    }
+}

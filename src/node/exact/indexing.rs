@@ -1,0 +1,138 @@
+//! Has a leader log the declarations of its bucket's indexes, and build them (correctness, section 16).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::running::{MemberEvent, MemberView, RunningMember};
+use super::stored::PAGE_BYTES;
+use super::{Exact, lock};
+use crate::layout::Layout;
+use crate::runtime::pace::Pace;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_peer::messages::{BuildReport, ExactAnswer};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::exact::{BuildStep, GroupBuild, GroupIndexes, Work};
+use starling_protocol::index::{BuildState, IndexId};
+use starling_storage::{KeyRange, ScanLimit};
+use starling_types::{Key, Order};
+
+/// How often the groups are looked at, and the longest round.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often they are looked at while a group has work left.
+const LOOK_SOON: Duration = Duration::from_millis(50);
+
+/// The most that one step indexes. Clients' writes wait while it is applied.
+const STEP: ScanLimit = ScanLimit { entries: 256, bytes: PAGE_BYTES };
+
+/// See the module's head.
+pub(super) struct IndexRounds {
+    pub exact: Arc<Exact>,
+    /// The cluster state of the last round.
+    pub seen: Option<StateStamp>,
+    pub has_work: bool,
+}
+
+impl Recurring for IndexRounds {
+    const NAME: &'static str = "exact-indexes";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        let changed = self.exact.layout.present.wait_for(|present| *present != self.seen);
+        drop(timeout(if self.has_work { LOOK_SOON } else { LOOK_EVERY }, changed).await);
+    }
+
+    async fn round(&mut self, _report: &Report) -> Stand {
+        let (exact, layout) =
+            (&self.exact, self.exact.layout.get().expect("only a serving node goes on"));
+        self.seen = Some(layout.stamp);
+        let features = &layout.state.features;
+        let rounds =
+            features.exact_buckets().map(async |(bucket, _)| match exact.member(&layout, bucket) {
+                Some(member) => matches!(
+                    timeout(LOOK_EVERY, exact.keep_indexes(&layout, &member)).await,
+                    Ok(Some(()))
+                ),
+                // The member of a new bucket starts in a moment.
+                None => features.indexes(bucket).is_empty(),
+            });
+        self.has_work = join_all(rounds).await.contains(&false);
+        let states = exact.build_reports(&layout).into_iter().flat_map(|report| report.indexes);
+        let building = states.filter(|(_, state)| matches!(state, BuildState::Building(_)));
+        exact.runtime.metrics.indexes_building(true, building.count());
+        Stand::Done
+    }
+}
+
+impl Exact {
+    /// The indexes that this node's members have applied.
+    pub fn build_reports(&self, layout: &Layout) -> Vec<BuildReport> {
+        let members =
+            layout.state.features.exact_buckets().filter_map(|(it, _)| self.member(layout, it));
+        let report = |member: Arc<RunningMember>| BuildReport {
+            bucket: member.bucket.clone(),
+            indexes: lock(&member.builds).clone(),
+        };
+        members.map(report).filter(|report| !report.indexes.is_empty()).collect()
+    }
+
+    /// Has a leader do the work that is left, and a follower wake its group for it. `None` if some is left.
+    async fn keep_indexes(&self, layout: &Layout, member: &RunningMember) -> Option<()> {
+        let (declared, mut pace) = (layout.state.features.indexes(&member.bucket), None);
+        loop {
+            let MemberView { copy, leader, head, differs, .. } = member.view.borrow().clone();
+            let indexes = match copy.filter(|_| head.has_indexes() && !differs) {
+                Some(copy) => {
+                    member.checked(copy, self.state_copy(member.group, copy).indexes().await)?
+                }
+                None => GroupIndexes::default(),
+            };
+            *lock(&member.builds) =
+                indexes.all.iter().map(|(it, build)| (it.id, build.state(head.keys))).collect();
+            let is_outdated = indexes.are_replaced_by(&layout.stamp, declared);
+            let running = indexes.all.into_iter().find_map(|(index, build)| match build {
+                GroupBuild::Running { after, .. } => Some((index.id, after)),
+                _ => None,
+            });
+            if !is_outdated && running.is_none() {
+                return Some(());
+            }
+            if leader != Some(member.id) {
+                // The leader may have died in its sleep.
+                member.tell(MemberEvent::Wake);
+                return None;
+            }
+            let work = match running.filter(|_| !is_outdated) {
+                Some((id, after)) => {
+                    Work::BuildIndex(self.next_step(member, copy?, id, after).await?)
+                }
+                None => Work::DeclareIndexes(layout.stamp, declared.to_vec()),
+            };
+            matches!(member.propose(work).await, ExactAnswer::Taken).then_some(())?;
+            let last = member.view.borrow().last;
+            member.view.wait_for(|view| view.head.applied >= last || view.end.is_some()).await;
+            pace.get_or_insert_with(|| Pace::new(&self.runtime, 0)).rest(0).await;
+        }
+    }
+
+    /// Reads the next keys of a build. The state has the declaration by now, so each later write indexes its own key.
+    async fn next_step(
+        &self,
+        member: &RunningMember,
+        copy: u32,
+        id: IndexId,
+        after: Option<Key>,
+    ) -> Option<BuildStep> {
+        self.disk.refusal().is_none().then_some(())?;
+        let rest = after
+            .as_ref()
+            .map_or(KeyRange::all(), |key| KeyRange::all().resume_behind(key.as_bytes()));
+        let read = self.state_copy(member.group, copy).values(&rest, Order::Ascending, STEP).await;
+        let (values, has_more) = member.checked(copy, read)?;
+        let keys = values.into_iter().map(|(key, state)| (key, state.head.revision)).collect();
+        Some(BuildStep { id, after, keys, is_last: !has_more })
+    }
+}

@@ -1,0 +1,49 @@
+//! Situations of indexes.
+
+use super::words::list;
+use super::{Facts, Finding, UnreadyIndex};
+use crate::view::Severity;
+use starling_protocol::index::BuildState;
+
+/// Every known caller reads the verdict, so it does not name the keys. A query does.
+pub fn failed(facts: &Facts) -> Option<Finding> {
+    let UnreadyIndex { bucket, index, .. } =
+        facts.indexes.iter().find(|it| matches!(it.state, BuildState::Failed(..)))?;
+    let name = &index.name;
+    let act = format!("Unique index {name} of bucket {bucket} has failed: remove the duplicates.");
+    let why = "Two keys had the same values when it was built. It enforces nothing, and can't be queried.";
+    let pointers = index.definition.pointers().into_iter();
+    let fields: String =
+        pointers.map(|pointer| format!("'{}' ", pointer.replace('\'', r"'\''"))).collect();
+    Some(
+        Finding::new(Severity::Warn, "index-failed", facts.data(), act)
+            .because(why)
+            .advise(
+                "First",
+                "This names two such keys. Change or delete one.",
+                Some(format!("starling find {bucket} {name}")),
+            )
+            .advise(
+                "Then",
+                "Build the index again.",
+                Some(format!("starling index create {bucket} {name} {fields}--unique")),
+            ),
+    )
+}
+
+pub fn building(facts: &Facts) -> Option<Finding> {
+    let describe = |UnreadyIndex { bucket, index, state }: &UnreadyIndex| match state {
+        BuildState::Building(percent) => {
+            Some(format!("{} of bucket {bucket} ({percent} %)", index.name))
+        }
+        _ => None,
+    };
+    let all: Vec<String> = facts.indexes.iter().filter_map(describe).collect();
+    let act = match &all[..] {
+        [] => return None,
+        [one] => format!("Index {one} is being built, nothing to do."),
+        several => format!("Indexes {} are being built, nothing to do.", list(several, "and")),
+    };
+    let why = "Reads and writes go on. Queries get 503 until a majority of the replicas has built the index.";
+    Some(Finding::new(Severity::Info, "index-building", facts.data(), act).because(why))
+}

@@ -1,0 +1,61 @@
+//! Gives rows to the records that were stored before their index was declared.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::upkeep::IndexWork;
+use super::{FORMAT, rows_of};
+use crate::layout::Place;
+use crate::replica::holdings::resumed;
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::causality::{DecodeError, Record};
+use starling_protocol::index::DeclaredIndex;
+use starling_storage::schema::{IndexRows, parse_record_key};
+use starling_storage::{Batch, KeyRange, ScanLimit, Space, Syncing, frame};
+use starling_types::Order;
+
+/// How many records are locked and indexed in one batch.
+const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
+
+impl IndexWork<'_> {
+    /// Indexes the first records in `left`, and removes them from it. Returns their length.
+    ///
+    /// The first scan finds the keys to lock, and the second one reads their records. A key that only the second scan
+    /// finds was written since, and has its rows. Scans leave the caches to what clients read.
+    pub(super) async fn build_on(
+        &self,
+        index: &DeclaredIndex,
+        left: &mut Vec<KeyRange>,
+    ) -> anyhow::Result<u64> {
+        let replica: &Arc<_> = self.replica;
+        let scan =
+            || replica.disk.store.walk(Space::Records, left.clone(), Order::Ascending, AT_ONCE);
+        let first = scan().await?;
+        let keys: BTreeSet<Bytes> = first.entries.iter().map(|(key, _)| key.clone()).collect();
+        let guard = self.lock(keys.iter()).await?;
+        let is_planted = replica.runtime.instruments.has(PlantedBug::BuildOutsideTheLock);
+        let second = if is_planted { first.clone() } else { scan().await? };
+        let (mut batch, mut bytes) = (Batch::default(), 0);
+        for (key, stored) in second.entries.into_iter().filter(|(key, _)| keys.contains(key)) {
+            let Ok((vnode, path)) = parse_record_key(&key) else { continue };
+            let place = Place::new(vnode, path);
+            bytes += stored.len() as u64;
+            match Record::from_stored_bytes(stored) {
+                Ok(record) => {
+                    let rows = rows_of(self.layout, &place, &record, std::slice::from_ref(index));
+                    replica.put_rows(&mut batch, &place, &rows);
+                }
+                Err(newer @ DecodeError::NewerFormat { .. }) => return Err(newer.into()),
+                Err(_) => replica.put_into_quarantine(&place, &guard).await?,
+            }
+        }
+        let next = first.next.into_iter().chain(second.next).min();
+        batch.put(Space::Index, IndexRows(index.id).progress(), frame::encode(FORMAT, &next));
+        replica.disk.commit(batch, Syncing::Later).await?;
+        replica.indexes.lock().builds.insert(index.id, next.clone());
+        *left = next.map_or_else(Vec::new, |next| resumed(std::mem::take(left), next));
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,97 @@
+//! Removes rows that their records lack. Such rows never change a result, because each match is read. They only cost time.
+//!
+//! Rows are sorted by term, so the rows of a dropped vnode can't be deleted by a range.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::rows_of;
+use super::upkeep::IndexWork;
+use crate::layout::Place;
+use crate::replica::holdings::{PAGE, resumed};
+use crate::runtime::instruments::PlantedBug;
+use starling_protocol::causality::Record;
+use starling_protocol::index::{DeclaredIndex, key_at};
+use starling_storage::schema::IndexRows;
+use starling_storage::{Batch, KeyRange, ReadError, ScanLimit, Space, Syncing};
+use starling_types::{Bucket, KeyPath, Order, VnodeId};
+
+/// How many rows are checked at once.
+const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
+
+/// Positions, with the place of their record, by the key of that record.
+type RowsByRecord = BTreeMap<Bytes, (Place, Vec<Bytes>)>;
+
+impl IndexWork<'_> {
+    /// Checks the first rows of a range. Returns the row with which to go on, and the length of the records that were read.
+    pub(super) async fn sweep_on(
+        &self,
+        bucket: &Bucket,
+        index: &DeclaredIndex,
+        rest: KeyRange,
+    ) -> anyhow::Result<(Option<Bytes>, u64)> {
+        let replica = self.replica;
+        let page = replica.scan_index(rest, Order::Ascending, AT_ONCE).await?;
+        let mut rows = RowsByRecord::new();
+        for (row, _) in &page.entries {
+            let Some((place, position)) = self.place_of(bucket, row) else {
+                replica.indexes.note_damage();
+                anyhow::bail!("a row of index {} is damaged", index.name);
+            };
+            rows.entry(place.key().clone()).or_insert((place, Vec::new())).1.push(position);
+        }
+        // Most rows are right, and clients need not wait while that is found out.
+        let bytes = self.keep_stale(index, &mut rows).await?;
+        if !rows.is_empty() {
+            let _guard = self.lock(rows.keys()).await?;
+            if !replica.runtime.instruments.has(PlantedBug::SweepOutsideTheLock) {
+                self.keep_stale(index, &mut rows).await?;
+            }
+            let mut batch = Batch::default();
+            for (place, positions) in rows.values() {
+                let stale =
+                    positions.iter().map(|it| IndexRows(index.id).row(it, place.vnode.table));
+                stale.for_each(|row| batch.delete(Space::Index, row));
+            }
+            replica.disk.commit(batch, Syncing::Later).await?;
+        }
+        Ok((page.next, bytes))
+    }
+
+    /// The place of a row's record, and the row's position.
+    fn place_of(&self, bucket: &Bucket, row: &Bytes) -> Option<(Place, Bytes)> {
+        let (position, table) = IndexRows::parse(row)?;
+        let path = KeyPath { bucket: bucket.clone(), key: key_at(&position)? };
+        let partition = self.layout.state.vnode_of(&path).partition;
+        Some((Place::new(VnodeId { table, partition }, path), position))
+    }
+
+    /// Leaves only the rows that their records lack. Returns the length of the records.
+    async fn keep_stale(
+        &self,
+        index: &DeclaredIndex,
+        rows: &mut RowsByRecord,
+    ) -> Result<u64, ReadError> {
+        let (store, mut bytes) = (&self.replica.disk.store, 0);
+        let mut left: Vec<KeyRange> = rows.keys().cloned().map(KeyRange::only).collect();
+        while !left.is_empty() {
+            let page = store.walk(Space::Records, left.clone(), Order::Ascending, PAGE).await?;
+            for (key, stored) in page.entries {
+                let Some((place, positions)) = rows.get_mut(&key) else { continue };
+                bytes += stored.len() as u64;
+                // A record that can't be read keeps its rows.
+                let own = Record::from_stored_bytes(stored).map(|record| {
+                    rows_of(self.layout, place, &record, std::slice::from_ref(index))
+                });
+                positions.retain(|it| {
+                    own.as_ref()
+                        .is_ok_and(|own| !own.expiries.contains_key(&(index.id, it.clone())))
+                });
+            }
+            left = page.next.map_or_else(Vec::new, |next| resumed(left, next));
+        }
+        rows.retain(|_, (_, positions)| !positions.is_empty());
+        Ok(bytes)
+    }
+}

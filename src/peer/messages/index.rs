@@ -1,0 +1,71 @@
+//! The messages about indexes. Since version 14.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::VnodeSet;
+use starling_protocol::index::{BuildState, IndexId, RowPage};
+use starling_types::{Bucket, Key, KeyRange, Order};
+
+/// A question about indexes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum IndexAsk {
+    /// Which rows do you have at the start of a range, in this ordinary bucket? At most so many positions.
+    Rows(Bucket, IndexRange, u32),
+    /// How far are your builds?
+    Builds,
+}
+
+/// The part of an index that a page reads.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct IndexRange {
+    /// The index.
+    pub id: IndexId,
+    /// The positions that are left.
+    pub positions: KeyRange,
+    /// The end at which the page begins.
+    pub order: Order,
+}
+
+/// The response to an [`IndexAsk`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum IndexAnswer {
+    /// The rows, and the vnodes that may lack some.
+    Rows(RowPage, VnodeSet),
+    /// The node has not built the index yet.
+    Building,
+    /// To [`IndexAsk::Builds`].
+    Builds(Vec<BuildReport>),
+}
+
+/// The indexes that a node has of one bucket. Of an exact bucket, these are the indexes that its member has applied.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuildReport {
+    /// The bucket.
+    pub bucket: Bucket,
+    /// Each index with its state.
+    pub indexes: Vec<(IndexId, BuildState)>,
+}
+
+impl BuildReport {
+    /// Whether any index is being built.
+    pub fn is_building(&self) -> bool {
+        self.indexes.iter().any(|(_, state)| matches!(state, BuildState::Building(_)))
+    }
+
+    /// The state of an index, if the report has it.
+    pub fn state_of(&self, id: IndexId) -> Option<&BuildState> {
+        self.indexes.iter().find(|(reported, _)| *reported == id).map(|(_, state)| state)
+    }
+}
+
+/// The end of a query in an exact bucket.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum IndexPageEnd {
+    /// The keys were read up to this position; `None` if no further key matches.
+    Read(Option<Bytes>),
+    /// Nothing was read: the index is not built yet.
+    Building,
+    /// Nothing was read: the build has found that these keys share a term.
+    Failed(Key, Key),
+}

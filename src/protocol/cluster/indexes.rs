@@ -1,0 +1,108 @@
+//! The indexes that buckets have.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{ChangeError, ClusterState, Features};
+use crate::index::{DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
+use starling_types::{Bucket, IndexName};
+
+/// The number of the field with them.
+pub(super) const INDEXES: u32 = 41;
+
+/// A change of a bucket's indexes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IndexChange {
+    /// Whether the indexes that it does not name are dropped.
+    pub drops_others: bool,
+    /// `None` drops the index.
+    pub named: BTreeMap<IndexName, Option<IndexDefinition>>,
+    /// The indexes whose builds have failed. If one is named, it is built again although its definition is the same.
+    pub failed: Vec<IndexId>,
+}
+
+impl IndexChange {
+    /// The indexes of a bucket after this change, in the order of their names.
+    ///
+    /// # Errors
+    /// [`ChangeError::Properties`].
+    pub fn applied(
+        &self,
+        state: &ClusterState,
+        bucket: &Bucket,
+        is_exact: bool,
+    ) -> Result<Vec<DeclaredIndex>, ChangeError> {
+        let present = state.features.indexes(bucket);
+        let is_kept = |it: &&DeclaredIndex| match self.named.get(&it.name) {
+            Some(named) => named.as_ref() == Some(&it.definition) && !self.failed.contains(&it.id),
+            None => !self.drops_others,
+        };
+        let mut all: Vec<DeclaredIndex> = present.iter().filter(is_kept).cloned().collect();
+        for (name, definition) in &self.named {
+            if let Some(definition) = definition.clone()
+                && all.iter().all(|it| it.name != *name)
+            {
+                // An epoch's number may come again after a forced recovery, or in a restored cluster. Its hash does not.
+                let id = IndexId::new(name, state.stamp().hash);
+                all.push(DeclaredIndex { name: name.clone(), id, definition });
+            }
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        if all.len() > MOST_INDEXES {
+            let why = format!("a bucket has at most {MOST_INDEXES} indexes; drop one first");
+            return Err(ChangeError::Properties(why));
+        }
+        match all.iter().find(|it| it.definition.is_unique() && !is_exact) {
+            Some(DeclaredIndex { name, .. }) => Err(ChangeError::Properties(format!(
+                "index {name} is unique, and only an exact bucket can have unique indexes; use an exact bucket, or an index \
+                 that is not unique"
+            ))),
+            None => Ok(all),
+        }
+    }
+}
+
+impl Features {
+    /// The indexes of a bucket, in the order of their names.
+    pub fn indexes(&self, bucket: &Bucket) -> &[DeclaredIndex] {
+        self.indexes.get(bucket).map_or(&[], |all| all)
+    }
+
+    /// The buckets that have indexes.
+    pub fn indexed(&self) -> impl Iterator<Item = (&Bucket, &[DeclaredIndex])> {
+        self.indexes.iter().map(|(bucket, all)| (bucket, &**all))
+    }
+
+    /// The field is left alone unless it changes, because it does not exist below feature level 3.
+    pub(super) fn set_indexes(&mut self, bucket: &Bucket, indexes: Vec<DeclaredIndex>) {
+        if self.indexes(bucket) == indexes {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.indexes);
+        match indexes.is_empty() {
+            true => all.remove(bucket),
+            false => all.insert(bucket.clone(), Arc::from(indexes)),
+        };
+        self.set(INDEXES, &all);
+        self.indexes = all;
+    }
+}
+
+/// Changes a bucket's indexes in the state that follows `state`. `next` has the other changes of that epoch.
+///
+/// # Errors
+/// The error in `next`, and those of [`IndexChange::applied`]. [`ChangeError::Nothing`] only if the indexes stay too.
+pub fn with_indexes(
+    state: &ClusterState,
+    next: Result<ClusterState, ChangeError>,
+    bucket: &Bucket,
+    change: &IndexChange,
+) -> Result<ClusterState, ChangeError> {
+    let indexes = change.applied(state, bucket, state.features.exact(bucket).is_some())?;
+    if state.features.indexes(bucket) == indexes {
+        return next;
+    }
+    let mut next = state.or_next(next)?;
+    next.features.set_indexes(bucket, indexes);
+    Ok(next)
+}

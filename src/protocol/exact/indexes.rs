@@ -1,0 +1,77 @@
+//! The indexes of an exact bucket, as its group has logged them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Standing, StateStamp};
+use crate::index::{BuildState, DeclaredIndex, IndexId};
+use starling_types::Key;
+
+/// The declarations that a group follows. They may lag behind those of the cluster state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupIndexes {
+    /// The cluster state that they come from.
+    pub stamp: Option<StateStamp>,
+    /// In the order of their names.
+    pub all: Vec<(DeclaredIndex, GroupBuild)>,
+}
+
+/// The progress of an index in a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupBuild {
+    /// Keys are left to index.
+    Running {
+        /// The last key that is done.
+        after: Option<Key>,
+        /// How many keys are done.
+        done: u64,
+    },
+    /// All keys are indexed.
+    Ended,
+    /// The index is unique, and these two keys share a term. It has no rows.
+    Failed(Key, Key),
+}
+
+/// The next keys of a build.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BuildStep {
+    /// The index.
+    pub id: IndexId,
+    /// The step counts only if the build has got exactly this far.
+    pub after: Option<Key>,
+    /// Each with the revision that the leader has read. A later write has indexed its key itself.
+    pub keys: Vec<(Key, u64)>,
+    /// No key follows.
+    pub is_last: bool,
+}
+
+impl GroupIndexes {
+    /// Whether the declarations of a cluster state are to replace these. A new leader may still have an older state.
+    pub fn are_replaced_by(&self, stamp: &StateStamp, declared: &[DeclaredIndex]) -> bool {
+        self.stamp.is_none_or(|own| own.standing_of(stamp) != Standing::Behind)
+            && !self.all.iter().map(|(index, _)| index).eq(declared)
+    }
+
+    /// The progress of an index; `None` if the group does not know it.
+    pub fn build_of(&self, id: IndexId) -> Option<&GroupBuild> {
+        self.all.iter().find(|(index, _)| index.id == id).map(|(_, build)| build)
+    }
+
+    /// The indexes that have rows.
+    pub(super) fn kept(&self) -> impl Iterator<Item = &DeclaredIndex> {
+        let kept = self.all.iter().filter(|(_, build)| !matches!(build, GroupBuild::Failed(..)));
+        kept.map(|(index, _)| index)
+    }
+}
+
+impl GroupBuild {
+    /// The same for people, in a bucket with so many keys.
+    pub fn state(&self, keys: u64) -> BuildState {
+        match self {
+            Self::Running { done, .. } => {
+                BuildState::Building((100 * done / keys.max(1)).min(99) as u8)
+            }
+            Self::Ended => BuildState::Built,
+            Self::Failed(one, other) => BuildState::Failed(one.clone(), other.clone()),
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! Keeps the rows of an exact bucket's indexes, and its unique terms unique (correctness, section 16).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::StateMachine;
+use super::draft::Draft;
+use crate::causality::Value;
+use crate::cluster::StateStamp;
+use crate::exact::command::{KeyAction, KeyOperation, KeyState, LogCommand, Transaction, Work};
+use crate::exact::indexes::{BuildStep, GroupBuild, GroupIndexes};
+use crate::exact::rows::{DatedRow, RowName, StateRow};
+use crate::index::{DeclaredIndex, IndexId, ValueTerms};
+use starling_types::{IndexName, Key};
+
+/// The positions that keys are about to get.
+#[derive(Default)]
+pub(super) struct NewPositions {
+    all: Vec<KeyPositions>,
+    /// How many values could not be parsed, or had an array cut.
+    skipped: u64,
+}
+
+/// The positions of one key in one index.
+struct KeyPositions {
+    index: IndexName,
+    id: IndexId,
+    key: Key,
+    /// Sorted.
+    positions: Vec<Bytes>,
+    /// The positions that no other key may have.
+    claims: Vec<Bytes>,
+}
+
+/// Two keys that would share a unique term.
+pub(super) struct Duplicate {
+    pub index: IndexName,
+    pub holder: Key,
+    pub key: Key,
+}
+
+impl NewPositions {
+    fn of<'a>(
+        values: impl Iterator<Item = (&'a Key, Option<&'a Value>)>,
+        indexes: &[&DeclaredIndex],
+    ) -> Self {
+        let (mut new, definitions) = (Self::default(), indexes.iter().map(|it| &it.definition));
+        let definitions: Vec<_> = definitions.collect();
+        for (key, value) in values.take_while(|_| !indexes.is_empty()) {
+            let terms = value.map(|value| ValueTerms::of(value, &definitions));
+            new.skipped += u64::from(terms.as_ref().is_some_and(|terms| terms.is_skipped));
+            for (place, DeclaredIndex { name, id, definition }) in indexes.iter().enumerate() {
+                let (mut positions, mut claims) = (Vec::new(), Vec::new());
+                for term in terms.iter().flat_map(|terms| &terms.by_index[place]) {
+                    let claim = definition.is_unique().then(|| term.unique_position()).flatten();
+                    claims.extend(claim.clone());
+                    positions.push(claim.unwrap_or_else(|| term.position(key)));
+                }
+                let (index, key) = (name.clone(), key.clone());
+                new.all.push(KeyPositions { index, id: *id, key, positions, claims });
+            }
+        }
+        new
+    }
+
+    fn claims(&self) -> impl Iterator<Item = (&KeyPositions, &Bytes)> {
+        self.all.iter().flat_map(|of_key| of_key.claims.iter().map(move |claim| (of_key, claim)))
+    }
+}
+
+impl StateMachine {
+    /// Adds the rows of indexes that a command needs. All its other rows have to be loaded.
+    pub(super) fn add_index_rows(&self, command: &LogCommand, needed: &mut BTreeSet<RowName>) {
+        let (indexes, time_ms) = (self.kept_indexes(), command.time_ms);
+        if indexes.is_empty() {
+            return;
+        }
+        let is_expired = |key: &&Key| self.key(key).has_expired(time_ms);
+        let (mut changed, new): (Vec<&Key>, _) = match &command.work {
+            Work::Transaction(transaction) => {
+                let may_change = |it: &&KeyOperation| {
+                    !matches!(it.action, KeyAction::Get) || is_expired(&&it.key)
+                };
+                let keys = transaction.operations.iter().filter(may_change).map(|it| &it.key);
+                (keys.collect(), self.possible_claims(transaction, time_ms))
+            }
+            Work::Tidy(all) => {
+                let keys = all.iter().filter_map(|dated| match &dated.row {
+                    DatedRow::Expiry(key) => Some(key),
+                    _ => None,
+                });
+                (keys.collect(), NewPositions::default())
+            }
+            Work::BuildIndex(step) => {
+                needed.extend(self.unchanged(step).map(|key| RowName::Value(key.clone())));
+                (self.unchanged(step).collect(), self.positions_of_step(step))
+            }
+            Work::BeginEra(_) | Work::AdvanceClock(_) | Work::DeclareIndexes(..) => return,
+        };
+        for (of_key, claim) in new.claims() {
+            needed.insert(RowName::IndexEntry(of_key.id, claim.clone()));
+            let holder = self.holder(of_key.id, claim);
+            needed.extend(holder.map(|holder| RowName::Key(holder.clone())));
+            changed.extend(holder.filter(is_expired));
+        }
+        for key in changed.into_iter().filter(|key| self.key(key).is_live()) {
+            needed.extend(indexes.iter().map(|it| RowName::IndexPositions(it.id, key.clone())));
+        }
+        // The store keeps the rows of a removed index until this round's batch is written.
+        needed.retain(|name| {
+            name.index().is_none_or(|id| !self.changed.contains(&RowName::WholeIndex(id)))
+        });
+    }
+
+    /// The positions of the keys that a transaction has written.
+    pub(super) fn positions_of(&self, written: &BTreeMap<Key, KeyState>) -> NewPositions {
+        let values = written.iter().map(|(key, state)| (key, state.value.as_ref()));
+        NewPositions::of(values, &self.kept_indexes())
+    }
+
+    /// Checks the unique terms as they will be once all keys have their new positions. Returns the expired keys that still
+    /// hold some of them.
+    pub(super) fn check_claims(
+        &self,
+        new: &NewPositions,
+        time_ms: u64,
+    ) -> Result<BTreeSet<Key>, Duplicate> {
+        let (mut claimed, mut expired) = (BTreeMap::new(), BTreeSet::new());
+        let changed: BTreeSet<&Key> = new.all.iter().map(|of_key| &of_key.key).collect();
+        for (KeyPositions { index, id, key, .. }, claim) in new.claims() {
+            let mut stored = self.holder(*id, claim).filter(|holder| !changed.contains(holder));
+            expired.extend(stored.take_if(|holder| self.key(holder).has_expired(time_ms)).cloned());
+            if let Some(holder) = claimed.insert((id, claim), key).or(stored) {
+                return Err(Duplicate {
+                    index: index.clone(),
+                    holder: holder.clone(),
+                    key: key.clone(),
+                });
+            }
+        }
+        Ok(expired)
+    }
+
+    /// Replaces the rows of keys. All old rows go first, because one key may take over the term of another.
+    pub(super) fn set_positions(&mut self, new: NewPositions) {
+        self.skipped_values += new.skipped;
+        let mut changes = Vec::with_capacity(new.all.len());
+        for KeyPositions { id, key, positions, .. } in new.all {
+            let old = match self.row(&RowName::IndexPositions(id, key.clone())) {
+                Some(StateRow::IndexPositions(old)) => old.clone(),
+                _ => Vec::new(),
+            };
+            for gone in old.iter().filter(|it| positions.binary_search(it).is_err()) {
+                self.set(RowName::IndexEntry(id, gone.clone()), None);
+            }
+            changes.extend((old != positions).then_some((id, key, old, positions)));
+        }
+        for (id, key, old, positions) in changes {
+            for added in positions.iter().filter(|it| old.binary_search(it).is_err()) {
+                self.set(
+                    RowName::IndexEntry(id, added.clone()),
+                    Some(StateRow::IndexEntry(key.clone())),
+                );
+            }
+            let row = (!positions.is_empty()).then_some(StateRow::IndexPositions(positions));
+            self.set(RowName::IndexPositions(id, key), row);
+        }
+    }
+
+    /// Removes the rows of a key from all indexes.
+    pub(super) fn remove_positions(&mut self, key: &Key) {
+        self.set_positions(NewPositions::of([(key, None)].into_iter(), &self.kept_indexes()));
+    }
+
+    /// Takes the declarations of a cluster state, unless the group has later ones.
+    pub(super) fn declare_indexes(&mut self, stamp: StateStamp, declared: Vec<DeclaredIndex>) {
+        let before = self.indexes().cloned().unwrap_or_default();
+        let Some(era) =
+            self.head.era.as_mut().filter(|_| before.are_replaced_by(&stamp, &declared))
+        else {
+            return;
+        };
+        era.has_indexes = true;
+        for (gone, _) in before.all.iter().filter(|(index, _)| !declared.contains(index)) {
+            self.remove_rows_of(gone.id);
+        }
+        let with_build = |index: DeclaredIndex| {
+            let build = before.build_of(index.id).cloned();
+            (index, build.unwrap_or(GroupBuild::Running { after: None, done: 0 }))
+        };
+        let all = declared.into_iter().map(with_build).collect();
+        self.set(
+            RowName::Indexes,
+            Some(StateRow::Indexes(GroupIndexes { stamp: Some(stamp), all })),
+        );
+    }
+
+    /// Indexes the keys of a step, if it continues the build.
+    pub(super) fn build_index(&mut self, step: &BuildStep, time_ms: u64) {
+        let Some(mut indexes) = self.indexes().cloned() else { return };
+        let Some((_, build)) = indexes.all.iter_mut().find(|(it, _)| it.id == step.id) else {
+            return;
+        };
+        let done = match build {
+            GroupBuild::Running { after, done } if *after == step.after => *done,
+            _ => return,
+        };
+        let is_expired = |key: &&Key| self.key(key).has_expired(time_ms);
+        let expired: Vec<Key> = self.unchanged(step).filter(is_expired).cloned().collect();
+        expired.iter().for_each(|key| self.expire(key));
+        let new = self.positions_of_step(step);
+        *build = match self.check_claims(&new, time_ms) {
+            Ok(expired) => {
+                expired.iter().for_each(|key| self.expire(key));
+                self.set_positions(new);
+                let after = step.keys.last().map(|(key, _)| key.clone()).or(step.after.clone());
+                let running = GroupBuild::Running { after, done: done + step.keys.len() as u64 };
+                if step.is_last { GroupBuild::Ended } else { running }
+            }
+            Err(Duplicate { holder, key, .. }) => {
+                self.remove_rows_of(step.id);
+                GroupBuild::Failed(holder, key)
+            }
+        };
+        self.set(RowName::Indexes, Some(StateRow::Indexes(indexes)));
+    }
+
+    fn indexes(&self) -> Option<&GroupIndexes> {
+        match self.head.has_indexes().then(|| self.row(&RowName::Indexes))? {
+            Some(StateRow::Indexes(indexes)) => Some(indexes),
+            _ => None,
+        }
+    }
+
+    fn kept_indexes(&self) -> Vec<&DeclaredIndex> {
+        self.indexes().map(|indexes| indexes.kept().collect()).unwrap_or_default()
+    }
+
+    fn holder(&self, id: IndexId, claim: &Bytes) -> Option<&Key> {
+        match self.row(&RowName::IndexEntry(id, claim.clone()))? {
+            StateRow::IndexEntry(key) => Some(key),
+            _ => None,
+        }
+    }
+
+    /// The unique terms of a transaction's writes, if it succeeds. Conditions only decide whether it does.
+    fn possible_claims(&self, transaction: &Transaction, time_ms: u64) -> NewPositions {
+        let mut unique = self.kept_indexes();
+        unique.retain(|index| index.definition.is_unique());
+        if unique.is_empty() {
+            return NewPositions::default();
+        }
+        let writes =
+            transaction.operations.iter().filter(|it| !matches!(it.action, KeyAction::Get));
+        let writes = writes.map(|it| KeyOperation { conditions: Vec::new(), ..it.clone() });
+        let mut draft = Draft::new(self, time_ms, transaction.ttl);
+        if draft.perform_all(writes.collect()).is_err() {
+            return NewPositions::default();
+        }
+        NewPositions::of(draft.written.iter().map(|(key, it)| (key, it.value.as_ref())), &unique)
+    }
+
+    /// The keys of a step that nobody has written since the leader read them.
+    fn unchanged<'a>(&'a self, step: &'a BuildStep) -> impl Iterator<Item = &'a Key> {
+        let is_unchanged = |(key, revision): &&(Key, u64)| self.key(key).revision == *revision;
+        step.keys.iter().filter(is_unchanged).map(|(key, _)| key)
+    }
+
+    fn positions_of_step(&self, step: &BuildStep) -> NewPositions {
+        let mut index = self.kept_indexes();
+        index.retain(|index| index.id == step.id);
+        let with_value = |key| match self.row(&RowName::Value(Key::clone(key)))? {
+            StateRow::Value(_, value) => Some((key, Some(value))),
+            _ => None,
+        };
+        NewPositions::of(self.unchanged(step).filter_map(with_value), &index)
+    }
+
+    fn remove_rows_of(&mut self, id: IndexId) {
+        self.rows.retain(|name, _| name.index() != Some(id));
+        self.changed.retain(|name| name.index() != Some(id));
+        self.set(RowName::WholeIndex(id), None);
+    }
+}

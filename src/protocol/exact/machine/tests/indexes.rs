@@ -1,0 +1,265 @@
+use proptest::prelude::{Just, Strategy, prop_assert, prop_oneof};
+
+use super::*;
+use crate::cluster::StateStamp;
+use crate::exact::{BuildStep, GroupBuild, GroupIndexes};
+use crate::index::{DeclaredIndex, IndexDefinition, IndexId, Term, ValueTerms};
+use starling_types::{ClusterId, Epoch, IndexName, RecoveryNumber};
+
+const ID: IndexId = IndexId([1; 8]);
+
+fn by_mail(is_unique: bool) -> DeclaredIndex {
+    let definition = IndexDefinition::new(&["/mail", "/shop"], is_unique).expect("valid");
+    DeclaredIndex { name: IndexName::new("by-mail").expect("valid"), id: ID, definition }
+}
+
+fn declare(epoch: u64, indexes: Vec<DeclaredIndex>) -> Work {
+    let (cluster, recovery) = (ClusterId::new(1), RecoveryNumber::default());
+    Work::DeclareIndexes(
+        StateStamp { cluster, recovery, epoch: Epoch::new(epoch), hash: epoch },
+        indexes,
+    )
+}
+
+fn put_json(name: &str, json: String, lifespan: &str) -> KeyOperation {
+    let value = Value { body: json.into(), ..Value::default() };
+    operation(name, KeyAction::Put(value, lifespan.parse().expect("valid")))
+}
+
+fn mail(name: &str, mail: u8) -> KeyOperation {
+    put_json(name, format!(r#"{{"mail": {mail}, "shop": 1}}"#), "none")
+}
+
+fn is_done(end: &TransactionEnd) -> bool {
+    matches!(end, TransactionEnd::Done(_) | TransactionEnd::Counted(..))
+}
+
+fn not_unique(place: u32) -> TransactionEnd {
+    TransactionEnd::NotUnique(place, by_mail(true).name)
+}
+
+impl TestBucket {
+    fn with_era() -> Self {
+        let mut bucket = Self { now_ms: 1_000, ..Self::default() };
+        bucket.begin_era(1);
+        bucket
+    }
+
+    fn with_unique_index() -> Self {
+        let mut bucket = Self::with_era();
+        bucket.apply(declare(1, vec![by_mail(true)]));
+        bucket.build_all();
+        bucket
+    }
+
+    fn build(&self) -> Option<&GroupBuild> {
+        let Some(StateRow::Indexes(GroupIndexes { all, .. })) = self.rows.get(&RowName::Indexes)
+        else {
+            return None;
+        };
+        all.first().map(|(_, build)| build)
+    }
+
+    fn values(&self) -> impl Iterator<Item = (&Key, &KeyHead, &Value)> {
+        self.rows.iter().filter_map(|row| match row {
+            (RowName::Value(key), StateRow::Value(head, value)) => Some((key, head, value)),
+            _ => None,
+        })
+    }
+
+    /// The step that a leader would log now. It has one key.
+    fn next_step(&self) -> Option<Work> {
+        let GroupBuild::Running { after, .. } = self.build()?.clone() else { return None };
+        let mut left = self.values().filter(|(key, ..)| Some(*key) > after.as_ref());
+        let keys = Vec::from_iter(left.next().map(|(key, head, _)| (key.clone(), head.revision)));
+        let is_last = left.next().is_none();
+        Some(Work::BuildIndex(BuildStep { id: ID, after: after.clone(), keys, is_last }))
+    }
+
+    fn build_all(&mut self) {
+        while let Some(step) = self.next_step() {
+            self.apply(step);
+        }
+    }
+
+    /// The keys of the entries, in their order.
+    fn entries(&self) -> Vec<Key> {
+        let key_in = |row: &StateRow| {
+            if let StateRow::IndexEntry(key) = row { Some(key.clone()) } else { None }
+        };
+        self.rows.values().filter_map(key_in).collect()
+    }
+
+    /// Each term of each stored value, in their order.
+    fn terms(&self, index: &DeclaredIndex) -> Vec<(Term, Key)> {
+        let terms_of = |(key, _, value): (&Key, _, &Value)| {
+            let terms = ValueTerms::of(value, &[&index.definition]).by_index.remove(0);
+            Vec::from_iter(terms.into_iter().map(|term| (term, key.clone())))
+        };
+        BTreeSet::from_iter(self.values().flat_map(terms_of)).into_iter().collect()
+    }
+}
+
+#[test]
+fn a_batch_is_judged_by_its_result() {
+    let mut bucket = TestBucket::with_unique_index();
+    assert!(is_done(&bucket.run(vec![mail("a", 1), mail("b", 2)])));
+    assert_eq!(bucket.run(vec![mail("c", 3), mail("d", 1), mail("e", 4)]), not_unique(1));
+    assert_eq!(
+        bucket.run(vec![mail("d", 3), mail("c", 3), operation("c", KeyAction::Get)]),
+        not_unique(1)
+    );
+    assert!(is_done(&bucket.run(vec![mail("a", 2), mail("b", 1)])), "a swap");
+    assert_eq!(bucket.entries(), [key("b"), key("a")]);
+    assert!(is_done(&bucket.run(vec![mail("c", 1), operation("b", KeyAction::Delete)])));
+    assert_eq!(bucket.entries(), [key("c"), key("a")]);
+}
+
+#[test]
+fn keys_share_a_term_that_has_a_null() {
+    let mut bucket = TestBucket::with_unique_index();
+    let without_shop = |name| put_json(name, r#"{"mail": 1}"#.into(), "none");
+    assert!(is_done(&bucket.run(vec![without_shop("a"), without_shop("b")])));
+    assert_eq!(bucket.entries(), [key("a"), key("b")]);
+}
+
+#[test]
+fn the_term_of_an_expired_key_is_free() {
+    let mut bucket = TestBucket::with_unique_index();
+    bucket.run(vec![put_json("a", r#"{"mail": 1, "shop": 1}"#.into(), "1s")]);
+    assert_eq!(bucket.run(vec![mail("b", 1)]), not_unique(0));
+    bucket.now_ms += 1_000;
+    assert!(is_done(&bucket.run(vec![mail("b", 1)])));
+    assert_eq!((bucket.entries(), bucket.head.keys), (vec![key("b")], 1));
+}
+
+#[test]
+fn a_repeated_request_is_refused_again_although_the_term_is_free() {
+    let mut bucket = TestBucket::with_unique_index();
+    bucket.run(vec![mail("a", 1)]);
+    let intent = Some(Intent { key: 7, request: 7 });
+    for _ in 0..2 {
+        let request = Transaction { intent, ..bucket.request(vec![mail("b", 1)]) };
+        assert_eq!(bucket.send(&request), Some(not_unique(0)));
+        bucket.run(vec![operation("a", KeyAction::Delete)]);
+    }
+}
+
+#[test]
+fn an_index_with_duplicates_fails_and_enforces_nothing() {
+    let mut bucket = TestBucket::with_era();
+    bucket.run(vec![mail("a", 1), mail("b", 2), mail("c", 1)]);
+    bucket.apply(declare(1, vec![by_mail(true)]));
+    bucket.build_all();
+    assert_eq!(bucket.build(), Some(&GroupBuild::Failed(key("a"), key("c"))));
+    assert!(is_done(&bucket.run(vec![mail("d", 2)])));
+    assert!(bucket.rows.keys().all(|name| name.index().is_none()));
+}
+
+#[test]
+fn deleting_an_unbuilt_duplicate_leaves_the_holder_its_term() {
+    let mut bucket = TestBucket::with_era();
+    bucket.run(vec![mail("a", 1), mail("b", 1)]);
+    bucket.apply(declare(1, vec![by_mail(true)]));
+    bucket.apply(bucket.next_step().expect("it is being built"));
+    bucket.run(vec![operation("b", KeyAction::Delete)]);
+    assert_eq!(bucket.run(vec![mail("c", 1)]), not_unique(0));
+    bucket.build_all();
+    assert_eq!((bucket.build(), bucket.entries()), (Some(&GroupBuild::Ended), vec![key("a")]));
+}
+
+#[test]
+fn a_leader_with_an_older_state_drops_no_index() {
+    let mut bucket = TestBucket::with_unique_index();
+    bucket.run(vec![mail("a", 1)]);
+    bucket.apply(declare(0, Vec::new()));
+    assert_eq!(bucket.run(vec![mail("b", 1)]), not_unique(0));
+    bucket.apply(declare(2, Vec::new()));
+    assert!(is_done(&bucket.run(vec![mail("b", 1)])) && bucket.entries().is_empty());
+}
+
+#[derive(Clone, Debug)]
+enum Event {
+    Write(Vec<KeyOperation>),
+    Declare(bool),
+    /// The leader reads the next step.
+    ReadStep,
+    /// The step that it read last is applied, perhaps late or twice.
+    ApplyStep,
+    Tidy,
+    SecondPasses,
+}
+
+fn events() -> impl Strategy<Value = Event> {
+    let write = (0_u8..5, 0_u8..8, 0_u8..6).prop_map(|(name, kind, number)| {
+        let (name, source) =
+            (name.to_string(), r#"{"increment": {"/mail": 1}, "set": {"/shop": 1}}"#.into());
+        match kind {
+            0 => operation(&name, KeyAction::Delete),
+            1 => operation(
+                &name,
+                KeyAction::Edit { source, lifespan: Lifespan::Kept, most_bytes: 999 },
+            ),
+            2 => put_json(&name, format!(r#"{{"mail": [{number}, 0], "shop": 1}}"#), "none"),
+            3 => put_json(&name, format!(r#"{{"mail": {number}, "shop": 1}}"#), "1s"),
+            4 => put_json(&name, format!(r#"{{"mail": {number}}}"#), "none"),
+            5 => operation(&name, KeyAction::Get),
+            6 => if_absent(mail(&name, number)),
+            _ => mail(&name, number),
+        }
+    });
+    prop_oneof![
+        8 => vec(write, 1..4).prop_map(Event::Write),
+        1 => any::<bool>().prop_map(Event::Declare),
+        1 => Just(Event::Declare(true)),
+        3 => Just(Event::ReadStep),
+        3 => Just(Event::ApplyStep),
+        1 => Just(Event::Tidy),
+        1 => Just(Event::SecondPasses),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn entries_follow_the_values_however_members_divide_the_log(events in vec(events(), 1..60), is_unique in any::<bool>()) {
+        let (mut leader, index) = (TestBucket::with_era(), by_mail(is_unique));
+        let (mut follower, mut round, mut step) = (leader.clone(), Vec::new(), None);
+        for (epoch, event) in (1..).zip(events) {
+            let work = match event {
+                Event::Write(operations) => Some(Work::Transaction(leader.request(operations))),
+                Event::Declare(is_on) => {
+                    // Only here does an id come twice, so a step of its first build must not count for the second.
+                    step = step.filter(|_| is_on && leader.build().is_some());
+                    Some(declare(epoch, Vec::from_iter(is_on.then(|| index.clone()))))
+                }
+                Event::ReadStep => {
+                    step = leader.next_step();
+                    None
+                }
+                Event::ApplyStep => step.clone(),
+                Event::Tidy => {
+                    let expired = leader.values().filter(|(_, head, _)| head.has_expired(leader.now_ms));
+                    Some(Work::Tidy(expired.filter_map(|(key, head, _)| Dated::of_key(key, head)).collect()))
+                }
+                Event::SecondPasses => {
+                    follower.apply_round(std::mem::take(&mut round));
+                    (leader.now_ms, follower.now_ms) = (leader.now_ms + 1_000, follower.now_ms + 1_000);
+                    None
+                }
+            };
+            round.extend(work.clone());
+            work.map(|work| leader.apply(work));
+        }
+        follower.apply_round(round);
+        prop_assert_eq!(&follower.rows, &leader.rows);
+        leader.build_all();
+        if leader.build() == Some(&GroupBuild::Ended) {
+            let terms = leader.terms(&index);
+            prop_assert_eq!(leader.entries(), Vec::from_iter(terms.iter().map(|(_, key)| key.clone())));
+            let is_shared = |two: &[(Term, Key)]| two[0].0 == two[1].0 && two[0].0.unique_position().is_some();
+            prop_assert!(!is_unique || !terms.windows(2).any(is_shared));
+        } else {
+            prop_assert!(leader.rows.keys().all(|name| name.index().is_none()));
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Finds fields in JSON text, and skips the rest without allocating.
+//!
+//! Fields stay text, so no number is rounded on the way. Strings are read as bytes: JavaScript writes half of a surrogate
+//! pair if a text was cut there, and such a value is still indexed.
+
+use std::fmt;
+
+use serde::Deserializer as _;
+use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
+
+/// The JSON at each path; `None` if the text is no JSON. If a name comes twice, the last one counts.
+pub(super) fn pick<'j>(json: &'j str, paths: &[&[String]]) -> Option<Vec<Option<&'j str>>> {
+    let json = json.trim_matches([' ', '\t', '\n', '\r']);
+    let mut children = vec![None; paths.len()];
+    let mut from = Deserializer::from_str(json);
+    if json.starts_with(['{', '[']) {
+        from.deserialize_any(Children { paths, found: &mut children }).ok()?;
+    } else {
+        from.deserialize_ignored_any(IgnoredAny).ok()?;
+    }
+    from.end().ok()?;
+    for (child, path) in children.iter_mut().zip(paths) {
+        *child = match path {
+            [] => Some(json),
+            [_] => *child,
+            [_, rest @ ..] => child.and_then(|child| pick(child, &[rest])?[0]),
+        };
+    }
+    Some(children)
+}
+
+/// The first elements of an array, and whether it has more. `None` for any other text.
+pub(super) fn elements(json: &str, most: usize) -> Option<(Vec<&str>, bool)> {
+    let mut from = Deserializer::from_str(json);
+    let found = from.deserialize_seq(FirstElements(most)).ok()?;
+    from.end().ok().map(|()| found)
+}
+
+/// The bytes of a JSON string.
+pub(super) fn string(json: &str) -> Option<Vec<u8>> {
+    WithBytes(<[u8]>::to_vec).deserialize(&mut Deserializer::from_str(json)).ok()
+}
+
+/// Keeps the child of an object or an array at the first step of each path.
+struct Children<'a, 'j> {
+    paths: &'a [&'a [String]],
+    found: &'a mut [Option<&'j str>],
+}
+
+impl<'j> Children<'_, 'j> {
+    /// Keeps a child for all paths with this first step.
+    fn keep(&mut self, step: &String, child: &'j RawValue) {
+        let wanted = self.found.iter_mut().zip(self.paths);
+        for (found, _) in wanted.filter(|(_, path)| path.first() == Some(step)) {
+            *found = Some(child.get());
+        }
+    }
+}
+
+impl<'j> Visitor<'j> for Children<'_, 'j> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or an array")
+    }
+
+    fn visit_map<A: MapAccess<'j>>(mut self, mut fields: A) -> Result<(), A::Error> {
+        let steps = self.paths.iter().filter_map(|path| path.first());
+        let step_named = |name: &[u8]| steps.clone().find(|step| step.as_bytes() == name);
+        while let Some(step) = fields.next_key_seed(WithBytes(step_named))? {
+            match step {
+                Some(step) => self.keep(step, fields.next_value()?),
+                None => drop(fields.next_value::<IgnoredAny>()?),
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'j>>(mut self, mut elements: A) -> Result<(), A::Error> {
+        let steps = self.paths.iter().filter_map(|path| path.first());
+        let place_of =
+            |step: &String| step.parse().ok().filter(|it: &usize| it.to_string() == *step);
+        let wanted: Vec<_> = steps.filter_map(|step| Some((place_of(step)?, step))).collect();
+        let mut place = 0;
+        while let Some(element) = elements.next_element()? {
+            if let Some((_, step)) = wanted.iter().find(|(at, _)| *at == place) {
+                self.keep(step, element);
+            }
+            place += 1;
+        }
+        Ok(())
+    }
+}
+
+struct FirstElements(usize);
+
+impl<'j> Visitor<'j> for FirstElements {
+    type Value = (Vec<&'j str>, bool);
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'j>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
+        let (mut first, mut has_more) = (Vec::new(), false);
+        while let Some(element) = elements.next_element::<&RawValue>()? {
+            has_more = first.len() == self.0;
+            first.extend((!has_more).then_some(element.get()));
+        }
+        Ok((first, has_more))
+    }
+}
+
+/// Hands the bytes of a string to a function.
+struct WithBytes<F>(F);
+
+impl<'j, T, F: FnOnce(&[u8]) -> T> DeserializeSeed<'j> for WithBytes<F> {
+    type Value = T;
+
+    fn deserialize<D: serde::Deserializer<'j>>(self, from: D) -> Result<T, D::Error> {
+        from.deserialize_bytes(self)
+    }
+}
+
+impl<T, F: FnOnce(&[u8]) -> T> Visitor<'_> for WithBytes<F> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<T, E> {
+        Ok(self.0(bytes))
+    }
+}

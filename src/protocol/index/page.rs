@@ -1,0 +1,55 @@
+//! The rows that nodes have found for a page, and their merge.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use starling_types::Order;
+
+/// All positions at the start of a range.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowPage {
+    /// In the order of the query, each once.
+    pub positions: Vec<Bytes>,
+    /// The last position that was looked at; `None` if the range has no further rows.
+    pub last: Option<Bytes>,
+}
+
+impl RowPage {
+    /// The first positions of one scan. Each row comes with whether it is live, and `next` is the position of the first row
+    /// after the scan. The scan has to be longer than the rows of one position: a position has a row for each table.
+    pub fn of_scan(rows: Vec<(Bytes, bool)>, next: Option<&Bytes>, limit: usize) -> Self {
+        let (mut positions, mut last) = (Vec::new(), None);
+        for (position, is_live) in rows.into_iter().take_while(|(it, _)| Some(it) != next) {
+            if is_live && positions.last() != Some(&position) {
+                if positions.len() == limit {
+                    return Self { last: positions.last().cloned(), positions };
+                }
+                positions.push(position.clone());
+            }
+            last = Some(position);
+        }
+        Self { positions, last: last.filter(|_| next.is_some()) }
+    }
+
+    /// Merges the pages of nodes. The result ends where the first of them ends: a node may have rows after its own end
+    /// that no other node has.
+    pub fn merge(pages: Vec<Self>, order: Order, limit: usize) -> Self {
+        let compare = |one: &Bytes, other: &Bytes| match order {
+            Order::Ascending => one.cmp(other),
+            Order::Descending => other.cmp(one),
+        };
+        let mut last = pages.iter().filter_map(|page| page.last.clone()).min_by(compare);
+        let mut positions: Vec<Bytes> = pages.into_iter().flat_map(|page| page.positions).collect();
+        positions
+            .retain(|it| last.as_ref().is_none_or(|last| compare(it, last) != Ordering::Greater));
+        positions.sort_by(compare);
+        positions.dedup();
+        if positions.len() > limit {
+            positions.truncate(limit);
+            last = positions.last().cloned();
+        }
+        Self { positions, last }
+    }
+}

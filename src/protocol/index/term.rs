@@ -1,0 +1,241 @@
+//! Terms and positions as sortable bytes.
+//!
+//! | part | bytes |
+//! |---|---|
+//! | `null`, `false`, `true` | 1, 2, 3 |
+//! | number | 4, the nearest double (8), the remainder of a 64-bit integer (2) |
+//! | string | 5, the escaped bytes, 0, 1 |
+//! | string above 256 bytes | 5, the first 256 bytes escaped, 0, 2, 16 bytes of its BLAKE3 |
+//! | position | the fields of the term, 0, the escaped key, 0, 1 |
+//! | position of a unique term | the fields of the term, 0 |
+//!
+//! Escaping writes the byte 0 as 0, 255. So no position begins with another one.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::IndexDefinition;
+use super::fields::{elements, pick, string};
+use crate::causality::Value;
+use starling_types::Key;
+
+/// Longer strings sort by this many bytes, and then by a hash.
+pub(super) const SORTED_BYTES: usize = 256;
+
+/// The most terms that one value has in one index.
+const MOST_ELEMENTS: usize = 256;
+
+const END_OF_TERM: u8 = 0;
+const NULL: u8 = 1;
+const FALSE: u8 = 2;
+const TRUE: u8 = 3;
+const NUMBER: u8 = 4;
+const STRING: u8 = 5;
+
+/// The first bytes of all positions.
+pub(super) const FIRST_BYTES: Range<u8> = FALSE..STRING + 1;
+
+const NUMBER_BYTES: usize = 10;
+const HASH_BYTES: usize = 16;
+const END_OF_TEXT: [u8; 2] = [0, 1];
+const HASH_FOLLOWS: [u8; 2] = [0, 2];
+const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
+
+/// One field of a term.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Scalar {
+    Null,
+    Boolean(bool),
+    /// The nearest double, and how far a 64-bit integer is above it.
+    Number(f64, i16),
+    String(Vec<u8>),
+}
+
+impl Scalar {
+    /// Reads valid JSON without outer white space. `None` for an object or an array.
+    pub fn of(json: &str) -> Option<Self> {
+        match json.as_bytes().first()? {
+            b'{' | b'[' => None,
+            b'n' => Some(Self::Null),
+            first @ (b't' | b'f') => Some(Self::Boolean(*first == b't')),
+            b'"' => string(json).map(Self::String),
+            _ => {
+                // Adding zero turns -0 into 0.
+                let nearest = json.parse::<f64>().ok()? + 0.0;
+                let has_64_bits = |it: &i128| (i64::MIN.into()..=u64::MAX.into()).contains(it);
+                let integer = json.parse().ok().filter(has_64_bits);
+                Some(Self::Number(nearest, integer.map_or(0, |it| (it - nearest as i128) as i16)))
+            }
+        }
+    }
+
+    /// The first bytes of all scalars of this type.
+    pub const fn type_bytes(&self) -> Range<u8> {
+        match self {
+            Self::Null => NULL..FALSE,
+            Self::Boolean(_) => FALSE..NUMBER,
+            Self::Number(..) => NUMBER..STRING,
+            Self::String(_) => STRING..STRING + 1,
+        }
+    }
+
+    pub fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Null => out.push(NULL),
+            Self::Boolean(is_true) => out.push(if *is_true { TRUE } else { FALSE }),
+            Self::Number(nearest, remainder) => {
+                let bits = nearest.to_bits();
+                out.push(NUMBER);
+                out.extend((if *nearest < 0.0 { !bits } else { bits | 1 << 63 }).to_be_bytes());
+                out.extend((remainder.cast_unsigned() ^ 1 << 15).to_be_bytes());
+            }
+            Self::String(bytes) if bytes.len() <= SORTED_BYTES => {
+                write_start_of_string(bytes, out);
+                out.extend(END_OF_TEXT);
+            }
+            Self::String(bytes) => {
+                write_start_of_string(&bytes[..SORTED_BYTES], out);
+                out.extend(HASH_FOLLOWS);
+                out.extend(&blake3::hash(bytes).as_bytes()[..HASH_BYTES]);
+            }
+        }
+    }
+}
+
+/// Writes the bytes with which all strings with this prefix begin.
+pub(super) fn write_start_of_string(prefix: &[u8], out: &mut Vec<u8>) {
+    out.push(STRING);
+    write_escaped(prefix, out);
+}
+
+fn write_escaped(bytes: &[u8], out: &mut Vec<u8>) {
+    for (place, part) in bytes.split(|byte| *byte == 0).enumerate() {
+        out.extend_from_slice(if place == 0 { &[] } else { &ESCAPED_ZERO });
+        out.extend_from_slice(part);
+    }
+}
+
+/// Splits escaped bytes from what follows them, which begins with their end mark.
+fn read_escaped(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut bytes = Vec::new();
+    loop {
+        let (plain, marked) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
+        bytes.extend_from_slice(plain);
+        let Some(after) = marked.strip_prefix(&ESCAPED_ZERO) else { return Some((bytes, marked)) };
+        bytes.push(0);
+        rest = after;
+    }
+}
+
+/// The key of a position; `None` if it has none.
+pub fn key_at(position: &[u8]) -> Option<Key> {
+    let mut rest = position;
+    loop {
+        rest = match rest.split_first()? {
+            (&END_OF_TERM, key) => {
+                let (key, end) = read_escaped(key)?;
+                return Key::new(key).ok().filter(|_| end == END_OF_TEXT);
+            }
+            (&(NULL..=TRUE), rest) => rest,
+            (&NUMBER, number) => number.get(NUMBER_BYTES..)?,
+            (&STRING, string) => match read_escaped(string)?.1.split_first_chunk()? {
+                (&END_OF_TEXT, rest) => rest,
+                (&HASH_FOLLOWS, hash) => hash.get(HASH_BYTES..)?,
+                _ => return None,
+            },
+            _ => return None,
+        };
+    }
+}
+
+/// The indexed fields of a value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Term {
+    bytes: Vec<u8>,
+    has_null: bool,
+}
+
+impl Term {
+    /// The position of a key with this term.
+    pub fn position(&self, key: &Key) -> Bytes {
+        let mut position = Vec::with_capacity(self.bytes.len() + key.as_bytes().len() + 3);
+        position.extend_from_slice(&self.bytes);
+        position.push(END_OF_TERM);
+        write_escaped(key.as_bytes(), &mut position);
+        position.extend(END_OF_TEXT);
+        position.into()
+    }
+
+    /// The position of the term's only key in a unique index. `None` if keys may share the term, because it has a `null`.
+    pub fn unique_position(&self) -> Option<Bytes> {
+        (!self.has_null).then(|| [&self.bytes[..], &[END_OF_TERM]].concat().into())
+    }
+}
+
+/// The terms of one value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ValueTerms {
+    /// For each index: sorted, and each term once.
+    pub by_index: Vec<Vec<Term>>,
+    /// The value could not be parsed, or an array was cut.
+    pub is_skipped: bool,
+}
+
+impl ValueTerms {
+    /// Parses a value once for all indexes.
+    pub fn of(value: &Value, indexes: &[&IndexDefinition]) -> Self {
+        let paths = indexes.iter().flat_map(|index| &index.fields).map(Vec::as_slice);
+        let Some(found) = text_of(value).and_then(|json| pick(json, &Vec::from_iter(paths))) else {
+            return Self { by_index: vec![Vec::new(); indexes.len()], is_skipped: true };
+        };
+        let (mut by_index, mut is_skipped) = (Vec::with_capacity(indexes.len()), false);
+        let mut rest = found.as_slice();
+        for index in indexes {
+            let fields;
+            (fields, rest) = rest.split_at(index.fields.len());
+            let (terms, is_cut) = terms_of(fields);
+            by_index.push(terms);
+            is_skipped |= is_cut;
+        }
+        Self { by_index, is_skipped }
+    }
+}
+
+/// The text of a value, without the byte order mark that some editors write.
+fn text_of(value: &Value) -> Option<&str> {
+    let body = value.content_encoding.is_none().then_some(&value.body)?;
+    let text = std::str::from_utf8(body).ok()?;
+    Some(text.strip_prefix('\u{feff}').unwrap_or(text))
+}
+
+/// The terms of an index's fields, and whether an array was cut.
+fn terms_of(fields: &[Option<&str>]) -> (Vec<Term>, bool) {
+    let scalar = |json: Option<&str>| json.and_then(Scalar::of).unwrap_or(Scalar::Null);
+    let mut scalars: Vec<Scalar> = fields.iter().copied().map(scalar).collect();
+    let Some(array) = fields.iter().position(|it| it.is_some_and(|json| json.starts_with('[')))
+    else {
+        return (Vec::from_iter(term_of(&scalars)), false);
+    };
+    let (mut first, is_cut) =
+        fields[array].and_then(|json| elements(json, MOST_ELEMENTS)).unwrap_or_default();
+    first.extend(first.is_empty().then_some("null"));
+    let with_element = |element| {
+        scalars[array] = scalar(Some(element));
+        term_of(&scalars)
+    };
+    let mut terms: Vec<Term> = first.into_iter().filter_map(with_element).collect();
+    terms.sort_unstable();
+    terms.dedup();
+    (terms, is_cut)
+}
+
+/// `None` if the term begins with `null`.
+fn term_of(scalars: &[Scalar]) -> Option<Term> {
+    if scalars.first() == Some(&Scalar::Null) {
+        return None;
+    }
+    let mut bytes = Vec::with_capacity(64);
+    scalars.iter().for_each(|scalar| scalar.write(&mut bytes));
+    Some(Term { bytes, has_null: scalars.contains(&Scalar::Null) })
+}

@@ -1,0 +1,87 @@
+//! P18: a query has the guarantees of a quorum read. Its results match and are sorted, and show no value that was replaced
+//! before it began. It finds a value that was acknowledged before and is still there afterwards, once for each term. If it
+//! has one page, it finds each key that matched all the time.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use tokio::time::Instant;
+
+use crate::evidence::Violation;
+
+pub const NAME: &str = "P18 whole queries";
+
+/// Terms are the numbers below this one.
+pub const TERMS: u8 = 5;
+
+/// A write of a key's only writer.
+#[derive(Clone, Debug)]
+pub struct IndexedWrite {
+    /// None for a DELETE.
+    pub terms: Vec<u8>,
+    /// When a quorum had it, if the writer was told so.
+    pub acknowledged: Option<Instant>,
+}
+
+/// A query that was read to its end. Values are named by the numbers of their writes.
+#[derive(Debug)]
+pub struct Query {
+    pub range: Range<u8>,
+    pub is_reversed: bool,
+    pub begun: Instant,
+    pub pages: usize,
+    /// Each key with the values that it was shown with.
+    pub results: Vec<(usize, Vec<usize>)>,
+    /// By key: the values that a quorum read has shown afterwards.
+    pub after: Vec<Vec<usize>>,
+}
+
+/// `writes` has the writes of each key.
+pub fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
+    let wrong = check_order(query, writes)
+        .or_else(|| writes.iter().enumerate().find_map(|it| check_key(query, it)))?;
+    Some(Violation::new(NAME, format!("{wrong}: {query:?}")))
+}
+
+/// A result does not name its term, so each takes the first one that keeps the order.
+fn check_order(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<String> {
+    let mut results: Vec<_> = query.results.iter().collect();
+    if query.is_reversed {
+        results.reverse();
+    }
+    let mut last = None;
+    for (key, shown) in results {
+        let terms = shown.iter().flat_map(|number| &writes[*key][*number].terms);
+        let positions = terms.filter(|term| query.range.contains(term)).map(|term| (*term, *key));
+        last = positions.filter(|position| Some(*position) > last).min();
+        if last.is_none() {
+            return Some(format!("k{key} does not match, is out of order, or comes too often"));
+        }
+    }
+    None
+}
+
+fn check_key(query: &Query, (key, writes): (usize, &Vec<IndexedWrite>)) -> Option<String> {
+    let is_before = |number: usize| writes[number].acknowledged.is_some_and(|at| at < query.begun);
+    let results =
+        || query.results.iter().filter(|(found, _)| *found == key).map(|(_, shown)| shown);
+    let latest = (0..writes.len()).rfind(|number| is_before(*number));
+    if let Some(old) =
+        results().flatten().find(|number| is_before(**number) && Some(**number) < latest)
+    {
+        return Some(format!("k{key} shows write {old}, which write {latest:?} had replaced"));
+    }
+    for number in query.after[key].iter().filter(|number| is_before(**number)) {
+        let terms: BTreeSet<&u8> =
+            writes[*number].terms.iter().filter(|term| query.range.contains(term)).collect();
+        if results().filter(|shown| shown.contains(number)).count() < terms.len() {
+            return Some(format!(
+                "k{key} was not found for each of the terms {terms:?} of write {number}"
+            ));
+        }
+    }
+    let always_matches =
+        writes.iter().all(|write| write.terms.iter().any(|term| query.range.contains(term)));
+    (query.pages == 1 && latest.is_some() && always_matches && results().next().is_none())
+        .then(|| format!("k{key} has matched all the time, and is missing from the only page"))
+}
