@@ -11,6 +11,9 @@ from .errors import Refused
 # Another node, or the same one a little later, may do it.
 RETRIED = frozenset([408, 429, 500, 502, 503, 504, 507])
 
+NOT_UNIQUE = "not-unique"
+INDEX_BUILDING = "index-building"
+
 # A node that says so is to be left alone for a while.
 _BUSY = frozenset(["overloaded", "not-ready", "too-many-connections"])
 

@@ -16,8 +16,9 @@ from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
 from .opening import Opening
-from .options import EditOptions, PutOptions, ReadOptions, Selection, Ttl, WriteOptions
+from .options import EditOptions, FindOptions, PutOptions, ReadOptions, Scalar, Selection, Ttl, WriteOptions
 from .properties import configure
+from .queries import Query
 from .raw import Parts, send_raw
 
 if TYPE_CHECKING:
@@ -135,6 +136,9 @@ class AsyncBucket(Generic[T, D]):
         """Changes properties of the bucket in the cluster, such as `exact=True`. Returns all of them.
 
         `ttl` takes the same values as in `put`. Only a real change needs the right `admin`.
+
+        With `indexes`, it waits until the declared indexes are ready. It raises `Refused` with the code
+        `index-failed` if a unique index finds duplicates, and `Unavailable` if time is up.
         """
         return await self._run(configure(self._calls, properties))
 
@@ -171,6 +175,46 @@ class AsyncBucket(Generic[T, D]):
         `start` and `end` are whole keys, as in `list`.
         """
         return await self._run(self._calls.page(prefix, limit, cursor, selection))
+
+    async def find(
+        self, index: str, *equal: Scalar, **options: Unpack[FindOptions]
+    ) -> AsyncIterator[Present[T]]:
+        """Goes through the entries that match in an index: `orders.find("by-status", "paid", start="2026")`.
+
+        `equal` are the values of the first fields. `start`, `end` and `prefix` are for the next field.
+        Entries are sorted by the fields, and a key comes once for each match.
+        """
+        query, cursor = Query(self._calls, index, equal, options), None
+        while True:
+            page = await self._run(query.page(cursor))
+            for entry in page:
+                yield entry
+            if page.next is None:
+                return
+            cursor = page.next
+
+    async def find_keys(
+        self, index: str, *equal: Scalar, **options: Unpack[FindOptions]
+    ) -> AsyncIterator[str]:
+        """Goes through the same keys as `find`, without their values."""
+        query, cursor = Query(self._calls, index, equal, options), None
+        while True:
+            keys, cursor = await self._run(query.page_of_keys(cursor))
+            for key in keys:
+                yield key
+            if cursor is None:
+                return
+
+    async def find_page(
+        self,
+        index: str,
+        *equal: Scalar,
+        limit: int = 100,
+        cursor: str | None = None,
+        **options: Unpack[FindOptions],
+    ) -> Page[T]:
+        """Reads some entries of `find`. `Page.next` is the cursor of the next ones."""
+        return await self._run(Query(self._calls, index, equal, options).page(cursor, limit))
 
 
 class AsyncClient(

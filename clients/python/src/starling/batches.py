@@ -6,9 +6,9 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from .answers import RETRIED, Answer, Refusal
+from .answers import NOT_UNIQUE, RETRIED, Answer, Refusal
 from .calls import new_write_id
-from .errors import Error, MaybeWritten, Refused, Unavailable
+from .errors import Error, MaybeWritten, NotUnique, Refused, Unavailable
 from .keys import Key, to_base64url, to_bytes, to_text
 from .requests import Request
 
@@ -46,7 +46,9 @@ class Operation:
         self.result = result
         self.in_doubt = self.in_doubt or bool(result.get("maybe_applied"))
         status = result["status"]
-        if status >= 400 and status not in RETRIED and result.get("code") != "not-found":
+        if result.get("code") == NOT_UNIQUE:
+            self.error = NotUnique(result["detail"], index=result.get("index", ""))
+        elif status >= 400 and status not in RETRIED and result.get("code") != "not-found":
             self.error = Refused(
                 result["detail"], status=status, code=result["code"], maybe_applied=self.in_doubt
             )

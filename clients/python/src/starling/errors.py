@@ -61,6 +61,20 @@ class Refused(Error):
         self.status = status
 
 
+class NotUnique(Refused):
+    """Another key has the same values in a unique index. Nothing was written.
+
+    That is certain also after a lost response: nodes remember the result of an earlier try.
+    """
+
+    index: str
+    """The name of the index."""
+
+    def __init__(self, message: str, *, index: str, request_id: str | None = None) -> None:
+        super().__init__(message, status=409, code="not-unique", request_id=request_id)
+        self.index = index
+
+
 class Unavailable(Error):
     """No node did it in time. A write was surely not done, and can be repeated."""
 

@@ -6,8 +6,8 @@ import itertools
 import random
 from collections.abc import Iterator
 
-from .answers import Answer, NoConnection, Outcome, Refusal, refusal_of
-from .errors import Conflict, Error, MaybeWritten, Refused, Unavailable
+from .answers import INDEX_BUILDING, NOT_UNIQUE, Answer, NoConnection, Outcome, Refusal, refusal_of
+from .errors import Conflict, Error, MaybeWritten, NotUnique, Refused, Unavailable
 from .nodes import Node, log
 from .requests import Deadline, Request
 
@@ -47,13 +47,18 @@ class History:
     def _note(self, node: Node, refusal: Refusal) -> None:
         log.debug("%s at %s has to be repeated: %s", self._request.method, node.name, refusal.reason)
         self._refusals[node.name] = refusal
-        self._last = refusal
+        # A node that is down must not hide that the index is being built.
+        if not self._is_building():
+            self._last = refusal
         if refusal.retry_after is not None:
             self._retry_after.append(refusal.retry_after)
         if refusal.maybe_applied and self._request.write_id:
             self._request.in_doubt = True
             if not self._request.is_repeatable:
                 raise self.give_up()
+
+    def _is_building(self) -> bool:
+        return self._last is not None and self._last.code == INDEX_BUILDING
 
     def next_wait(self) -> float:
         """How many seconds to wait once all nodes were asked: until the first wants to be asked again."""
@@ -89,11 +94,15 @@ class History:
                 maybe_applied=True,
             )
         what = "the write was not done" if self._request.write_id else "no node could answer"
+        if self._is_building():
+            what = "the index is being built, and was not ready"
         return Unavailable(f"{what} {within}: try again later", code=code, request_id=request_id)
 
     def _refused(self, answer: Answer) -> Error:
         said = f"{self._request.method} {self._request.path}: {answer}"
         code, request_id = answer.code, answer.request_id or self._request.write_id
+        if code == NOT_UNIQUE:
+            return NotUnique(said, index=answer.problem.get("index", ""), request_id=request_id)
         if answer.status == 412:
             # Nodes look for what an earlier try has written before they look at conditions.
             conflict = Conflict(said, code=code, request_id=request_id, maybe_applied=answer.maybe_applied)

@@ -60,8 +60,13 @@ def from_base64url(text: str) -> bytes:
 
 def check_bucket(name: str) -> str:
     """Returns the name of a bucket, or raises `ValueError`."""
+    return check_name("bucket", name)
+
+
+def check_name(kind: str, name: str) -> str:
+    """Returns the name of a bucket or an index, or raises `ValueError`."""
     if not _BUCKET.fullmatch(name):
         raise ValueError(
-            f"{name!r} names no bucket: use 1 to 128 of A-Z a-z 0-9 . _ - and begin with a letter or digit"
+            f"{name!r} names no {kind}: use 1 to 128 of A-Z a-z 0-9 . _ - and begin with a letter or digit"
         )
     return name

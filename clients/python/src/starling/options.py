@@ -15,6 +15,9 @@ Level = Literal["one", "two", "three", "quorum", "all", "any"]
 Ttl = Union[str, float, timedelta]
 """How long a value lives: seconds as a number, a `timedelta`, or text such as `"30m"` and `"none"`."""
 
+Scalar = Union[str, int, float, bool, None]
+"""The value of an indexed field. `None` is JSON's `null`."""
+
 _LEAST_TTL_SECONDS = 0.001
 _MOST_TTL_SECONDS = timedelta(days=3650).total_seconds()
 
@@ -83,6 +86,21 @@ class Selection(ReadOptions, total=False):
     """The first key that is left out: a whole one, too."""
     reverse: bool
     """The greatest key first; only where keys are sorted."""
+
+
+class FindOptions(TypedDict, total=False):
+    """The options of a query. Its conditions are for the field after the equal ones."""
+
+    start: Scalar
+    """The least value. Only values of its type match. `None` is `null`: leave it out for no bound."""
+    end: Scalar
+    """The first value that is left out. Only values of its type match, as with `start`."""
+    prefix: str | None
+    """Instead of bounds: the field is a string that begins with this text."""
+    reverse: bool
+    """The greatest values first."""
+    timeout: float
+    """Seconds for each page, with all its tries."""
 
 
 class Options(NamedTuple):

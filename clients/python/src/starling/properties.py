@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from .builds import indexes_in_state, is_same_index, read_properties, until_built
 from .calls import Calls, new_write_id
 from .errors import Refused
 from .options import check_ttl
@@ -37,16 +38,22 @@ def configure(calls: Calls[Any], properties: Mapping[str, Any]) -> Steps[dict[st
     body = json.dumps(patch).encode()
     change = Request("PATCH", path, "", headers, body, write_id=new_write_id(), takes_timeout=False)
     deadline = Deadline(max(calls.options.timeout, _LEAST_SECONDS), calls.sender.now())
+    patch = json.loads(body)  # Tuples become lists, as in a response.
     try:
-        answer = yield from calls.sender.send(change, deadline)
+        current = dict((yield from calls.sender.send(change, deadline)).json())
     except Refused as refusal:
         if refusal.code != "forbidden":
             raise
         # The read comes second: its node may not know the latest change, and a needed one would be skipped.
-        answer = yield from calls.sender.send(Request("GET", path, takes_timeout=False), deadline)
-        if not _changes_nothing(patch, answer.json()):
+        current = yield from read_properties(calls, deadline)
+        if failed := indexes_in_state(patch, current, "failed"):
+            refusal.args = (
+                f"{refusal} (index {failed[0]} has failed, and only an admin can build it again)",
+            )
             raise
-    return dict(answer.json())
+        if not _changes_nothing(patch, current):
+            raise
+    return (yield from until_built(calls, patch, current, deadline))
 
 
 def _ttl_text(ttl: Any) -> str | None:
@@ -63,10 +70,18 @@ def _changes_nothing(patch: Mapping[str, Any], current: Mapping[str, Any]) -> bo
     def is_same(name: str, value: Any) -> bool:
         if name == "ttl":
             return _length(value) == _length(has[name])
+        if name == "indexes":
+            return _are_same_indexes(value, has.get(name, {}))
         return name in has and has[name] == (_DEFAULTS.get(name) if value is None else value)
 
     # A drop removes all properties.
     return current.get("dropping") is None and all(is_same(*each) for each in patch.items())
+
+
+def _are_same_indexes(named: Any, current: Mapping[str, Any]) -> bool:
+    if not isinstance(named, dict):
+        return named is None and not current
+    return all(is_same_index(wanted, current.get(name)) for name, wanted in named.items())
 
 
 def _length(duration: str | None) -> int | str | None:

@@ -20,7 +20,7 @@ from .steps import Steps
 _READING = ("GET", "HEAD", "OPTIONS")
 _OF_KEYS = ("/v1/kv/", "/v1/kv64/")
 # Others refuse the parameter `timeout`.
-_TAKING_TIMEOUT = (*_OF_KEYS, "/v1/keys/", "/v1/batch")
+_TAKING_TIMEOUT = (*_OF_KEYS, "/v1/keys/", "/v1/index/", "/v1/batch")
 
 
 class Parts(TypedDict, total=False):

@@ -107,6 +107,8 @@ class Player:
             taken = self._client.first(pages, step["pages"])
             self._position = taken[-1].next
             return taken
+        if name.startswith("find"):
+            return self._find(step, options)
         if name == "atomic":
             return self._client.result(self._atomic(step["operations"]).commit(**options))
         if "replaces" in step:
@@ -118,6 +120,13 @@ class Player:
         called = call(*_arguments(step), **options)
         return self._client.listed(called) if name in ("list", "keys") else self._client.result(called)
 
+    def _find(self, step: dict[str, Any], options: dict[str, Any]) -> Any:
+        parts = ("start", "end", "prefix", "reverse", "limit", "cursor")
+        options.update((part, _scalar(step[part])) for part in parts if part in step)
+        equal = map(_scalar, step.get("equal", []))
+        called = getattr(self._bucket, step["call"])(step["index"], *equal, **options)
+        return self._client.result(called) if step["call"] == "find_page" else self._client.listed(called)
+
     def _atomic(self, operations: list[dict[str, Any]]) -> Any:
         batch = self._bucket.atomic()
         for operation in operations:
@@ -127,6 +136,14 @@ class Player:
             arguments = [self._seen[operation["entry"]]] if "entry" in operation else _arguments(operation)
             getattr(batch, operation["call"])(*arguments, **options)
         return batch
+
+
+def _scalar(value: Any) -> Any:
+    """Behaviours write some numbers as `{"integer": "…"}` or `{"float": "…"}`."""
+    for name, parse in (("integer", int), ("float", float)):
+        if isinstance(value, dict) and name in value:
+            return parse(value[name])
+    return value
 
 
 def _arguments(step: dict[str, Any]) -> list[Any]:
@@ -179,6 +196,10 @@ def _view_error(error: Exception) -> dict[str, Any]:
     view["maybe_applied"] = error.maybe_applied
     if isinstance(error, (starling.SomeFailed, starling.Conflict)):
         view["keys"] = sorted(error.keys)
+    if isinstance(error, starling.SomeFailed):
+        view["errors"] = {key: _view_error(each) for key, each in error.errors.items()}
+    if isinstance(error, starling.NotUnique):
+        view["index"] = error.index
     if isinstance(error, starling.Siblings):
         view["siblings"] = error.entry.siblings
     return view

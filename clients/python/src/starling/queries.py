@@ -1,0 +1,70 @@
+"""Queries of an index, as steps for a driver."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any, Generic, TypeVar
+
+from .calls import Calls
+from .entry import Page
+from .keys import check_name, encode
+from .options import FindOptions, check_names
+from .readings import key_in, listed_entry
+from .requests import Request
+from .steps import Steps
+
+T = TypeVar("T")
+
+_MOST_KEYS = 1_000
+_EXACT_INTEGERS = range(-(2**63), 2**64)
+
+
+class Query(Generic[T]):
+    """A checked query. It sends no consistency level, because nodes refuse every level here."""
+
+    def __init__(self, calls: Calls[T], index: str, equal: Sequence[Any], given: Mapping[str, Any]) -> None:
+        check_names(given, tuple(FindOptions.__annotations__))
+        self._calls = calls
+        self._path = f"/v1/index/{calls.bucket}/{check_name('index', index)}"
+        self._conditions = _conditions(equal, given)
+        self._options = calls.options.having({"timeout": given.get("timeout")})
+
+    def page(self, cursor: str | None, limit: int = _MOST_KEYS) -> Steps[Page[T]]:
+        page = yield from self._ask(cursor, f"&values=true&limit={limit}")
+        return Page([listed_entry(item, None, self._calls.values) for item in page["keys"]], page["next"])
+
+    def page_of_keys(self, cursor: str | None) -> Steps[tuple[list[str], str | None]]:
+        """Some keys without their values, and the cursor of the next ones."""
+        page = yield from self._ask(cursor, f"&limit={_MOST_KEYS}")
+        return [key_in(item) for item in page["keys"]], page["next"]
+
+    def _ask(self, cursor: str | None, query: str) -> Steps[Any]:
+        query += self._conditions + (f"&cursor={encode(cursor)}" if cursor else "")
+        request = Request("GET", self._path, query)
+        answer = yield from self._calls.sender.send(request, self._calls.deadline(self._options))
+        return answer.json()
+
+
+def _conditions(equal: Sequence[Any], given: Mapping[str, Any]) -> str:
+    texts = {name: _scalar_json(name, given[name]) for name in ("start", "end") if name in given}
+    if equal:
+        texts["equal"] = f"[{','.join(_scalar_json('a value to find', value) for value in equal)}]"
+    if (prefix := given.get("prefix")) is not None:
+        if not isinstance(prefix, str):
+            raise TypeError(f"prefix is text, not {prefix!r}")
+        texts["prefix"] = prefix
+    if given.get("reverse"):
+        texts["reverse"] = "true"
+    return "".join(f"&{name}={encode(text.encode())}" for name, text in texts.items())
+
+
+def _scalar_json(name: str, value: Any) -> str:
+    if value is not None and not isinstance(value, (str, int, float)):
+        raise TypeError(f"{name} is a string, a number, a boolean or None, not a {type(value).__name__}")
+    if isinstance(value, float) and not math.isfinite(value):
+        raise ValueError(f"{name} is {value}, which JSON can't hold")
+    if isinstance(value, int) and int(value) not in _EXACT_INTEGERS:
+        raise ValueError(f"{name} has more than 64 bits, and an index would round it")
+    return json.dumps(value, ensure_ascii=False)
