@@ -5,7 +5,7 @@ import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type Page } from "./lists.js";
 import { type Each } from "./operations.js";
-import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type WriteOptions } from "./options.js";
+import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type FindOptions, type FindPageOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type Scalar, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
@@ -50,6 +50,15 @@ export declare class Bucket<T extends V, V = T> {
     keys(prefix?: Key, options?: ListOptions): AsyncGenerator<string, void, undefined>;
     /** Some of the keys that begin so: for a "more" button. `start` and `end` are whole keys, as those of `list`. */
     page(prefix?: Key, options?: PageOptions): Promise<Page<T>>;
+    /**
+     * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
+     * first fields. Entries are sorted by the fields, and a key comes once for each match.
+     */
+    find(index: string, equal?: readonly Scalar[], options?: FindOptions): AsyncGenerator<Entry<T>, void, undefined>;
+    /** The same keys as `find`, without their values. */
+    findKeys(index: string, equal?: readonly Scalar[], options?: FindOptions): AsyncGenerator<string, void, undefined>;
+    /** Some entries of `find`. The page's `next` is the `cursor` of the next ones. */
+    findPage(index: string, equal?: readonly Scalar[], options?: FindPageOptions): Promise<Page<T>>;
     /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
     putMany(items: Each<readonly [Key, T]>, options?: WriteOptions): Promise<void>;
     /** Reads many keys, in their order. Throws `SomeFailed` if some could not be read. */
@@ -68,6 +77,9 @@ export declare class Bucket<T extends V, V = T> {
     /**
      * Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. A `ttl` may be a
      * number of seconds. Only a real change needs the right `admin`.
+     *
+     * With `indexes`, it waits until the declared indexes are ready. It throws `Refused` with the code `index-failed` if a
+     * unique index finds duplicates, and `Unavailable` with `index-building` if time is up.
      */
     configure(properties: Properties, options?: Patience): Promise<Properties>;
     private begin;

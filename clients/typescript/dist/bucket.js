@@ -11,6 +11,7 @@ import { check, run } from "./many.js";
 import { deletes, found, gets, puts } from "./operations.js";
 import { checkKind, } from "./options.js";
 import { configure } from "./properties.js";
+import { find, findKeys, findPage } from "./queries.js";
 import { get } from "./reading.js";
 import { begin, encode } from "./scope.js";
 import { touch } from "./touch.js";
@@ -99,6 +100,21 @@ export class Bucket {
     page(prefix = "", options = {}) {
         return page(this.scope, prefix, options);
     }
+    /**
+     * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
+     * first fields. Entries are sorted by the fields, and a key comes once for each match.
+     */
+    find(index, equal = [], options = {}) {
+        return find(this.scope, { index, equal, options });
+    }
+    /** The same keys as `find`, without their values. */
+    findKeys(index, equal = [], options = {}) {
+        return findKeys(this.scope, { index, equal, options });
+    }
+    /** Some entries of `find`. The page's `next` is the `cursor` of the next ones. */
+    findPage(index, equal = [], options = {}) {
+        return findPage(this.scope, { index, equal, options });
+    }
     /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
     async putMany(items, options = {}) {
         const { bucket } = this.scope.kind;
@@ -138,6 +154,9 @@ export class Bucket {
     /**
      * Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. A `ttl` may be a
      * number of seconds. Only a real change needs the right `admin`.
+     *
+     * With `indexes`, it waits until the declared indexes are ready. It throws `Refused` with the code `index-failed` if a
+     * unique index finds duplicates, and `Unavailable` with `index-building` if time is up.
      */
     configure(properties, options = {}) {
         return configure(this.scope, properties, options);

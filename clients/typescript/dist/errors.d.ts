@@ -35,6 +35,18 @@ export declare class Conflict extends StarlingError {
 export declare class Refused extends StarlingError {
     name: string;
 }
+/**
+ * Another key has the same values in a unique index. Nothing was written. That is certain also after a lost response:
+ * nodes remember the result of an earlier try.
+ */
+export declare class NotUnique extends Refused {
+    /** The name of the index. */
+    readonly index: string;
+    name: string;
+    constructor(message: string, 
+    /** The name of the index. */
+    index: string, failure?: Failure);
+}
 /** Time is up, and nothing was written. */
 export declare class Unavailable extends StarlingError {
     name: string;

@@ -32,6 +32,20 @@ export class Conflict extends StarlingError {
 export class Refused extends StarlingError {
     name = "Refused";
 }
+/**
+ * Another key has the same values in a unique index. Nothing was written. That is certain also after a lost response:
+ * nodes remember the result of an earlier try.
+ */
+export class NotUnique extends Refused {
+    index;
+    name = "NotUnique";
+    constructor(message, 
+    /** The name of the index. */
+    index, failure = {}) {
+        super(message, { ...failure, maybeApplied: false });
+        this.index = index;
+    }
+}
 /** Time is up, and nothing was written. */
 export class Unavailable extends StarlingError {
     name = "Unavailable";

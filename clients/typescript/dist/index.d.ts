@@ -6,12 +6,12 @@ export { type BucketOptions, Client, type ClientOptions, type WithDefault } from
 export type { Log } from "./core/nodes.js";
 export type { Counters, Edit } from "./edits.js";
 export type { Entry, ExistingEntry, MissingEntry } from "./entry.js";
-export { Conflict, InvalidValue, MaybeWritten, Refused, Siblings, SomeFailed, StarlingError, Unavailable, } from "./errors.js";
+export { Conflict, InvalidValue, MaybeWritten, NotUnique, Refused, Siblings, SomeFailed, StarlingError, Unavailable, } from "./errors.js";
 export type { Key } from "./keys.js";
 export type { Page } from "./lists.js";
 export type { Each } from "./operations.js";
-export type { CallOptions, ChangesOptions, CreateOptions, DeleteOptions, Duration, EditOptions, Level, ListOptions, PageOptions, Patience, PutOptions, Ttl, WriteOptions, } from "./options.js";
-export type { Properties } from "./properties.js";
+export type { CallOptions, ChangesOptions, CreateOptions, DeleteOptions, Duration, EditOptions, FindOptions, FindPageOptions, Level, ListOptions, PageOptions, Patience, PutOptions, Scalar, Ttl, WriteOptions, } from "./options.js";
+export type { IndexDefinition, IndexState, Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";
 export type { Fetch } from "./world.js";

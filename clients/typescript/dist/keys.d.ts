@@ -2,6 +2,8 @@
 export type Key = string | Uint8Array;
 /** Throws unless this can be the name of a bucket. */
 export declare function checkBucket(name: string): void;
+/** Throws unless this can be the name of a bucket or an index. */
+export declare function checkName(kind: string, name: string): void;
 /** The bytes of a key. Throws a `TypeError` for what can't be one. */
 export declare function keyBytes(key: Key): Uint8Array;
 /** The bytes of a key, or of the beginning of one. */

@@ -9,8 +9,12 @@ const utf8 = new TextEncoder();
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 /** Throws unless this can be the name of a bucket. */
 export function checkBucket(name) {
+    checkName("a bucket", name);
+}
+/** Throws unless this can be the name of a bucket or an index. */
+export function checkName(kind, name) {
     if (typeof name !== "string" || !BUCKET.test(name)) {
-        throw new TypeError(`a bucket is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`);
+        throw new TypeError(`${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`);
     }
 }
 /** The bytes of a key. Throws a `TypeError` for what can't be one. */

@@ -2,6 +2,8 @@ import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type ListOptions, type PageOptions } from "./options.js";
 import { type Scope } from "./scope.js";
+import { type Listed } from "./seen.js";
+export declare const MOST_KEYS = 1000;
 /** Some keys of a list, to go through with `for`. */
 export interface Page<T> extends Iterable<Entry<T>> {
     /** There may be few or none though more follow. */
@@ -9,8 +11,15 @@ export interface Page<T> extends Iterable<Entry<T>> {
     /** The `cursor` of the next page; `null` after the last one. */
     readonly next: string | null;
 }
+/** A page as nodes send it. */
+export interface SentPage {
+    readonly keys: readonly Listed[];
+    readonly next: string | null;
+}
 /** One page of a list. */
 export declare function page<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: PageOptions): Promise<Page<T>>;
+/** Reads the values of a page. */
+export declare function pageOf<T extends V, V>(scope: Scope<T, V>, { keys, next }: SentPage): Page<T>;
 /** All keys of a list. Each page has a time of its own. */
 export declare function list<T extends V, V>(scope: Scope<T, V>, prefix: Key, options: ListOptions): AsyncGenerator<Entry<T>, void, undefined>;
 /** All keys of a list, without their values. */

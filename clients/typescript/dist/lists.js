@@ -4,10 +4,13 @@ import { toBytes } from "./keys.js";
 import { checkOptions, readLevel, TAKEN } from "./options.js";
 import { begin } from "./scope.js";
 import { fromListed, keyOf, parseJson } from "./seen.js";
-const MOST_KEYS = 1_000;
+export const MOST_KEYS = 1_000;
 /** One page of a list. */
 export async function page(scope, prefix, options) {
-    const { keys, next } = await ask(scope, prefix, options, { values: "true" });
+    return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
+}
+/** Reads the values of a page. */
+export function pageOf(scope, { keys, next }) {
     // A listed key has a value, so its entry never shows the default.
     const entries = keys.map((listed) => read(scope.kind, fromListed(listed)));
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };

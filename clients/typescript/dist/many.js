@@ -1,7 +1,7 @@
 // Calls with many keys, as batches that are repeated until each key has had its answer.
 import { bodyOf, inRequests } from "./batches.js";
-import { isForNow } from "./core/answer.js";
-import { MaybeWritten, Refused, SomeFailed, StarlingError, Unavailable } from "./errors.js";
+import { isForNow, NOT_UNIQUE } from "./core/answer.js";
+import { MaybeWritten, NotUnique, Refused, SomeFailed, StarlingError, Unavailable, } from "./errors.js";
 import { readLevel } from "./options.js";
 import { begin } from "./scope.js";
 import { parseJson } from "./seen.js";
@@ -103,7 +103,11 @@ function settle(progress, result, task) {
         return false;
     if (status >= 400 && code !== "not-found") {
         const message = `${progress.operation.key}: ${status} ${code}: ${detail}`;
-        progress.error = new Refused(message, { status, code, maybeApplied: progress.isInDoubt });
+        const failure = { status, code, maybeApplied: progress.isInDoubt };
+        progress.error =
+            code === NOT_UNIQUE
+                ? new NotUnique(message, result.index ?? "", failure)
+                : new Refused(message, failure);
     }
     return true;
 }

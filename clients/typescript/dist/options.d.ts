@@ -55,6 +55,22 @@ export interface PageOptions extends ListOptions {
     /** `next` of the page before. */
     readonly cursor?: string | null | undefined;
 }
+/** The value of an indexed field. An integer beyond 2^53 has to be a `bigint`. */
+export type Scalar = string | number | bigint | boolean | null;
+/** The options of a query. Its conditions are for the field after the equal ones. */
+export interface FindOptions extends Patience {
+    /** The least value. Only values of its type match. `null` is a bound, and `undefined` is none. */
+    readonly start?: Scalar | undefined;
+    /** The first value that is left out. Only values of its type match, as with `start`. */
+    readonly end?: Scalar | undefined;
+    /** Instead of bounds: the field is a string that begins with this text. */
+    readonly prefix?: string | undefined;
+    /** The greatest values first. */
+    readonly reverse?: boolean | undefined;
+}
+/** The options of one page of a query. */
+export interface FindPageOptions extends FindOptions, Pick<PageOptions, "limit" | "cursor"> {
+}
 /** What `changes` takes. */
 export interface ChangesOptions extends Patience {
     /** Where to begin: `"now"` (the default), `"beginning"`, or the `next` of a page. */
@@ -73,6 +89,8 @@ export declare const TAKEN: {
     readonly list: string[];
     readonly keys: string[];
     readonly page: readonly [...string[], "limit", "cursor"];
+    readonly find: string[];
+    readonly findPage: readonly [...string[], "limit", "cursor"];
     readonly putMany: string[];
     readonly getMany: string[];
     readonly deleteMany: string[];

@@ -3,6 +3,7 @@ const CALL = ["timeout", "consistency", "signal"];
 const WRITE = [...CALL, "ttl"];
 const CREATE = [...WRITE, "contentType", "meta"];
 const LIST = [...CALL, "start", "end", "reverse"];
+const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
 /** The options of each call: a misspelt one would be left out in silence. */
 export const TAKEN = {
     get: CALL,
@@ -16,6 +17,8 @@ export const TAKEN = {
     list: LIST,
     keys: LIST,
     page: [...LIST, "limit", "cursor"],
+    find: FIND,
+    findPage: [...FIND, "limit", "cursor"],
     putMany: WRITE,
     getMany: CALL,
     deleteMany: CALL,
@@ -35,6 +38,7 @@ const KINDS = {
         (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
         'an object such as { owner: "ada" }',
     ],
+    prefix: [isText, "a string"],
     cursor: [isText, "the `next` of a page"],
     since: [isText, '"now", "beginning" or the `next` of a page'],
     signal: [

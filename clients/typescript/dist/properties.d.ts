@@ -1,5 +1,14 @@
 import { type Patience } from "./options.js";
 import { type Scope } from "./scope.js";
+/** The declaration of an index. */
+export interface IndexDefinition {
+    /** One to four JSON Pointers, such as `"/status"`. */
+    readonly fields: readonly string[];
+    /** No two keys may have the same values in these fields. Only in an exact bucket. */
+    readonly unique?: boolean;
+}
+/** `failed`: a unique index has found two keys with the same values, and enforces nothing. */
+export type IndexState = "ready" | "building" | "failed";
 /** Properties of a bucket, named as in the HTTP API. */
 export interface Properties {
     /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
@@ -8,6 +17,10 @@ export interface Properties {
     readonly documents?: boolean;
     /** The changes of the bucket can be followed. */
     readonly changes?: boolean;
+    /** The indexes by their names. `configure` changes only those that it names; `null` drops one, or all. */
+    readonly indexes?: Readonly<Record<string, IndexDefinition | null>> | null;
+    /** The state of each index. Only in results. */
+    readonly index_states?: Readonly<Record<string, IndexState>>;
     readonly [other: string]: unknown;
 }
 /** Changes the given properties, and keeps the others. Only a real change needs the right `admin`. */

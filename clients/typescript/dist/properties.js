@@ -1,4 +1,5 @@
 // The properties of a bucket, which the cluster keeps.
+import { hasIndex, indexInState, readProperties, untilBuilt } from "./builds.js";
 import { Refused } from "./errors.js";
 import { milliseconds, UNITS_MS } from "./options.js";
 import { begin } from "./scope.js";
@@ -25,26 +26,32 @@ export async function configure(scope, properties, options) {
     const task = begin(origin, "configure", `configure ${kind.bucket}`, options);
     const { ttl } = properties;
     const patch = { ...properties, ttl: ttlText(ttl) };
-    const reading = { method: "GET", path: `/v1/buckets/${kind.bucket}`, parameters: {} };
     const request = {
-        ...reading,
         method: "PATCH",
+        path: `/v1/buckets/${kind.bucket}`,
+        parameters: {},
         headers: { "Content-Type": "application/json" },
         body: JSON.stringify(patch),
         id: transport.world.id(),
     };
+    let current;
     try {
-        return parseJson(await transport.send(request, task));
+        current = parseJson(await transport.send(request, task));
     }
     catch (error) {
         if (!(error instanceof Refused && error.code === "forbidden"))
             throw error;
         // The read comes second: its node may not know the latest change, and a needed one would be skipped.
-        const current = parseJson(await transport.send(reading, task));
+        current = await readProperties(scope, task);
+        const failed = indexInState(patch, current, "failed");
+        if (failed !== undefined) {
+            const why = `index ${failed} has failed, and only an admin can build it again`;
+            throw new Refused(`${error.message} (${why})`, error);
+        }
         if (!changesNothing(patch, current))
             throw error;
-        return current;
     }
+    return untilBuilt(scope, patch, current, task);
 }
 /** Takes seconds and `"none"` too. Seconds get the largest unit that needs no fraction. */
 function ttlText(ttl) {
@@ -64,10 +71,19 @@ function changesNothing(patch, current) {
             return true;
         if (name === "ttl")
             return length(value) === length(has[name]);
+        if (name === "indexes")
+            return hasIndexes(current, patch.indexes ?? null);
         return name in has && has[name] === (value ?? DEFAULTS[name]);
     };
     // A drop removes all properties.
     return !dropping && Object.entries(patch).every(isSame);
+}
+function hasIndexes(current, named) {
+    if (named === null)
+        return Object.keys(current.indexes ?? {}).length === 0;
+    if (typeof named !== "object" || Array.isArray(named))
+        return false;
+    return Object.entries(named).every(([name, wanted]) => wanted === undefined || hasIndex(current, name, wanted));
 }
 /** The milliseconds of a duration such as `"1h30m"`. Anything else is returned as it is. */
 function length(duration) {

@@ -22,6 +22,7 @@ export interface Result {
   readonly status: number;
   readonly code?: string;
   readonly detail?: string;
+  readonly index?: string;
   readonly maybe_applied?: boolean;
   readonly retry_after?: number;
 }

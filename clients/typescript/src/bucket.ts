@@ -19,13 +19,17 @@ import {
   type DeleteOptions,
   type Duration,
   type EditOptions,
+  type FindOptions,
+  type FindPageOptions,
   type ListOptions,
   type PageOptions,
   type Patience,
   type PutOptions,
+  type Scalar,
   type WriteOptions,
 } from "./options.js";
 import { configure, type Properties } from "./properties.js";
+import { find, findKeys, findPage } from "./queries.js";
 import { get } from "./reading.js";
 import { begin, encode, type Scope } from "./scope.js";
 import { touch } from "./touch.js";
@@ -129,6 +133,36 @@ export class Bucket<T extends V, V = T> {
     return page(this.scope, prefix, options);
   }
 
+  /**
+   * The entries that match in an index: `find("by-status", ["paid"], { start: "2026-12" })`. `equal` has the values of the
+   * first fields. Entries are sorted by the fields, and a key comes once for each match.
+   */
+  find(
+    index: string,
+    equal: readonly Scalar[] = [],
+    options: FindOptions = {},
+  ): AsyncGenerator<Entry<T>, void, undefined> {
+    return find(this.scope, { index, equal, options });
+  }
+
+  /** The same keys as `find`, without their values. */
+  findKeys(
+    index: string,
+    equal: readonly Scalar[] = [],
+    options: FindOptions = {},
+  ): AsyncGenerator<string, void, undefined> {
+    return findKeys(this.scope, { index, equal, options });
+  }
+
+  /** Some entries of `find`. The page's `next` is the `cursor` of the next ones. */
+  findPage(
+    index: string,
+    equal: readonly Scalar[] = [],
+    options: FindPageOptions = {},
+  ): Promise<Page<T>> {
+    return findPage(this.scope, { index, equal, options });
+  }
+
   /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
   async putMany(items: Each<readonly [Key, T]>, options: WriteOptions = {}): Promise<void> {
     const { bucket } = this.scope.kind;
@@ -177,6 +211,9 @@ export class Bucket<T extends V, V = T> {
   /**
    * Changes properties of the bucket in the cluster, such as `{ exact: true }`. Returns all of them. A `ttl` may be a
    * number of seconds. Only a real change needs the right `admin`.
+   *
+   * With `indexes`, it waits until the declared indexes are ready. It throws `Refused` with the code `index-failed` if a
+   * unique index finds duplicates, and `Unavailable` with `index-building` if time is up.
    */
   configure(properties: Properties, options: Patience = {}): Promise<Properties> {
     return configure(this.scope, properties, options);

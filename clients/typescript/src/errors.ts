@@ -53,6 +53,23 @@ export class Refused extends StarlingError {
   override name = "Refused";
 }
 
+/**
+ * Another key has the same values in a unique index. Nothing was written. That is certain also after a lost response:
+ * nodes remember the result of an earlier try.
+ */
+export class NotUnique extends Refused {
+  override name = "NotUnique";
+
+  constructor(
+    message: string,
+    /** The name of the index. */
+    readonly index: string,
+    failure: Failure = {},
+  ) {
+    super(message, { ...failure, maybeApplied: false });
+  }
+}
+
 /** Time is up, and nothing was written. */
 export class Unavailable extends StarlingError {
   override name = "Unavailable";

@@ -12,6 +12,7 @@ export {
   Conflict,
   InvalidValue,
   MaybeWritten,
+  NotUnique,
   Refused,
   Siblings,
   SomeFailed,
@@ -28,15 +29,18 @@ export type {
   DeleteOptions,
   Duration,
   EditOptions,
+  FindOptions,
+  FindPageOptions,
   Level,
   ListOptions,
   PageOptions,
   Patience,
   PutOptions,
+  Scalar,
   Ttl,
   WriteOptions,
 } from "./options.js";
-export type { Properties } from "./properties.js";
+export type { IndexDefinition, IndexState, Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";
 export type { Fetch } from "./world.js";

@@ -15,9 +15,14 @@ const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Throws unless this can be the name of a bucket. */
 export function checkBucket(name: string): void {
+  checkName("a bucket", name);
+}
+
+/** Throws unless this can be the name of a bucket or an index. */
+export function checkName(kind: string, name: string): void {
   if (typeof name !== "string" || !BUCKET.test(name)) {
     throw new TypeError(
-      `a bucket is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`,
+      `${kind} is named by 1 to 128 letters, digits, ".", "_" or "-", the first a letter or digit, not ${JSON.stringify(name)}`,
     );
   }
 }

@@ -6,7 +6,7 @@ import { checkOptions, type ListOptions, type PageOptions, readLevel, TAKEN } fr
 import { begin, type Scope } from "./scope.js";
 import { fromListed, keyOf, type Listed, parseJson } from "./seen.js";
 
-const MOST_KEYS = 1_000;
+export const MOST_KEYS = 1_000;
 
 /** Some keys of a list, to go through with `for`. */
 export interface Page<T> extends Iterable<Entry<T>> {
@@ -17,7 +17,7 @@ export interface Page<T> extends Iterable<Entry<T>> {
 }
 
 /** A page as nodes send it. */
-interface SentPage {
+export interface SentPage {
   readonly keys: readonly Listed[];
   readonly next: string | null;
 }
@@ -28,7 +28,11 @@ export async function page<T extends V, V>(
   prefix: Key,
   options: PageOptions,
 ): Promise<Page<T>> {
-  const { keys, next } = await ask(scope, prefix, options, { values: "true" });
+  return pageOf(scope, await ask(scope, prefix, options, { values: "true" }));
+}
+
+/** Reads the values of a page. */
+export function pageOf<T extends V, V>(scope: Scope<T, V>, { keys, next }: SentPage): Page<T> {
   // A listed key has a value, so its entry never shows the default.
   const entries = keys.map((listed) => read(scope.kind, fromListed(listed)) as unknown as Entry<T>);
   return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };

@@ -1,10 +1,17 @@
 // Calls with many keys, as batches that are repeated until each key has had its answer.
 
 import { bodyOf, inRequests, type Operation, type Result } from "./batches.js";
-import { isForNow } from "./core/answer.js";
+import { isForNow, NOT_UNIQUE } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import type { Entry } from "./entry.js";
-import { MaybeWritten, Refused, SomeFailed, StarlingError, Unavailable } from "./errors.js";
+import {
+  MaybeWritten,
+  NotUnique,
+  Refused,
+  SomeFailed,
+  StarlingError,
+  Unavailable,
+} from "./errors.js";
 import { type CallOptions, type Level, readLevel } from "./options.js";
 import { begin, type Origin } from "./scope.js";
 import { type Listed, parseJson } from "./seen.js";
@@ -127,7 +134,11 @@ function settle(progress: Progress, result: (Result & Listed) | undefined, task:
   if (isForNow(status)) return false;
   if (status >= 400 && code !== "not-found") {
     const message = `${progress.operation.key}: ${status} ${code}: ${detail}`;
-    progress.error = new Refused(message, { status, code, maybeApplied: progress.isInDoubt });
+    const failure = { status, code, maybeApplied: progress.isInDoubt };
+    progress.error =
+      code === NOT_UNIQUE
+        ? new NotUnique(message, result.index ?? "", failure)
+        : new Refused(message, failure);
   }
   return true;
 }

@@ -68,6 +68,24 @@ export interface PageOptions extends ListOptions {
   readonly cursor?: string | null | undefined;
 }
 
+/** The value of an indexed field. An integer beyond 2^53 has to be a `bigint`. */
+export type Scalar = string | number | bigint | boolean | null;
+
+/** The options of a query. Its conditions are for the field after the equal ones. */
+export interface FindOptions extends Patience {
+  /** The least value. Only values of its type match. `null` is a bound, and `undefined` is none. */
+  readonly start?: Scalar | undefined;
+  /** The first value that is left out. Only values of its type match, as with `start`. */
+  readonly end?: Scalar | undefined;
+  /** Instead of bounds: the field is a string that begins with this text. */
+  readonly prefix?: string | undefined;
+  /** The greatest values first. */
+  readonly reverse?: boolean | undefined;
+}
+
+/** The options of one page of a query. */
+export interface FindPageOptions extends FindOptions, Pick<PageOptions, "limit" | "cursor"> {}
+
 /** What `changes` takes. */
 export interface ChangesOptions extends Patience {
   /** Where to begin: `"now"` (the default), `"beginning"`, or the `next` of a page. */
@@ -78,6 +96,7 @@ const CALL = ["timeout", "consistency", "signal"];
 const WRITE = [...CALL, "ttl"];
 const CREATE = [...WRITE, "contentType", "meta"];
 const LIST = [...CALL, "start", "end", "reverse"];
+const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
 
 /** The options of each call: a misspelt one would be left out in silence. */
 export const TAKEN = {
@@ -92,6 +111,8 @@ export const TAKEN = {
   list: LIST,
   keys: LIST,
   page: [...LIST, "limit", "cursor"],
+  find: FIND,
+  findPage: [...FIND, "limit", "cursor"],
   putMany: WRITE,
   getMany: CALL,
   deleteMany: CALL,
@@ -115,6 +136,7 @@ const KINDS: Readonly<Record<string, Kind>> = {
     (value) => typeof value === "object" && !(Symbol.iterator in Object(value)),
     'an object such as { owner: "ada" }',
   ],
+  prefix: [isText, "a string"],
   cursor: [isText, "the `next` of a page"],
   since: [isText, '"now", "beginning" or the `next` of a page'],
   signal: [

@@ -1,5 +1,6 @@
 // The properties of a bucket, which the cluster keeps.
 
+import { hasIndex, indexInState, readProperties, untilBuilt } from "./builds.js";
 import { Refused } from "./errors.js";
 import { milliseconds, type Patience, UNITS_MS } from "./options.js";
 import { begin, type Scope } from "./scope.js";
@@ -20,6 +21,17 @@ const DEFAULTS: Properties = {
   declared: false,
 };
 
+/** The declaration of an index. */
+export interface IndexDefinition {
+  /** One to four JSON Pointers, such as `"/status"`. */
+  readonly fields: readonly string[];
+  /** No two keys may have the same values in these fields. Only in an exact bucket. */
+  readonly unique?: boolean;
+}
+
+/** `failed`: a unique index has found two keys with the same values, and enforces nothing. */
+export type IndexState = "ready" | "building" | "failed";
+
 /** Properties of a bucket, named as in the HTTP API. */
 export interface Properties {
   /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
@@ -28,6 +40,10 @@ export interface Properties {
   readonly documents?: boolean;
   /** The changes of the bucket can be followed. */
   readonly changes?: boolean;
+  /** The indexes by their names. `configure` changes only those that it names; `null` drops one, or all. */
+  readonly indexes?: Readonly<Record<string, IndexDefinition | null>> | null;
+  /** The state of each index. Only in results. */
+  readonly index_states?: Readonly<Record<string, IndexState>>;
   readonly [other: string]: unknown;
 }
 
@@ -44,23 +60,29 @@ export async function configure<T, V>(
   const task = begin(origin, "configure", `configure ${kind.bucket}`, options);
   const { ttl } = properties;
   const patch = { ...properties, ttl: ttlText(ttl) };
-  const reading = { method: "GET", path: `/v1/buckets/${kind.bucket}`, parameters: {} };
   const request = {
-    ...reading,
     method: "PATCH",
+    path: `/v1/buckets/${kind.bucket}`,
+    parameters: {},
     headers: { "Content-Type": "application/json" },
     body: JSON.stringify(patch),
     id: transport.world.id(),
   };
+  let current: Properties;
   try {
-    return parseJson<Properties>(await transport.send(request, task));
+    current = parseJson<Properties>(await transport.send(request, task));
   } catch (error) {
     if (!(error instanceof Refused && error.code === "forbidden")) throw error;
     // The read comes second: its node may not know the latest change, and a needed one would be skipped.
-    const current = parseJson<Properties>(await transport.send(reading, task));
+    current = await readProperties(scope, task);
+    const failed = indexInState(patch, current, "failed");
+    if (failed !== undefined) {
+      const why = `index ${failed} has failed, and only an admin can build it again`;
+      throw new Refused(`${error.message} (${why})`, error);
+    }
     if (!changesNothing(patch, current)) throw error;
-    return current;
   }
+  return untilBuilt(scope, patch, current, task);
 }
 
 /** Takes seconds and `"none"` too. Seconds get the largest unit that needs no fraction. */
@@ -79,10 +101,19 @@ function changesNothing(patch: Properties, current: Properties): boolean {
   const isSame = ([name, value]: [string, unknown]) => {
     if (value === undefined) return true;
     if (name === "ttl") return length(value) === length(has[name]);
+    if (name === "indexes") return hasIndexes(current, patch.indexes ?? null);
     return name in has && has[name] === (value ?? DEFAULTS[name]);
   };
   // A drop removes all properties.
   return !dropping && Object.entries(patch).every(isSame);
+}
+
+function hasIndexes(current: Properties, named: Properties["indexes"]): boolean {
+  if (named === null) return Object.keys(current.indexes ?? {}).length === 0;
+  if (typeof named !== "object" || Array.isArray(named)) return false;
+  return Object.entries(named).every(
+    ([name, wanted]) => wanted === undefined || hasIndex(current, name, wanted),
+  );
 }
 
 /** The milliseconds of a duration such as `"1h30m"`. Anything else is returned as it is. */

@@ -6,7 +6,7 @@ import { type Log, Node, Nodes } from "./core/nodes.js";
 import type { Task } from "./core/task.js";
 import { Tries } from "./core/tries.js";
 import { Turns } from "./core/turns.js";
-import { Conflict, Refused } from "./errors.js";
+import { Conflict, NotUnique, Refused } from "./errors.js";
 import { exchange, type Outcome } from "./exchange.js";
 import { percentEncode } from "./keys.js";
 import { SharedConnections } from "./tabs.js";
@@ -258,10 +258,11 @@ export class Transport {
     const { text, failure } = verdict;
     if (verdict.kind !== "refusal") {
       // Nodes look for what an earlier try has written before they look at conditions.
-      if (verdict.kind === "conflict") task.isInDoubt = false;
+      if (verdict.kind !== "refused") task.isInDoubt = false;
       const isWrite = request.id !== undefined;
       const maybeApplied = (isWrite && failure.maybeApplied) || task.isInDoubt;
       const message = `${task.label}: ${text}`;
+      if (verdict.kind === "not-unique") throw new NotUnique(message, verdict.index, failure);
       if (verdict.kind === "refused") throw new Refused(message, { ...failure, maybeApplied });
       throw new Conflict(message, { ...failure, maybeApplied }, request.changedKeys?.(answer));
     }

@@ -10,6 +10,7 @@ export interface Answer {
 export interface Problem {
     readonly code?: string;
     readonly detail?: string;
+    readonly index?: string;
     readonly maybe_applied?: boolean;
     readonly request_id?: string;
 }
@@ -29,10 +30,17 @@ export interface Refusal {
 export type Verdict = {
     readonly kind: "done";
 } | Refusal | {
+    readonly kind: "not-unique";
+    readonly text: string;
+    readonly failure: Failure;
+    readonly index: string;
+} | {
     readonly kind: "conflict" | "refused";
     readonly text: string;
     readonly failure: Failure;
 };
+export declare const NOT_UNIQUE = "not-unique";
+export declare const INDEX_BUILDING = "index-building";
 /** Whether the same request may succeed later, or at another node. */
 export declare function isForNow(status: number): boolean;
 /** Says what an answer means. */

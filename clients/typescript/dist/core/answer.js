@@ -1,4 +1,6 @@
 // What an answer means for the call that it belongs to.
+export const NOT_UNIQUE = "not-unique";
+export const INDEX_BUILDING = "index-building";
 const TRIED_AGAIN = new Set([408, 429, 500, 502, 503, 504, 507]);
 const BUSY = new Set(["overloaded", "not-ready", "too-many-connections"]);
 /** How much of a plain text a message repeats. */
@@ -26,6 +28,9 @@ export function judge(answer) {
     const text = describe(answer, problem);
     if (status === 412)
         return { kind: "conflict", text, failure };
+    if (problem?.code === NOT_UNIQUE) {
+        return { kind: "not-unique", text, failure, index: problem.index ?? "" };
+    }
     if (!isForNow(status))
         return { kind: "refused", text, failure };
     return {

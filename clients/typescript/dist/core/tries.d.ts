@@ -1,5 +1,5 @@
 import { type StarlingError } from "../errors.js";
-import type { Refusal } from "./answer.js";
+import { type Refusal } from "./answer.js";
 import { type Node } from "./nodes.js";
 import type { Task } from "./task.js";
 /** What to do next. */

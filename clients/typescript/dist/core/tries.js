@@ -1,6 +1,7 @@
 // The tries of one request: which nodes are next, how long to wait when all were asked, and when to give up. Nothing
 // here does I/O, reads a clock or draws a random number.
 import { Refused } from "../errors.js";
+import { INDEX_BUILDING } from "./answer.js";
 import { best } from "./nodes.js";
 const FIRST_WAIT_MS = 50;
 const LONGEST_WAIT_MS = 1_000;
@@ -47,6 +48,9 @@ export class Tries {
         if (retryAfterMs !== undefined) {
             this.retryAfterMs = Math.min(retryAfterMs, this.retryAfterMs ?? retryAfterMs);
         }
+        // A node that is busy must not hide that the index is being built.
+        if (this.failure.code === INDEX_BUILDING)
+            return;
         this.failure = { ...failure, requestId: failure.requestId ?? this.failure.requestId };
     }
     /** Leaves a node out until all others were asked. */
@@ -63,7 +67,8 @@ export class Tries {
         return { kind: "fail", error: new Refused(message, { requestId: this.failure.requestId }) };
     }
     fail() {
-        const reason = this.allReasons() || "All connections were busy";
+        const building = this.failure.code === INDEX_BUILDING ? "The index is being built. " : "";
+        const reason = building + (this.allReasons() || "All connections were busy");
         return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
     }
     allReasons() {

@@ -14,6 +14,7 @@ export interface Answer {
 export interface Problem {
   readonly code?: string;
   readonly detail?: string;
+  readonly index?: string;
   readonly maybe_applied?: boolean;
   readonly request_id?: string;
 }
@@ -35,7 +36,16 @@ export interface Refusal {
 export type Verdict =
   | { readonly kind: "done" }
   | Refusal
+  | {
+      readonly kind: "not-unique";
+      readonly text: string;
+      readonly failure: Failure;
+      readonly index: string;
+    }
   | { readonly kind: "conflict" | "refused"; readonly text: string; readonly failure: Failure };
+
+export const NOT_UNIQUE = "not-unique";
+export const INDEX_BUILDING = "index-building";
 
 const TRIED_AGAIN = new Set([408, 429, 500, 502, 503, 504, 507]);
 const BUSY = new Set(["overloaded", "not-ready", "too-many-connections"]);
@@ -65,6 +75,9 @@ export function judge(answer: Answer): Verdict {
   };
   const text = describe(answer, problem);
   if (status === 412) return { kind: "conflict", text, failure };
+  if (problem?.code === NOT_UNIQUE) {
+    return { kind: "not-unique", text, failure, index: problem.index ?? "" };
+  }
   if (!isForNow(status)) return { kind: "refused", text, failure };
   return {
     kind: "refusal",

@@ -2,7 +2,7 @@
 // here does I/O, reads a clock or draws a random number.
 
 import { type Failure, Refused, type StarlingError } from "../errors.js";
-import type { Refusal } from "./answer.js";
+import { INDEX_BUILDING, type Refusal } from "./answer.js";
 import { best, type Node } from "./nodes.js";
 import type { Task } from "./task.js";
 
@@ -58,6 +58,8 @@ export class Tries {
     if (retryAfterMs !== undefined) {
       this.retryAfterMs = Math.min(retryAfterMs, this.retryAfterMs ?? retryAfterMs);
     }
+    // A node that is busy must not hide that the index is being built.
+    if (this.failure.code === INDEX_BUILDING) return;
     this.failure = { ...failure, requestId: failure.requestId ?? this.failure.requestId };
   }
 
@@ -75,7 +77,8 @@ export class Tries {
   }
 
   private fail(): Step {
-    const reason = this.allReasons() || "All connections were busy";
+    const building = this.failure.code === INDEX_BUILDING ? "The index is being built. " : "";
+    const reason = building + (this.allReasons() || "All connections were busy");
     return { kind: "fail", error: this.task.outOfTime(reason, this.failure) };
   }
 

@@ -3,7 +3,14 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import type { Atomic, Bucket, Client, Duration, Edit, Entry } from "starling-client";
-import { Conflict, InvalidValue, Siblings, SomeFailed, StarlingError } from "starling-client";
+import {
+  Conflict,
+  InvalidValue,
+  NotUnique,
+  Siblings,
+  SomeFailed,
+  StarlingError,
+} from "starling-client";
 import { keyBytes } from "../../dist/keys.js";
 import { type Change, change, greatest } from "./functions.js";
 import { difference, type Names } from "./matching.js";
@@ -35,6 +42,11 @@ export interface Step {
   readonly items?: readonly (readonly [string, unknown])[];
   readonly keys?: readonly string[];
   readonly prefix?: string;
+  readonly index?: string;
+  readonly equal?: readonly unknown[];
+  readonly start?: unknown;
+  readonly end?: unknown;
+  readonly reverse?: boolean;
   readonly limit?: number;
   readonly cursor?: string;
   readonly method?: string;
@@ -241,6 +253,9 @@ export class Play {
       list: () => collect(bucket.list(step.prefix, options)),
       keys: () => collect(bucket.keys(step.prefix, options)),
       page: () => bucket.page(step.prefix, { ...options, limit: step.limit, cursor: step.cursor }),
+      find: () => collect(bucket.find(...queryOf(step))),
+      find_keys: () => collect(bucket.findKeys(...queryOf(step))),
+      find_page: () => bucket.findPage(...queryOf(step)),
       wait: () =>
         bucket.wait(this.entries.get(step.entry ?? "") as never, `${step.seconds ?? 0}s`, options),
       changes: () => this.changes(step),
@@ -257,6 +272,19 @@ export class Play {
     assert.ok(call, `there is no call ${step.call}`);
     return call();
   }
+}
+
+/** The arguments of a query. */
+function queryOf(step: Step): [string, never[], never] {
+  const { index = "", equal = [], start, end, prefix, reverse, limit, cursor } = step;
+  const conditions = { start: scalarOf(start), end: scalarOf(end), prefix, reverse, limit, cursor };
+  return [index, equal.map(scalarOf), { ...optionsOf(step.options), ...conditions } as never];
+}
+
+/** Behaviours write some numbers as `{"integer": "…"}` or `{"float": "…"}`. */
+function scalarOf(value: unknown): never {
+  const { integer, float } = Object(value) as { integer?: string; float?: string };
+  return (integer ? BigInt(integer) : float ? Number(float) : value) as never;
 }
 
 /** Fills in what stands for a number or a name in all texts of a step. */
@@ -306,6 +334,11 @@ function viewOfError(error: unknown): Record<string, unknown> {
     request_id: error.requestId,
     keys:
       error instanceof SomeFailed || error instanceof Conflict ? [...error.keys].sort() : undefined,
+    index: error instanceof NotUnique ? error.index : undefined,
+    errors:
+      error instanceof SomeFailed
+        ? Object.fromEntries(Array.from(error.errors, ([key, each]) => [key, viewOfError(each)]))
+        : undefined,
     siblings: error instanceof Siblings ? error.entry.siblings : undefined,
   };
 }

@@ -1,0 +1,120 @@
+// Queries of an index, page by page.
+
+import type { Entry } from "./entry.js";
+import { checkName, toBytes } from "./keys.js";
+import { MOST_KEYS, type Page, pageOf, type SentPage } from "./lists.js";
+import {
+  checkOptions,
+  type FindOptions,
+  type FindPageOptions,
+  type Scalar,
+  TAKEN,
+} from "./options.js";
+import { begin, type Scope } from "./scope.js";
+import { keyOf, parseJson } from "./seen.js";
+
+const LEAST_INTEGER = -(2n ** 63n);
+const GREATEST_INTEGER = 2n ** 64n - 1n;
+
+/** An index, the values of its first fields, and the options of a call. */
+export interface Query<Options> {
+  readonly index: string;
+  readonly equal: readonly Scalar[];
+  readonly options: Options;
+}
+
+/** One page of a query. */
+export async function findPage<T extends V, V>(
+  scope: Scope<T, V>,
+  query: Query<FindPageOptions>,
+): Promise<Page<T>> {
+  return pageOf(scope, await ask(scope, query, "true"));
+}
+
+/** All entries of a query. Each page has its own time. */
+export async function* find<T extends V, V>(
+  scope: Scope<T, V>,
+  query: Query<FindOptions>,
+): AsyncGenerator<Entry<T>, void, undefined> {
+  checkOptions("find", query.options, TAKEN.find);
+  for await (const sent of pages(scope, query, "true")) yield* pageOf(scope, sent);
+}
+
+/** All keys of a query, without their values. */
+export async function* findKeys<T, V>(
+  scope: Scope<T, V>,
+  query: Query<FindOptions>,
+): AsyncGenerator<string, void, undefined> {
+  checkOptions("findKeys", query.options, TAKEN.find);
+  for await (const sent of pages(scope, query)) yield* sent.keys.map(keyOf);
+}
+
+async function* pages<T, V>(
+  scope: Scope<T, V>,
+  query: Query<FindOptions>,
+  values?: "true",
+): AsyncGenerator<SentPage, void, undefined> {
+  let cursor: string | null = null;
+  do {
+    const options = { ...query.options, limit: MOST_KEYS, cursor };
+    const sent: SentPage = await ask(scope, { ...query, options }, values);
+    yield sent;
+    cursor = sent.next;
+  } while (cursor !== null);
+}
+
+/** Sends no consistency level, because nodes refuse every level here. */
+async function ask<T, V>(
+  scope: Scope<T, V>,
+  { index, equal, options }: Query<FindPageOptions>,
+  values?: "true",
+): Promise<SentPage> {
+  const { kind, transport } = scope;
+  checkName("an index", index);
+  const task = begin(scope, "findPage", `find in ${index} of ${kind.bucket}`, options);
+  const { start, end, prefix } = options;
+  const request = {
+    method: "GET",
+    path: `/v1/index/${kind.bucket}/${index}`,
+    parameters: {
+      equal: equalJson(equal),
+      start: start === undefined ? undefined : scalarJson("start", start),
+      end: end === undefined ? undefined : scalarJson("end", end),
+      prefix: typeof prefix === "string" ? toBytes(prefix) : undefined,
+      reverse: options.reverse ? "true" : undefined,
+      limit: options.limit?.toString(),
+      values,
+      cursor: options.cursor ?? undefined,
+      timeout: true,
+    } as const,
+  };
+  return parseJson<SentPage>(await transport.send(request, task));
+}
+
+function equalJson(equal: readonly Scalar[]): string | undefined {
+  if (!Array.isArray(equal)) {
+    throw new TypeError(
+      'the values of the first fields come in an array, before the options: ["paid"], or []',
+    );
+  }
+  const texts = Array.from(equal, (value, at) => scalarJson(`equal[${at}]`, value));
+  return texts.length > 0 ? `[${texts.join(",")}]` : undefined;
+}
+
+function scalarJson(name: string, value: unknown): string {
+  if (typeof value === "bigint") {
+    if (value >= LEAST_INTEGER && value <= GREATEST_INTEGER) return String(value);
+    throw new TypeError(`${name} has more than 64 bits, and an index would round it`);
+  }
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) throw new TypeError(`${name} is ${value}, which JSON can't hold`);
+    // With an exponent it is a fraction to all readers, as in a stored value.
+    if (Number.isSafeInteger(value) || /[.e]/.test(String(value))) return String(value);
+    throw new TypeError(`${name} is an integer beyond 2^53, which has lost digits: use a bigint`);
+  }
+  if (value === null || typeof value === "string" || typeof value === "boolean") {
+    return JSON.stringify(value);
+  }
+  const kind = Array.isArray(value) ? "array" : typeof value;
+  throw new TypeError(`${name} is a string, a number, a boolean or null; its type is ${kind}`);
+}
