@@ -13,6 +13,9 @@ use crate::Error;
 /// A node that says so is to be left alone for a while.
 const BUSY: [&str; 3] = ["overloaded", "not-ready", "too-many-connections"];
 
+pub(crate) const NOT_UNIQUE: &str = "not-unique";
+pub(crate) const INDEX_BUILDING: &str = "index-building";
+
 /// Nodes ask for seconds. Whoever asks for more than this is no node.
 const LONGEST_RETRY_AFTER_SECONDS: u64 = 86_400;
 
@@ -33,6 +36,7 @@ pub struct Answer {
 pub(crate) struct Problem {
     pub(crate) code: Option<String>,
     pub(crate) detail: Option<String>,
+    pub(crate) index: Option<String>,
     pub(crate) request_id: Option<String>,
     pub(crate) maybe_applied: Option<bool>,
 }

@@ -11,8 +11,8 @@ use crate::calls::scope::Scope;
 use crate::options::{call_options, ttl_option};
 use crate::values::Values;
 use crate::{
-    Atomic, Changes, Delete, Edit, Entry, Error, Format, Get, GetMany, Increment, Key, Keys, List,
-    PageOf, Put, Request, Touch, Ttl, Update, Wait, WriteMany,
+    Atomic, Changes, Delete, Edit, Entry, Error, Find, FindKeys, FindPage, Format, Get, GetMany,
+    Increment, Key, Keys, List, PageOf, Put, Request, Touch, Ttl, Update, Wait, WriteMany,
 };
 
 /// All nodes have to agree on a change of properties, so it has at least this much time.
@@ -147,6 +147,9 @@ impl<F: Format> Bucket<F> {
 
     /// Changes properties of the bucket in the cluster, such as `json!({"exact": true})`, and keeps the others. The
     /// response has all of them. A `ttl` may be a number of seconds. Only a real change needs the right `admin`.
+    ///
+    /// With `indexes`, it waits until the declared indexes are ready. It fails with [`Error::Refused`] and the code
+    /// `index-failed` if a unique index finds duplicates, and with [`Error::Unavailable`] and `index-building` if time is up.
     pub fn configure(&self, properties: &impl Serialize) -> Request {
         let request = Request::configure(self.scope.clone(), properties);
         request.timeout(self.scope.options.timeout.max(CONFIGURE_TIMEOUT))
@@ -165,6 +168,22 @@ impl<F: Format> Bucket<F> {
     /// Reads some keys that begin with `prefix`. [`Page::next`](crate::Page::next) is the cursor of the next ones.
     pub fn page(&self, prefix: impl Into<Key>) -> PageOf<F> {
         PageOf::new(self.scope.clone(), self.values.clone(), prefix.into())
+    }
+
+    /// Goes through the entries that match in an index, by [`Find::next`]. They are sorted by the index's fields, and a key
+    /// comes once for each match: `orders.find("by-status").equal("paid").start("2026-12")`.
+    pub fn find(&self, index: &str) -> Find<F> {
+        Find::new(self.find_page(index))
+    }
+
+    /// Goes through the same keys as [`Bucket::find`], by [`FindKeys::next`], without their values.
+    pub fn find_keys(&self, index: &str) -> FindKeys<F> {
+        FindKeys::new(self.find_page(index))
+    }
+
+    /// Reads some entries of [`Bucket::find`]. [`Page::next`](crate::Page::next) is the cursor of the next ones.
+    pub fn find_page(&self, index: &str) -> FindPage<F> {
+        FindPage::new(self.page(""), index)
     }
 
     /// Reads an entry that an error or a write has given.

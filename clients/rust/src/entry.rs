@@ -149,6 +149,7 @@ pub(crate) struct Listed {
     pub(crate) status: u16,
     pub(crate) code: Option<String>,
     pub(crate) detail: Option<String>,
+    pub(crate) index: Option<String>,
     pub(crate) maybe_applied: Option<bool>,
     /// In seconds.
     pub(crate) retry_after: Option<u32>,

@@ -16,6 +16,9 @@ pub enum Error {
     /// A node refuses the request as it is, or no node has a trusted certificate. Sending it again does not help.
     #[error("{0}")]
     Refused(Failure),
+    /// Another key has the same values in a unique index. Nothing was written, and a retry does not help.
+    #[error("{0}")]
+    NotUnique(Box<NotUnique>),
     /// No node did it in time. A write was surely not done, and can be repeated.
     #[error("{0}")]
     Unavailable(Failure),
@@ -85,8 +88,29 @@ impl Error {
             | Self::Refused(failure)
             | Self::Unavailable(failure)
             | Self::MaybeWritten(failure) => Some(failure),
+            Self::NotUnique(refusal) => Some(&refusal.failure),
             Self::Siblings(_) | Self::SomeFailed(_) | Self::Invalid(_) => None,
         }
+    }
+
+    /// The refusal is certain also after a lost response: nodes remember the result of an earlier try.
+    pub(crate) fn not_unique(index: Option<String>, failure: Failure) -> Self {
+        let failure = Failure { maybe_applied: false, ..failure };
+        Self::NotUnique(Box::new(NotUnique { index: index.unwrap_or_default(), failure }))
+    }
+}
+
+/// A write that a unique index has refused.
+#[derive(Clone, Debug)]
+pub struct NotUnique {
+    /// The name of the index.
+    pub index: String,
+    failure: Failure,
+}
+
+impl fmt::Display for NotUnique {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.failure, f)
     }
 }
 

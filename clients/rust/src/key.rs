@@ -63,13 +63,18 @@ impl Key {
 
 /// Fails unless that can be the name of a bucket.
 pub(crate) fn check_bucket(name: &str) -> Result<(), Error> {
+    check_name("bucket", name)
+}
+
+/// Checks the name of a bucket or an index.
+pub(crate) fn check_name(kind: &str, name: &str) -> Result<(), Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     let begins_well = name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric());
     if begins_well && name.len() <= MOST_BYTES_OF_A_BUCKET && name.bytes().all(is_allowed) {
         return Ok(());
     }
     Err(Error::Invalid(format!(
-        "{name:?} names no bucket: use 1 to {MOST_BYTES_OF_A_BUCKET} of A-Z a-z 0-9 . _ - and begin \
+        "{name:?} names no {kind}: use 1 to {MOST_BYTES_OF_A_BUCKET} of A-Z a-z 0-9 . _ - and begin \
          with a letter or digit"
     )))
 }

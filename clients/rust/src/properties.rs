@@ -35,6 +35,10 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
     let of = |name: &str| current.get(name).unwrap_or(&Value::Null);
     let is_same = |(name, wanted): (&String, &Value)| match (name.as_str(), of(name)) {
         ("ttl", ttl) => ttl == wanted || length(ttl).is_some_and(|it| length(wanted) == Some(it)),
+        ("indexes", indexes) => match wanted.as_object() {
+            Some(named) => named.iter().all(|(name, index)| is_same_index(index, &indexes[name])),
+            None => wanted.is_null() && indexes.as_object().is_none_or(Map::is_empty),
+        },
         ("group_by", separator) => separator == wanted,
         ("exact" | "documents" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
             matches!(wanted, Value::Null | Value::Bool(false))
@@ -44,6 +48,36 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
     };
     // A drop removes all properties.
     of("dropping").is_null() && patch.iter().all(is_same)
+}
+
+/// The indexes that a patch declares, and that have this state.
+///
+/// An index with another definition counts as `building`: the node may not know the declaration yet.
+pub(crate) fn indexes_in_state(
+    patch: &Map<String, Value>,
+    current: &Map<String, Value>,
+    state: &str,
+) -> Vec<String> {
+    let of = |property: &str, name: &str| current.get(property)?.get(name);
+    let state_of = |name: &str, wanted: &Value| {
+        let is_known = of("indexes", name).is_some_and(|index| is_same_index(wanted, index));
+        of("index_states", name).and_then(Value::as_str).filter(|_| is_known).unwrap_or("building")
+    };
+    let named = patch.get("indexes").and_then(Value::as_object).into_iter().flatten();
+    let found = named.filter(|(name, wanted)| !wanted.is_null() && state_of(name, wanted) == state);
+    found.map(|(name, _)| name.clone()).collect()
+}
+
+/// Compares two definitions. `null` stands for no index, and a missing `unique` for `false`.
+fn is_same_index(wanted: &Value, current: &Value) -> bool {
+    let complete = |index: &Value| {
+        let mut index = index.clone();
+        if let Some(members) = index.as_object_mut() {
+            members.entry("unique").or_insert(Value::Bool(false));
+        }
+        index
+    };
+    complete(wanted) == complete(current)
 }
 
 /// The length of a duration such as `"1h30m"`.

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{Method, StatusCode};
 use serde::Deserialize;
 
-use crate::answer::is_for_now;
+use crate::answer::{NOT_UNIQUE, is_for_now};
 use crate::content::Content;
 use crate::entry::Listed;
 use crate::sending::request::new_write_id;
@@ -59,7 +59,11 @@ impl Operation {
         let is_open = is_for_now(result.status);
         let is_missing = result.code.as_deref() == Some("not-found");
         if result.status >= 400 && !is_open && !is_missing {
-            self.error = Some(Error::Refused(self.failure(&result, Failure::default())));
+            let failure = self.failure(&result, Failure::default());
+            self.error = Some(match result.code.as_deref() {
+                Some(NOT_UNIQUE) => Error::not_unique(result.index.clone(), failure),
+                _ => Error::Refused(failure),
+            });
         }
         self.result = result;
         !is_open

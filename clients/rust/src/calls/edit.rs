@@ -77,7 +77,8 @@ impl Edit {
             edited.map(|edited| edited.counters).ok_or_else(|| stranger(&request, &answer))
         });
         let is_settled = outcome.as_ref().err().is_none_or(|error| {
-            matches!(error, Error::Conflict(_) | Error::Refused(_)) && !error.maybe_applied()
+            matches!(error, Error::Conflict(_) | Error::Refused(_) | Error::NotUnique(_))
+                && !error.maybe_applied()
         });
         if let Some(name) = request.sender_name.filter(|_| request.failed_tries == 0 && is_settled)
         {

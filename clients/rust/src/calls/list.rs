@@ -1,4 +1,4 @@
-//! `list`, `keys` and `page`.
+//! `list`, `keys` and `page`. Queries of an index use the same pages.
 
 use std::collections::VecDeque;
 
@@ -7,6 +7,7 @@ use percent_encoding::percent_encode;
 use serde::Deserialize;
 
 use super::awaited;
+use super::find::IndexQuery;
 use super::scope::Scope;
 use crate::entry::Listed;
 use crate::key::{ENCODED, check_bucket};
@@ -33,19 +34,21 @@ pub struct Page<T> {
 /// A page that is to be read; see [`Bucket::page`](crate::Bucket::page).
 #[must_use = "it begins with `.await`"]
 pub struct PageOf<F: Format> {
-    scope: Scope,
+    pub(super) scope: Scope,
     values: Values<F>,
-    selection: Selection,
+    pub(super) selection: Selection,
+    /// Set for a query of an index. Its conditions replace the prefix and the bounds of the keys.
+    pub(super) index: Option<IndexQuery>,
     limit: usize,
     cursor: Option<String>,
 }
 
 /// Which keys are listed.
-struct Selection {
+pub(super) struct Selection {
     prefix: Key,
     start: Option<Key>,
     end: Option<Key>,
-    is_reverse: bool,
+    pub(super) is_reverse: bool,
 }
 
 /// What a node answers.
@@ -58,7 +61,7 @@ struct Found {
 impl<F: Format> PageOf<F> {
     pub(crate) fn new(scope: Scope, values: Values<F>, prefix: Key) -> Self {
         let selection = Selection { prefix, start: None, end: None, is_reverse: false };
-        Self { scope, values, selection, limit: DEFAULT_KEYS, cursor: None }
+        Self { scope, values, selection, index: None, limit: DEFAULT_KEYS, cursor: None }
     }
 
     call_options!();
@@ -97,7 +100,7 @@ impl<F: Format> PageOf<F> {
         self.fetch().await
     }
 
-    async fn fetch(&self) -> Result<Page<F::Value>, Error> {
+    pub(super) async fn fetch(&self) -> Result<Page<F::Value>, Error> {
         let Found { keys, next } = self.ask("&values=true").await?;
         let entries = keys.into_iter().filter_map(|listed| self.read(listed).transpose());
         Ok(Page { entries: entries.collect(), next })
@@ -106,8 +109,12 @@ impl<F: Format> PageOf<F> {
     /// Sends the request, with further parameters.
     async fn ask(&self, more: &str) -> Result<Found, Error> {
         check_bucket(&self.scope.bucket)?;
-        let path = format!("/v1/keys/{}", self.scope.bucket);
-        let mut request = Outgoing::new(Method::GET, path, self.query() + more);
+        let (path, own) = match &self.index {
+            // A query refuses every consistency level.
+            Some(index) => index.target(&self.scope.bucket)?,
+            None => (format!("/v1/keys/{}", self.scope.bucket), self.scope.options.for_reads()),
+        };
+        let mut request = Outgoing::new(Method::GET, path, self.query() + &own + more);
         let deadline = self.scope.options.deadline()?;
         self.scope.sender.send(&mut request, deadline).await?.json()
     }
@@ -141,7 +148,7 @@ impl<F: Format> PageOf<F> {
         if *is_reverse {
             query += "&reverse=true";
         }
-        query + &self.scope.options.for_reads()
+        query
     }
 }
 
@@ -150,7 +157,7 @@ awaited!([F: Format] PageOf<F> => 'static Page<F::Value>);
 /// All keys that begin with something, page after page; see [`Bucket::list`](crate::Bucket::list).
 #[must_use = "it begins with `next`"]
 pub struct List<F: Format> {
-    page: PageOf<F>,
+    pub(super) page: PageOf<F>,
     entries: VecDeque<Result<Entry<F::Value>, Error>>,
     is_done: bool,
 }
@@ -184,7 +191,7 @@ impl<F: Format> List<F> {
 /// The keys of a list without their values; see [`Bucket::keys`](crate::Bucket::keys).
 #[must_use = "it begins with `next`"]
 pub struct Keys<F: Format> {
-    page: PageOf<F>,
+    pub(super) page: PageOf<F>,
     listed: VecDeque<Listed>,
     is_done: bool,
 }

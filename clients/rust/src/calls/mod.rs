@@ -2,8 +2,10 @@
 
 pub(crate) mod atomic;
 mod batch;
+mod builds;
 pub(crate) mod changes;
 pub(crate) mod edit;
+pub(crate) mod find;
 pub(crate) mod get;
 pub(crate) mod list;
 pub(crate) mod many;

@@ -5,19 +5,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Method;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::awaited;
+use super::builds::{read_properties, until_built};
 use super::scope::Scope;
 use crate::key::check_bucket;
-use crate::properties::{changes_nothing, to_patch};
+use crate::properties::{changes_nothing, indexes_in_state, to_patch};
 use crate::sending::Outgoing;
 use crate::sending::deadline::Deadline;
 use crate::values::JSON;
-use crate::{Answer, Error};
+use crate::{Answer, Error, Failure};
 
 /// Calls that take the parameter `timeout`. Others refuse it.
-const TAKING_TIMEOUT: [&str; 4] = ["/v1/kv/", "/v1/kv64/", "/v1/keys/", "/v1/batch"];
+const TAKING_TIMEOUT: [&str; 5] = ["/v1/kv/", "/v1/kv64/", "/v1/keys/", "/v1/index/", "/v1/batch"];
 /// Calls that take an `Idempotency-Key`.
 const OF_KEYS: [&str; 2] = ["/v1/kv/", "/v1/kv64/"];
 
@@ -29,7 +30,7 @@ const OF_KEYS: [&str; 2] = ["/v1/kv/", "/v1/kv64/"];
 pub struct Request {
     scope: Scope,
     request: Result<Outgoing, Error>,
-    /// Set for `configure`, which needs no `admin` if it changes nothing.
+    /// Set for `configure`, which needs no `admin` if it changes nothing, and waits for indexes.
     is_configure: bool,
 }
 
@@ -106,12 +107,16 @@ impl Request {
     async fn run(self) -> Result<Answer, Error> {
         let deadline = self.scope.options.deadline()?;
         let mut request = self.request?;
-        match self.scope.sender.send(&mut request, deadline).await {
-            Err(refusal) if self.is_configure && refusal.code() == Some("forbidden") => {
-                unchanged_properties(&self.scope, &request, deadline).await?.ok_or(refusal)
+        let sent = self.scope.sender.send(&mut request, deadline).await;
+        let patch = self.is_configure.then(|| serde_json::from_slice::<Value>(&request.body));
+        let Some(Ok(Value::Object(patch))) = patch else { return sent };
+        let answer = match sent {
+            Err(Error::Refused(refusal)) if refusal.code.as_deref() == Some("forbidden") => {
+                unchanged_properties(&self.scope, &patch, refusal, deadline).await?
             }
-            sent => sent,
-        }
+            sent => sent?,
+        };
+        until_built(&self.scope, &patch, answer, deadline).await
     }
 }
 
@@ -120,12 +125,19 @@ impl Request {
 /// The read comes second because a node may not know the latest change yet. An administrator's change is never skipped.
 async fn unchanged_properties(
     scope: &Scope,
-    refused: &Outgoing,
+    patch: &Map<String, Value>,
+    mut refusal: Failure,
     deadline: Deadline,
-) -> Result<Option<Answer>, Error> {
-    let Ok(Value::Object(patch)) = serde_json::from_slice(&refused.body) else { return Ok(None) };
-    let answer = scope.sender.send(&mut outgoing("GET", &refused.path)?, deadline).await?;
-    Ok(changes_nothing(&patch, &answer.json()?).then_some(answer))
+) -> Result<Answer, Error> {
+    let answer = read_properties(scope, deadline).await?;
+    let current = answer.json()?;
+    if let Some(index) = indexes_in_state(patch, &current, "failed").first() {
+        refusal.message +=
+            &format!(" (index {index} has failed, and only an admin can build it again)");
+    } else if changes_nothing(patch, &current) {
+        return Ok(answer);
+    }
+    Err(Error::Refused(refusal))
 }
 
 awaited!([] Request => 'static Answer);

@@ -8,7 +8,7 @@ use http::StatusCode;
 
 use super::deadline::Deadline;
 use super::request::Outgoing;
-use crate::answer::{Problem, is_for_now};
+use crate::answer::{INDEX_BUILDING, NOT_UNIQUE, Problem, is_for_now};
 use crate::{Answer, Error, Failure, Silence};
 
 const FIRST_WAIT: Duration = Duration::from_millis(50);
@@ -41,6 +41,8 @@ pub(crate) struct History {
     last: Option<Answer>,
     /// The last answer to any try.
     answered: Option<Answer>,
+    /// The last response that said that the index is being built. A node that is down must not hide it.
+    building: Option<Answer>,
     retry_after: Option<Duration>,
     rounds: u32,
 }
@@ -53,6 +55,7 @@ impl History {
             silent: BTreeMap::new(),
             last: None,
             answered: None,
+            building: None,
             retry_after: None,
             rounds: 0,
         }
@@ -74,6 +77,9 @@ impl History {
         };
         self.reasons.insert(node, reason);
         self.answered = answer.clone().or(self.answered.take());
+        if answer.as_ref().and_then(|it| it.header("starling-error")) == Some(INDEX_BUILDING) {
+            self.building.clone_from(&answer);
+        }
         self.last = answer;
         self.retry_after = match (self.retry_after, retry_after) {
             (Some(one), Some(other)) => Some(one.min(other)),
@@ -137,9 +143,9 @@ impl History {
         let failure = |message| Failure {
             message,
             maybe_applied: request.is_in_doubt,
-            answer: self.answered.clone().map(Arc::new),
+            answer: self.building.as_ref().or(self.answered.as_ref()).cloned().map(Arc::new),
             silent: Arc::new(self.silent.clone()),
-            ..failure_of(request, self.last.clone())
+            ..failure_of(request, self.building.as_ref().or(self.last.as_ref()).cloned())
         };
         if request.is_in_doubt {
             return Error::MaybeWritten(failure(format!(
@@ -149,6 +155,7 @@ impl History {
         }
         let what = match request.write_id {
             Some(_) => "the write was not done",
+            None if self.building.is_some() => "the index is being built, and was not ready",
             None => "no node could answer",
         };
         Error::Unavailable(failure(format!("{what} {within}: try again later")))
@@ -181,6 +188,9 @@ pub(crate) fn refused(request: &Outgoing, answer: Answer) -> Error {
     let was_before = request.is_in_doubt && !is_conflict;
     let maybe_applied = request.write_id.is_some() && (may_be || was_before);
     let failure = Failure { message, maybe_applied, ..failure_of(request, Some(answer)) };
+    if failure.code.as_deref() == Some(NOT_UNIQUE) {
+        return Error::not_unique(problem.and_then(|problem| problem.index), failure);
+    }
     if is_conflict { Error::Conflict(failure) } else { Error::Refused(failure) }
 }
 

@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::try_join_all;
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
-use starling_client::{Atomic, Bucket, Client, Entry, Error, Key};
+use starling_client::{Atomic, Bucket, Client, Entry, Error, Key, Page};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
@@ -82,6 +83,45 @@ macro_rules! described {
         }
         call
     }};
+}
+
+/// The conditions and the options of a step, for a query of an index.
+macro_rules! with_conditions {
+    ($call:expr, $step:expr) => {{
+        let (mut call, step) = ($call, $step);
+        for value in step["equal"].as_array().into_iter().flatten() {
+            call = call.equal(Scalar(value));
+        }
+        if let Some(value) = step.get("start") {
+            call = call.start(Scalar(value));
+        }
+        if let Some(value) = step.get("end") {
+            call = call.end(Scalar(value));
+        }
+        if let Some(prefix) = step["prefix"].as_str() {
+            call = call.prefix(prefix);
+        }
+        if step["reverse"] == true {
+            call = call.reverse();
+        }
+        if let Some(timeout) = duration(&step["options"]["timeout"]) {
+            call = call.timeout(timeout);
+        }
+        call
+    }};
+}
+
+/// A value of a condition. Behaviours write some numbers as `{"integer": "…"}` or `{"float": "…"}`.
+struct Scalar<'a>(&'a Value);
+
+impl Serialize for Scalar<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match (self.0["integer"].as_str(), self.0["float"].as_str()) {
+            (Some(digits), _) => serializer.serialize_i128(digits.parse().expect("an integer")),
+            (_, Some(name)) => serializer.serialize_f64(name.parse().expect("a float")),
+            _ => self.0.serialize(serializer),
+        }
+    }
 }
 
 /// What a call gave: entries, or what stands for something else.
@@ -254,6 +294,7 @@ impl<F: Held> Player<F> {
                 with_options!(bucket.wait(&known, time), step).await?.unwrap_or(known)
             }
             "edit" | "increment" => return self.edit(step, key(), seen).await.map(Given::Other),
+            "find" | "find_keys" | "find_page" => return self.find(step).await.map(Given::Other),
             "changes" => return self.changes(step).await.map(Given::Other),
             "update" => {
                 let change = |value: &mut Option<F::Value>| F::change(value, &step["change"]);
@@ -316,10 +357,7 @@ impl<F: Held> Player<F> {
                 if let Some(limit) = step["limit"].as_u64() {
                     page = page.limit(usize::try_from(limit).expect("a number of keys"));
                 }
-                let page = page.await?;
-                let entries = page.entries.into_iter().collect::<Result<Vec<_>, _>>()?;
-                let entries: Vec<_> = entries.iter().map(|one| self.view_listed(one)).collect();
-                json!({"entries": entries, "next": page.next})
+                self.view_page(page.await?)?
             }
             "configure" => bucket.configure(&step["json"]).await?.json()?,
             "atomic" => {
@@ -351,6 +389,30 @@ impl<F: Held> Player<F> {
             all.push(key.to_string());
         }
         Ok(all)
+    }
+
+    async fn find(&self, step: &Value) -> Result<Value, Error> {
+        let (index, mut all) = (text(&step["index"]), Vec::new());
+        if step["call"] == "find_page" {
+            let cursor = step["cursor"].as_str().map(str::to_owned);
+            let mut page = with_conditions!(self.bucket.find_page(&index).cursor(cursor), step);
+            if let Some(limit) = step["limit"].as_u64() {
+                page = page.limit(usize::try_from(limit).expect("a number of keys"));
+            }
+            return self.view_page(page.await?);
+        }
+        if step["call"] == "find_keys" {
+            let mut keys = with_conditions!(self.bucket.find_keys(&index), step);
+            while let Some(key) = keys.next().await? {
+                all.push(Value::from(key.to_string()));
+            }
+        } else {
+            let mut entries = with_conditions!(self.bucket.find(&index), step);
+            while let Some(entry) = entries.next().await? {
+                all.push(self.view_listed(&entry));
+            }
+        }
+        Ok(all.into())
     }
 
     async fn changes(&self, step: &Value) -> Result<Value, Error> {
@@ -399,6 +461,12 @@ impl<F: Held> Player<F> {
             }
         }
         Ok(batch)
+    }
+
+    fn view_page(&self, page: Page<F::Value>) -> Result<Value, Error> {
+        let entries = page.entries.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let entries: Vec<_> = entries.iter().map(|one| self.view_listed(one)).collect();
+        Ok(json!({"entries": entries, "next": page.next}))
     }
 
     fn view_listed(&self, entry: &Entry<F::Value>) -> Value {

@@ -33,6 +33,7 @@ pub async fn run(db: &Client) -> Result<(), Error> {
     options(db).await?;
     many_keys(db).await?;
     exact(db).await?;
+    indexes(db).await?;
     changes(db).await?;
     the_rest(db).await
 }
@@ -146,6 +147,33 @@ async fn exact(db: &Client) -> Result<(), Error> {
         }
     }
     assert!(market.get("orders/1").await?.exists && !market.get("orders/2").await?.exists);
+    Ok(())
+}
+
+async fn indexes(db: &Client) -> Result<(), Error> {
+    let bills = db.json::<serde_json::Value>("bills");
+    let by_status = serde_json::json!({"fields": ["/status", "/date"]});
+    bills.configure(&serde_json::json!({"indexes": {"by-status": by_status}})).await?;
+    bills.put("1", &serde_json::json!({"status": "paid", "date": "2026-11-30"})).await?;
+    bills.put("2", &serde_json::json!({"status": "paid", "date": "2026-12-08"})).await?;
+
+    let mut paid = bills.find("by-status").equal("paid").start("2026-12");
+    while let Some(bill) = paid.next().await? {
+        println!("{} {}", bill.key, bill.value["date"]);
+    }
+    let first = bills.find_page("by-status").equal("paid").limit(1).await?;
+    let second = bills.find_page("by-status").equal("paid").cursor(first.next).await?;
+    assert_eq!((first.entries.len(), second.entries.len()), (1, 1));
+
+    let users = db.json::<serde_json::Value>("users");
+    let indexes = serde_json::json!({"by-mail": {"fields": ["/mail"], "unique": true}});
+    users.configure(&serde_json::json!({"exact": true, "indexes": indexes})).await?;
+    let user = serde_json::json!({"mail": "ada@example.org"});
+    users.put("ada", &user).await?;
+    if let Err(Error::NotUnique(refusal)) = users.put("eve", &user).await {
+        println!("taken in {}", refusal.index);
+    }
+    assert!(!users.get("eve").await?.exists);
     Ok(())
 }
 

@@ -100,6 +100,7 @@ pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
             ("Conflict", error.changed_keys().iter().map(ToString::to_string).collect())
         }
         Error::Refused(_) => ("Refused", json!(null)),
+        Error::NotUnique(refusal) => ("NotUnique", json!(refusal.index)),
         Error::Unavailable(_) => ("Unavailable", json!(null)),
         Error::MaybeWritten(_) => ("MaybeWritten", json!(null)),
         Error::Siblings(entry) => {
@@ -110,7 +111,14 @@ pub fn view_error<F: Held>(bucket: &Bucket<F>, error: &Error) -> Value {
         Error::Invalid(_) => ("invalid", json!(null)),
         other => panic!("a kind that no behaviour has: {other:?}"),
     };
+    let errors: Option<serde_json::Map<_, _>> = match error {
+        Error::SomeFailed(some) => Some(
+            some.errors.iter().map(|(key, it)| (key.to_string(), view_error(bucket, it))).collect(),
+        ),
+        _ => None,
+    };
     json!({
+        "index": more, "errors": errors,
         "error": name, "code": error.code(), "request_id": error.request_id(),
         "maybe_applied": error.maybe_applied(), "keys": more, "siblings": more,
     })
