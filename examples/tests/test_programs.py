@@ -42,10 +42,12 @@ def test_programs_run_on_the_oldest_python_that_the_client_takes() -> None:
 
 def test_all_patterns_are_shown() -> None:
     assert {*SHOWN} == {
+        "accounts",
         "cache",
         "cart",
         "consumer",
         "counter",
+        "leases",
         "lock",
         "names",
         "outbox",
