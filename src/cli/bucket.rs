@@ -9,7 +9,7 @@ use starling_client::Request;
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
 use super::table::{Align, Table};
-use super::{bucket_contents, bucket_drop, exact_groups, level, output};
+use super::{bucket_contents, bucket_drop, exact_groups, index, level, output};
 use crate::output::tell;
 use starling_api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
@@ -19,13 +19,13 @@ use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
 pub(super) enum BucketCommand {
     /// Show the buckets that have properties of their own, or with --all every bucket and its size
     List(ListArgs),
-    /// Show a bucket's properties
+    /// Show a bucket's properties and indexes
     Get(BucketArgs),
     /// Declare a bucket, and set its properties
     Create(CreateArgs),
     /// Change some of a bucket's properties, and keep the others
     Set(SetArgs),
-    /// Return a bucket to the defaults
+    /// Return a bucket to the defaults, and drop its indexes
     Reset(BucketArgs),
     /// Delete all keys of a bucket
     Clear(bucket_contents::ClearArgs),
@@ -206,7 +206,10 @@ impl BucketArgs {
                 .group
                 .as_ref()
                 .map(|group| exact_groups::render([(self.bucket.as_str(), Some(group))]));
-            render([(&self.bucket, view)]) + &group.unwrap_or_default()
+            let indexes = index::render(view).map(|table| format!("\n{table}"));
+            render([(&self.bucket, view)])
+                + &indexes.unwrap_or_default()
+                + &group.unwrap_or_default()
         })
     }
 

@@ -129,11 +129,21 @@ impl KeyName {
         Self { bucket, key }
     }
 
+    /// The key in a sentence.
+    pub(super) fn quoted(&self) -> String {
+        quoted_key(&self.key)
+    }
+
     /// The path of a call for it, encoded.
     pub(super) fn path(&self, call: &str) -> String {
         let key = starling_client::Key::from(self.key.as_bytes());
         key.path(call, self.bucket.as_str()).expect("both are valid")
     }
+}
+
+/// A key in a sentence.
+pub(super) fn quoted_key(key: &Key) -> String {
+    format!("\"{}\"", super::list::shown(key.as_bytes()))
 }
 
 /// A client of the nodes that were named: it goes on with the next one when one does not answer.
@@ -200,15 +210,23 @@ impl Client {
     /// Fetches an answer for a command that waits for something. A node that does not answer, or can't just now, is asked
     /// again for a minute: it may be restarting.
     pub(super) async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        read(&json(&self.send_patiently(|| self.request("GET", path)).await?)?)
+    }
+
+    /// Sends a request that may be repeated, with the patience of [`Self::get_patiently`].
+    pub(super) async fn send_patiently(
+        &self,
+        request: impl Fn() -> Request,
+    ) -> anyhow::Result<Answer> {
         let begun = Instant::now();
         loop {
-            let answer = send(self.request("GET", path)).await;
+            let answer = send(request()).await;
             let is_away = match &answer {
                 Ok(answer) => answer.status.is_server_error(),
                 Err(error) => error.is::<Unanswered>(),
             };
             if !is_away || begun.elapsed() > PATIENCE {
-                return read(&json(&answer?)?);
+                return answer;
             }
             sleep(ASK_AGAIN).await;
         }

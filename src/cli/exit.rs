@@ -36,6 +36,15 @@ pub(super) struct WrongUsage(pub(super) String);
 #[error("{0}")]
 pub(super) struct Unanswered(pub(super) String);
 
+/// A unique index has refused a write of this key. Another try would be refused too.
+#[derive(Debug, thiserror::Error)]
+#[error("key {0} is refused")]
+pub(super) struct NotUnique(pub(super) String);
+
+impl NotUnique {
+    pub(super) const CODE: &str = "not-unique";
+}
+
 /// Prints what failed to stderr, if anything did, and returns the exit code.
 pub(super) fn code(result: anyhow::Result<Outcome>) -> ExitCode {
     match result {

@@ -26,9 +26,11 @@ mod edit;
 mod exact_groups;
 mod exit;
 mod export;
+mod find;
 mod formulas;
 mod get;
 mod import;
+mod index;
 mod level;
 mod list;
 mod log;
@@ -82,6 +84,9 @@ enum Command {
     Delete(delete::DeleteArgs),
     /// List the keys of a bucket
     List(list::ListArgs),
+    /// Find keys by the fields of their JSON values, with an index
+    #[command(after_help = find::after_help())]
+    Find(find::FindArgs),
     /// Print the keys of a bucket as they change
     Watch(watch::FollowArgs),
     /// Write the keys of a bucket to a file, with their values
@@ -94,6 +99,9 @@ enum Command {
     /// Show and change the properties of buckets
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// Create, drop and show the indexes of a bucket
+    #[command(subcommand)]
+    Index(index::IndexCommand),
     /// Look at the cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -150,11 +158,13 @@ async fn run_command(cli: Cli) -> ExitCode {
         Command::Touch(args) => touch::run(args).await,
         Command::Delete(args) => delete::run(args).await,
         Command::List(args) => list::run(args).await,
+        Command::Find(args) => find::run(args).await,
         Command::Watch(args) => watch::run(args).await,
         Command::Export(args) => export::run(args).await,
         Command::Import(args) => import::run(args).await,
         Command::Backup(command) => backup::run(command).await,
         Command::Bucket(command) => bucket::run(command).await,
+        Command::Index(command) => index::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
         Command::Cert(command) => cert::run(command).await,
         Command::Token(command) => token::run(command).await,

@@ -35,6 +35,18 @@ pub(super) struct ListArgs {
     /// The greatest key first; only within one group
     #[arg(long)]
     reverse: bool,
+    #[command(flatten)]
+    lines: KeyLinesArgs,
+    /// How many replicas must answer
+    #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
+    consistency: Option<Level>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// The options of commands that print a line for each key.
+#[derive(Args, Debug)]
+pub(super) struct KeyLinesArgs {
     /// List at most this many keys
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
@@ -44,38 +56,37 @@ pub(super) struct ListArgs {
     /// Write what is known of each key as JSON, an object a line
     #[arg(long)]
     json: bool,
-    /// How many replicas must answer
-    #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
-    consistency: Option<Level>,
-    #[command(flatten)]
-    node: NodeArgs,
 }
 
 pub(super) async fn run(args: ListArgs) -> anyhow::Result<Outcome> {
     let reverse = args.reverse.then(|| OsString::from("true"));
-    let mut pages = Pages::new(args.node.client()?, &args.bucket, args.consistency)
+    let pages = Pages::new(args.node.client()?, &args.bucket, args.consistency)
         .with("prefix", args.prefix.as_deref())
         .with("start", args.start.as_deref())
         .with("end", args.end.as_deref())
         .with("reverse", reverse.as_deref());
-    let mut left = args.limit.map_or(usize::MAX, NonZeroUsize::get);
-    while left > 0
-        && let Some(page) = pages.next(left).await?
-    {
-        left -= page.keys.len().min(left);
-        let mut lines = Vec::new();
-        for key in &page.keys {
-            args.write_line(&mut lines, key)?;
-        }
-        // A reader that has gone away (`| head`) wants no more.
-        if !output::write_on(&lines)? {
-            break;
-        }
-    }
-    Ok(Outcome::Done)
+    args.lines.print(pages).await
 }
 
-impl ListArgs {
+impl KeyLinesArgs {
+    pub(super) async fn print(&self, mut pages: Pages) -> anyhow::Result<Outcome> {
+        let mut left = self.limit.map_or(usize::MAX, NonZeroUsize::get);
+        while left > 0
+            && let Some(page) = pages.next(left).await?
+        {
+            left -= page.keys.len().min(left);
+            let mut lines = Vec::new();
+            for key in &page.keys {
+                self.write_line(&mut lines, key)?;
+            }
+            // A reader that has gone away (`| head`) wants no more.
+            if !output::write_on(&lines)? {
+                break;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
     fn write_line(&self, lines: &mut Vec<u8>, key: &KeyView) -> anyhow::Result<()> {
         if self.json {
             serde_json::to_writer(&mut *lines, &KeyLine::try_from(key)?)?;

@@ -1,4 +1,4 @@
-//! The keys of a bucket, page after page, and requests that are sent again while a node is busy.
+//! The keys of a bucket or of a query, page after page, and requests that are sent again while a node is busy.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,7 +14,7 @@ use super::client::{Client, LONGEST, json, problem, read, send};
 use super::exit::Unanswered;
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_api::keys::KeysView;
-use starling_types::{Bucket, Level};
+use starling_types::{Bucket, IndexName, Level};
 
 /// The most keys that a page can have.
 pub(super) const MOST_KEYS: usize = 1_000;
@@ -45,6 +45,12 @@ impl Pages {
     pub(super) fn new(client: Client, bucket: &Bucket, level: Option<Level>) -> Self {
         let level = level.map_or_else(String::new, |level| format!("&consistency={level}"));
         let path = format!("/v1/keys/{bucket}?timeout=30s{level}");
+        Self { client, path, cursor: None, is_done: false }
+    }
+
+    /// The results of a query. It has no consistency level.
+    pub(super) fn of_index(client: Client, bucket: &Bucket, index: &IndexName) -> Self {
+        let path = format!("/v1/index/{bucket}/{index}?timeout=30s");
         Self { client, path, cursor: None, is_done: false }
     }
 

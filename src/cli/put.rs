@@ -13,7 +13,7 @@ use starling_client::{Answer, Request};
 use super::client::{
     KeyName, NodeArgs, USUAL_DEADLINE, problem, send_write, show_context, show_etag,
 };
-use super::exit::Outcome;
+use super::exit::{NotUnique, Outcome};
 use super::{level, output};
 use crate::output::tell;
 use starling_api::edits::Edited;
@@ -150,6 +150,9 @@ impl WriteArgs {
             self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
         if answer.status == StatusCode::PRECONDITION_FAILED && has_condition {
             return Err(anyhow!("{}; {LOOK_AGAIN}", problem(&answer)));
+        }
+        if answer.header("starling-error") == Some(NotUnique::CODE) {
+            return Err(problem(&answer).context(NotUnique(name.quoted())));
         }
         if !answer.status.is_success() {
             let why = problem(&answer);

@@ -88,6 +88,21 @@ fn commands_of_the_contract_parse() {
 }
 
 #[test]
+fn commands_of_indexes_parse() {
+    for words in [
+        "find b i",
+        "find b i paid -5 --start -1.5 --end 7 --reverse --limit 5 --long",
+        "find b i --prefix 2026- --json",
+        "index create b i /a /b --unique --json",
+        "index drop b i",
+        "index list b --json",
+    ] {
+        let words: Vec<&str> = words.split_whitespace().collect();
+        assert!(parse(&words).is_ok(), "{words:?}: {:?}", parse(&words).err());
+    }
+}
+
+#[test]
 fn wrong_use_ends_with_2() {
     for words in [
         "",
@@ -98,6 +113,11 @@ fn wrong_use_ends_with_2() {
         "list",
         "list b --long --json",
         "list b --limit 0",
+        "find b",
+        "find b i --consistency one",
+        "find b i --prefix a --start b",
+        "index create b i",
+        "index drop b a/b",
         "backup restore d --as c",
         "backup delete d",
         "backup delete d --keep 0",

@@ -11,6 +11,7 @@ use super::place::Place;
 use super::reading::FoundEntry;
 use crate::client::{self, Client, LONGEST};
 use crate::dump::Entry;
+use crate::exit::NotUnique;
 use starling_api::batch::{FoundValue, KeyName};
 use starling_types::{Bucket, Key, Ttl};
 
@@ -120,6 +121,10 @@ impl Write {
             && version.type_of_value().unwrap_or("application/octet-stream") == found.content_type
             && version.content_encoding.as_deref() == found.content_encoding.as_deref()
             && meta.eq(version.meta.iter().map(|(name, text)| (&**name, &**text)))
+    }
+
+    pub(super) fn not_unique(&self) -> NotUnique {
+        NotUnique(client::quoted_key(&self.key))
     }
 
     fn context(&self) -> Option<&'static str> {

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::batches::Batch;
 use super::write::Write;
 use crate::client::{Client, problem, send};
+use crate::exit::NotUnique;
 use crate::pages::{PASSING, WAITS, send_again};
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_types::{Bucket, Level};
@@ -142,6 +143,9 @@ impl Writer {
         match answer.status {
             StatusCode::PRECONDITION_FAILED if write.condition.is_some() => Ok(false),
             status if status.is_success() => Ok(true),
+            _ if answer.header("starling-error") == Some(NotUnique::CODE) => {
+                Err(problem(&answer).context(write.not_unique()))
+            }
             _ => Err(problem(&answer)),
         }
     }
@@ -169,6 +173,10 @@ fn settle(
             continue;
         }
         let place = writes.front().map_or_else(String::new, |write| write.place.to_string());
+        if let Some(write) = writes.front().filter(|_| failed.code == NotUnique::CODE) {
+            let why = anyhow!("{} ({})", failed.detail, failed.code);
+            return Err(why.context(write.not_unique()).context(place));
+        }
         let why = anyhow!("{place}: {} ({})", failed.detail, failed.code);
         if !PASSING.iter().any(|status| status.as_u16() == failed.status) {
             return Err(why);

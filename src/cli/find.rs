@@ -1,0 +1,90 @@
+//! `starling find`.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Args;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::client::NodeArgs;
+use super::exit::{CODES, Outcome};
+use super::index::support;
+use super::list::KeyLinesArgs;
+use super::pages::Pages;
+use starling_types::{Bucket, IndexName};
+
+const VALUES: &str = "\
+A VALUE is JSON, such as 123, -1.5, true or null. Any other text is a string.
+To find the string \"123\", keep its quotes from the shell: '\"123\"'.";
+
+/// Lists the keys whose values match in an index, one a line. They are sorted by the index's fields, and then by key. A key
+/// comes once for each matching element of an array.
+#[derive(Args, Debug)]
+pub(super) struct FindArgs {
+    /// The bucket
+    bucket: Bucket,
+    /// The name of the index
+    index: IndexName,
+    /// The values of the index's first fields
+    #[arg(value_name = "VALUE", allow_negative_numbers = true)]
+    equal: Vec<String>,
+    /// The least value of the next field. Only values of its type match
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    start: Option<String>,
+    /// Stop before this value of the next field. Only values of its type match
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    end: Option<String>,
+    /// The next field is a string that begins with this text, which is never read as JSON
+    #[arg(long, value_name = "TEXT", allow_negative_numbers = true, conflicts_with_all = ["start", "end"])]
+    prefix: Option<OsString>,
+    /// The greatest value first
+    #[arg(long)]
+    reverse: bool,
+    #[command(flatten)]
+    lines: KeyLinesArgs,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// The end of the help. It is set on the subcommand, because [`NodeArgs`] would replace it.
+pub(super) fn after_help() -> String {
+    format!("{VALUES}\n\n{CODES}")
+}
+
+pub(super) async fn run(args: FindArgs) -> anyhow::Result<Outcome> {
+    let client = args.node.client()?;
+    let equal: Vec<String> = args.equal.iter().map(|value| as_json(value)).collect();
+    let equal = (!equal.is_empty()).then(|| format!("[{}]", equal.join(",")));
+    let [start, end] = [&args.start, &args.end].map(|bound| bound.as_deref().map(as_json));
+    let pages = Pages::of_index(client.clone(), &args.bucket, &args.index)
+        .with("equal", equal.as_deref().map(OsStr::new))
+        .with("start", start.as_deref().map(OsStr::new))
+        .with("end", end.as_deref().map(OsStr::new))
+        .with("prefix", args.prefix.as_deref())
+        .with("reverse", args.reverse.then_some(OsStr::new("true")));
+    support::explain(&client, args.lines.print(pages).await).await
+}
+
+/// JSON stays text, so that no number is rounded.
+fn as_json(argument: &str) -> String {
+    match serde_json::from_str::<&RawValue>(argument) {
+        Ok(json) => json.get().into(),
+        Err(_) => Value::from(argument).to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::as_json;
+
+    #[test]
+    fn an_argument_that_is_no_json_is_a_string() {
+        for json in ["123", "-1.5", "18446744073709551615", "true", "null", "\"123\""] {
+            assert_eq!(as_json(json), json);
+        }
+        for text in ["paid", "2026-12", "007", "", "[a", "1,2"] {
+            assert_eq!(as_json(text), format!("\"{text}\""));
+        }
+        assert_eq!(as_json("a\"b"), r#""a\"b""#);
+    }
+}

@@ -1,0 +1,153 @@
+//! `starling index`.
+
+pub(crate) mod builds;
+pub(crate) mod support;
+
+use anyhow::bail;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use self::builds::BuildEnd;
+use crate::client::{Client, NodeArgs, json as json_of, read};
+use crate::exit::Outcome;
+use crate::output::{self, tell};
+use crate::table::{Align, Table};
+use starling_api::buckets::BucketView;
+use starling_api::indexes::IndexView;
+use starling_types::{Bucket, IndexName};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum IndexCommand {
+    /// Declare an index, and wait until it is built
+    ///
+    /// The build goes on if this command is interrupted. Run it again to wait again. An index of this name with other
+    /// fields is replaced. If a unique index finds duplicates, the command names two keys, and exits with 1.
+    Create(CreateArgs),
+    /// Remove an index. The values stay
+    Drop(NamedIndexArgs),
+    /// Show the indexes of a bucket, with their fields and states
+    List(IndexedBucketArgs),
+}
+
+#[derive(Args, Debug)]
+pub(super) struct IndexedBucketArgs {
+    /// The bucket
+    bucket: Bucket,
+    /// Write the bucket's properties as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct NamedIndexArgs {
+    #[command(flatten)]
+    of: IndexedBucketArgs,
+    /// The name of the index
+    name: IndexName,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CreateArgs {
+    #[command(flatten)]
+    index: NamedIndexArgs,
+    /// One to four JSON Pointers, such as /status or /address/city. Results are sorted by these fields
+    #[arg(required = true, value_name = "FIELD")]
+    fields: Vec<String>,
+    /// Refuse a write that gives two keys the same values in these fields. Needs an exact bucket
+    #[arg(long)]
+    unique: bool,
+}
+
+pub(super) async fn run(command: IndexCommand) -> anyhow::Result<Outcome> {
+    match command {
+        IndexCommand::Create(args) => create(args).await?,
+        IndexCommand::Drop(args) => drop_index(&args).await?,
+        IndexCommand::List(args) => list(&args).await?,
+    }
+    Ok(Outcome::Done)
+}
+
+async fn create(CreateArgs { index, fields, unique }: CreateArgs) -> anyhow::Result<()> {
+    let (NamedIndexArgs { of, name }, declaration) = (&index, IndexView { fields, unique });
+    let (client, bucket) = (of.node.client()?, &of.bucket);
+    // Unlike the later requests, this one fails at once if the address is wrong.
+    let before: BucketView<String> = client.get(&of.path()).await?;
+    index.declare(&client, Some(&declaration)).await?;
+    if let Some(old) = before.indexes.get(name).filter(|old| **old != declaration) {
+        tell!("starling: this replaces the index {}", describe(name.as_str(), old));
+    }
+    match builds::wait(&client, bucket, name, &declaration).await? {
+        BuildEnd::Ready(properties) if of.json => Ok(output::write_json(&properties)?),
+        BuildEnd::Ready(_) => {
+            Ok(output::write_line(&format!("index {name} of {bucket} is ready"))?)
+        }
+        BuildEnd::Failed(why) => Err(why),
+    }
+}
+
+async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
+    let NamedIndexArgs { of, name } = index;
+    let (client, bucket) = (of.node.client()?, &of.bucket);
+    let before: BucketView<String> = client.get(&of.path()).await?;
+    if before.indexes.is_empty() {
+        support::require(&client).await?;
+        bail!("bucket {bucket} has no index {name}, and no other index");
+    }
+    if !before.indexes.contains_key(name) {
+        let names: Vec<&str> = before.indexes.keys().map(IndexName::as_str).collect();
+        bail!("bucket {bucket} has no index {name}; it has {}", names.join(", "));
+    }
+    let properties = index.declare(&client, None).await?;
+    match of.json {
+        true => Ok(output::write_json(&properties)?),
+        false => Ok(output::write_line(&format!("index {name} of {bucket} is dropped"))?),
+    }
+}
+
+async fn list(args: &IndexedBucketArgs) -> anyhow::Result<()> {
+    let client = args.node.client()?;
+    let properties = client.get_json(&args.path()).await?;
+    if read::<BucketView<String>>(&properties)?.indexes.is_empty() {
+        support::require(&client).await?;
+    }
+    output::show(&properties, args.json, |view| {
+        render(view).unwrap_or_else(|| format!("bucket {} has no indexes\n", args.bucket))
+    })
+}
+
+impl IndexedBucketArgs {
+    fn path(&self) -> String {
+        format!("/v1/buckets/{}", self.bucket)
+    }
+}
+
+impl NamedIndexArgs {
+    /// Declares the index, or drops it with `None`. Returns the bucket's properties.
+    async fn declare(
+        &self,
+        client: &Client,
+        declaration: Option<&IndexView>,
+    ) -> anyhow::Result<Value> {
+        let (path, patch) = (self.of.path(), json!({"indexes": {self.name.as_str(): declaration}}));
+        let response =
+            client.send_patiently(|| client.request("PATCH", &path).json(&patch)).await?;
+        support::explain(client, json_of(&response)).await
+    }
+}
+
+/// A table of the bucket's indexes; `None` if it has none.
+pub(crate) fn render(bucket: &BucketView<String>) -> Option<String> {
+    let mut table = Table::new(["INDEX", "FIELDS", "UNIQUE", "STATE"].map(|it| (it, Align::Left)));
+    for (name, IndexView { fields, unique }) in &bucket.indexes {
+        let state = bucket.index_states.get(name).map_or("unknown".into(), ToString::to_string);
+        table.push([name.to_string(), fields.join(" "), unique.to_string(), state].map(Into::into));
+    }
+    (!bucket.indexes.is_empty()).then(|| table.render())
+}
+
+/// An index within a line, such as `by-mail(/mail, unique)`.
+pub(crate) fn describe(name: &str, index: &IndexView) -> String {
+    format!("{name}({}{})", index.fields.join(" "), if index.unique { ", unique" } else { "" })
+}
