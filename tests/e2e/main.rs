@@ -33,6 +33,7 @@ mod failures;
 mod garbage;
 mod growing;
 mod hang_ups;
+mod index_commands;
 mod indexes;
 mod installed;
 mod invited;

@@ -11,6 +11,7 @@ mod create;
 mod delete;
 mod documents;
 mod history;
+mod indexes;
 mod list;
 mod marker;
 mod members;

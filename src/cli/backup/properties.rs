@@ -1,4 +1,4 @@
-//! Restores the properties of a bucket. They pass as JSON, so new ones need no code here.
+//! Restores the properties of a bucket. They pass as JSON, so new ones need no code here. Indexes are in `indexes.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
-use starling_client::Request;
+use starling_client::{Answer, Request};
 use tokio::time::sleep;
 
 use super::documents::BackupPlan;
+use super::indexes::{self, SavedIndexes};
 use crate::client::{Client, json as json_of, read};
 use crate::output::tell;
 use crate::pages::send_again;
@@ -35,6 +36,8 @@ pub(super) struct PropertyChange {
     pub changes: Map<String, Value>,
     /// The bucket has properties of its own now, and some of them change.
     pub replaces_own: bool,
+    /// `None` leaves the bucket's indexes alone.
+    pub indexes: Option<SavedIndexes>,
 }
 
 #[derive(Debug)]
@@ -78,18 +81,22 @@ impl ClusterBuckets {
         if self.is_declared_only || !self.knows_declared {
             wanted["declared"] = present.unwrap_or(&self.defaults)["declared"].clone();
         }
+        let indexes = Some(SavedIndexes { properties: wanted.clone() });
         if difference(present.unwrap_or(&self.defaults), &wanted).is_empty() {
-            return self.keep(bucket);
+            return PropertyChange { indexes, ..self.keep(bucket) };
         }
         if self.is_declared_only {
             wanted["declared"] = true.into();
         }
-        let changes = difference(present.unwrap_or(&self.defaults), &wanted);
+        let mut changes = difference(present.unwrap_or(&self.defaults), &wanted);
+        if let Some(change) = changes.get_mut("indexes") {
+            *change = indexes::patch(present.unwrap_or(&self.defaults), &wanted).into();
+        }
         let step = match saved {
             Some(_) => PropertyStep::Set(wanted),
             None => PropertyStep::Reset { declares: self.is_declared_only },
         };
-        PropertyChange { step: Some(step), changes, replaces_own: present.is_some() }
+        PropertyChange { step: Some(step), changes, replaces_own: present.is_some(), indexes }
     }
 
     /// The change that leaves the properties alone, and only lets the bucket take writes.
@@ -98,7 +105,7 @@ impl ClusterBuckets {
             return PropertyChange::default();
         }
         let changes = Map::from_iter([("declared".into(), true.into())]);
-        PropertyChange { step: Some(PropertyStep::Declare), changes, replaces_own: false }
+        PropertyChange { step: Some(PropertyStep::Declare), changes, ..PropertyChange::default() }
     }
 }
 
@@ -108,19 +115,21 @@ impl PropertyChange {
         ["exact", "documents", "group_by"].iter().any(|name| self.changes.contains_key(*name))
     }
 
-    /// Changes the properties, and waits until the bucket's data has moved.
+    /// Changes the properties, and waits until the bucket's data has moved. Declares no index.
     pub(super) async fn apply(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
         let (method, body) = match &self.step {
             None => return Ok(()),
             Some(PropertyStep::Set(saved)) => return set(client, bucket, saved).await,
             Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
-            Some(PropertyStep::Reset { declares: true }) => (
-                "PUT",
-                Some(
-                    json!({"declared": true, "changes": false, "exact": false, "documents": false, "group_by": null}),
-                ),
-            ),
+            Some(PropertyStep::Reset { declares: true }) => {
+                let mut body = json!({"declared": true, "changes": false, "exact": false, "documents": false, "group_by": null});
+                // A PUT without this field keeps the indexes, and an older node refuses the field.
+                if self.changes.contains_key("indexes") {
+                    body["indexes"] = Value::Null;
+                }
+                ("PUT", Some(body))
+            }
             Some(PropertyStep::Declare) => ("PATCH", Some(json!({"declared": true}))),
         };
         let request =
@@ -131,15 +140,19 @@ impl PropertyChange {
 
 async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
-    let patch = async || anyhow::Ok(difference(&client.get_patiently(&path).await?, saved));
+    let present = client.get_patiently(&path).await?;
     // These kinds of bucket can't have their own values for some properties. So the kind changes first, and resets those.
-    let mut first = patch().await?;
+    let mut first = difference(&present, saved);
     first.retain(|name, _| ["exact", "documents"].contains(&name.as_str()));
     if !first.is_empty() {
         first.extend(["r", "w", "resolve", "sloppy"].map(|name| (name.into(), Value::Null)));
+        // Only an exact bucket can have these. In the same request, they stay if the kind can't change.
+        let drops = indexes::unique_drops(&present);
+        first.extend((!drops.is_empty()).then(|| ("indexes".into(), drops.into())));
         change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
     }
-    let rest = patch().await?;
+    let mut rest = difference(&client.get_patiently(&path).await?, saved);
+    rest.remove("indexes");
     if rest.is_empty() {
         return Ok(());
     }
@@ -152,25 +165,34 @@ async fn change(
     bucket: &Bucket,
     request: impl Fn() -> Request,
 ) -> anyhow::Result<()> {
+    let answer = send_between_transitions(client, bucket, request).await?;
+    ensure!(
+        answer.header("starling-error") != Some("bucket-not-empty"),
+        "it differs from the backup in exact, documents or group_by, and it has been written to. Stop its clients, run \
+             `starling bucket drop {bucket} --yes`, and restore again. Or restore it under another name with --as"
+    );
+    let wanted = json_of(&answer)
+        .context("its properties can't be set (--keep-properties restores only its keys)")?;
+    if answer.status == StatusCode::ACCEPTED {
+        wait_for_transition(client, bucket).await?;
+        let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+        ensure!(present["n"] == wanted["n"], "the transition to its n was aborted");
+    }
+    Ok(())
+}
+
+/// Sends a change of properties, and again after a transition that is in its way.
+pub(super) async fn send_between_transitions(
+    client: &Client,
+    bucket: &Bucket,
+    request: impl Fn() -> Request,
+) -> anyhow::Result<Answer> {
     loop {
         let answer = send_again(|| Ok(request())).await?;
-        if answer.header("starling-error") == Some("transition-running") {
-            wait_for_transition(client, bucket).await?;
-            continue;
+        if answer.header("starling-error") != Some("transition-running") {
+            return Ok(answer);
         }
-        ensure!(
-            answer.header("starling-error") != Some("bucket-not-empty"),
-            "it differs from the backup in exact, documents or group_by, and it has been written to. Stop its clients, run \
-             `starling bucket drop {bucket} --yes`, and restore again. Or restore it under another name with --as"
-        );
-        let wanted = json_of(&answer)
-            .context("its properties can't be set (--keep-properties restores only its keys)")?;
-        if answer.status == StatusCode::ACCEPTED {
-            wait_for_transition(client, bucket).await?;
-            let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
-            ensure!(present["n"] == wanted["n"], "the transition to its n was aborted");
-        }
-        return Ok(());
+        wait_for_transition(client, bucket).await?;
     }
 }
 
@@ -178,6 +200,7 @@ async fn change(
 pub(super) fn describe(properties: &Map<String, Value>) -> String {
     let one = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
+        Value::Object(all) if name == "indexes" => format!("{name}={}", indexes::describe(all)),
         Value::Null if ["exact", "documents", "declared"].contains(&name.as_str()) => {
             format!("{name}=false")
         }

@@ -7,7 +7,7 @@ mod outcome;
 
 use std::sync::Arc;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -26,7 +26,7 @@ use super::target::TargetArgs;
 use super::workspace::{BegunRestore, Workspace};
 use crate::bucket_drop::finished_drops;
 use crate::client::{Client, NodeArgs};
-use crate::exit::{Outcome, Unanswered, in_one_line};
+use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
 use crate::import::{self, Destination, Limits, Replacing, counted};
 use crate::level;
 use crate::output::tell;
@@ -37,6 +37,10 @@ const AHEAD: usize = 200;
 
 /// How often a bucket is restored while drops keep ending.
 const MOST_PASSES: usize = 5;
+
+/// The advice after a unique index has refused a key.
+const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, and has stopped at that key. Change the other key, \
+    drop the index with `starling index drop`, or restore the whole bucket with its properties";
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -52,7 +56,7 @@ pub(crate) struct RestoreArgs {
     /// Restore only the keys that have no value now
     #[arg(long)]
     only_missing: bool,
-    /// Leave the properties of buckets as they are. --only-missing and --prefix do that too
+    /// Leave the properties and indexes of buckets as they are. --only-missing and --prefix do that too
     #[arg(long)]
     keep_properties: bool,
     /// Replace present values without a question or a warning
@@ -214,6 +218,26 @@ impl Restoring<'_> {
         if let Some(revision) = self.contents.merged.revisions().get(source) {
             properties::raise_revisions(client, destination, *revision).await?;
         }
+        let Some(indexes) = &job.properties.indexes else {
+            let written = self.write_keys(job, counts, workspace, bar).await;
+            return written.map_err(|error| match error.is::<NotUnique>() {
+                true => anyhow!("{}. {INDEXES_KEPT}", in_one_line(&error)),
+                false => error,
+            });
+        };
+        indexes.drop_unique(client, destination).await?;
+        self.write_keys(job, counts, workspace, bar).await?;
+        indexes.declare(client, destination).await
+    }
+
+    async fn write_keys(
+        &self,
+        job: &BucketJob,
+        counts: &mut RestoredKeys,
+        workspace: &mut Workspace,
+        bar: &ProgressBar,
+    ) -> anyhow::Result<()> {
+        let (client, BucketJob { source, destination, .. }) = (&self.client, job);
         let reading = BucketReading {
             contents: Arc::clone(&self.contents),
             bucket: source.clone(),

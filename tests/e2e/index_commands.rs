@@ -1,0 +1,310 @@
+//! `starling index` and `starling find`, and indexes in the other commands.
+
+use std::net::SocketAddr;
+use std::process::Output;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::http::{Method, StatusCode, Uri};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::cluster::Cluster;
+use crate::http::Request;
+use crate::process::command;
+
+/// Runs commands against one node, in a folder of its own.
+struct Terminal {
+    node: SocketAddr,
+    folder: TempDir,
+}
+
+impl Terminal {
+    fn at(node: SocketAddr) -> Self {
+        Self { node, folder: TempDir::new().expect("a folder") }
+    }
+
+    /// Runs a command that has to end with this code. Returns its stdout and its stderr.
+    async fn ends(&self, code: i32, line: &str) -> (String, String) {
+        let mut command = command(&line.split_whitespace().collect::<Vec<_>>());
+        command.current_dir(self.folder.path()).env("XDG_CACHE_HOME", self.folder.path());
+        command.env("STARLING_NODE", self.node.to_string());
+        let mut command = tokio::process::Command::from(command);
+        let ended =
+            tokio::time::timeout(Duration::from_secs(180), command.kill_on_drop(true).output());
+        let Output { status, stdout, stderr } = ended.await.expect("it ends").expect("it starts");
+        let [stdout, stderr] = [stdout, stderr].map(|it| String::from_utf8(it).expect("UTF-8"));
+        assert_eq!(status.code(), Some(code), "{line}: {stdout}{stderr}");
+        (stdout, stderr)
+    }
+
+    async fn all(&self, lines: &[&str]) {
+        for line in lines {
+            self.ends(0, line).await;
+        }
+    }
+
+    /// The output of a command that succeeds, with single spaces between its words.
+    async fn words(&self, line: &str) -> String {
+        self.ends(0, line).await.0.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Runs a command that has to fail with all of these texts.
+    async fn fails(&self, line: &str, texts: &[&str]) {
+        let stderr = self.ends(1, line).await.1;
+        assert!(texts.iter().all(|text| stderr.contains(text)), "{line}: {stderr}");
+    }
+
+    async fn states(&self, bucket: &str) -> Value {
+        let printed = self.ends(0, &format!("index list {bucket} --json")).await.0;
+        serde_json::from_str::<Value>(&printed).expect("JSON")["index_states"].take()
+    }
+}
+
+/// An exact bucket `users` with two keys and a unique index.
+const USERS: [&str; 4] = [
+    "bucket set users --exact true",
+    r#"put users ada {"mail":"a"}"#,
+    r#"put users bob {"mail":"b"}"#,
+    "index create users by-mail /mail --unique",
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_is_created_shown_replaced_and_dropped() {
+    let cluster = Cluster::start(3).await;
+    let terminal = Terminal::at(cluster.http(0));
+    assert_eq!(terminal.words("index list orders").await, "bucket orders has no indexes");
+    terminal.ends(0, r#"put orders 1 {"status":"paid","date":"2026-12-01"}"#).await;
+    for _ in 0..2 {
+        let printed = terminal.words("index create orders by-status /status /date").await;
+        assert_eq!(printed, "index by-status of orders is ready");
+    }
+    assert_eq!(terminal.words("find orders by-status paid").await, "1");
+    let table = "INDEX FIELDS UNIQUE STATE by-status /status /date false ready";
+    assert_eq!(terminal.words("index list orders").await, table);
+    assert!(terminal.words("bucket get orders").await.ends_with(table));
+
+    let stderr = terminal.ends(0, "index create orders by-status /date").await.1;
+    assert!(stderr.contains("replaces the index by-status(/status /date)"), "{stderr}");
+    terminal.fails("index create orders by-date date", &["begins with a slash"]).await;
+    terminal.fails("index create orders by-date /date --unique", &["exact"]).await;
+    terminal.fails("index drop orders by-date", &["no index by-date; it has by-status"]).await;
+    terminal.ends(0, "index drop orders by-status").await;
+    terminal.fails("index drop orders by-status", &["has no index by-status"]).await;
+    terminal.fails("find orders by-status", &["no-such-index"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn find_takes_json_or_strings_and_follows_cursors() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    let values =
+        ["-5", "123", "9007199254740992", "9007199254740993", r#""123""#, r#""a&b+c""#, "true"];
+    for (key, value) in ('a'..).zip(values) {
+        terminal.ends(0, &format!(r#"put things {key} {{"kind":"x","v":{value}}}"#)).await;
+    }
+    terminal.all(&["index create things by-v /v", "index create things by-kind /kind /v"]).await;
+    for (arguments, keys) in [
+        ("by-v", "g a b c d e f"),
+        ("by-v -5", "a"),
+        ("by-v 123", "b"),
+        (r#"by-v "123""#, "e"),
+        ("by-v 9007199254740993", "d"),
+        ("by-v a&b+c", "f"),
+        ("by-v true", "g"),
+        ("by-v nothing", ""),
+        ("by-kind x -5", "a"),
+        ("by-kind x --start -5 --end 9007199254740993", "a b c"),
+        ("by-kind x --end -1", "a"),
+        ("by-kind x --start a", "f"),
+        ("by-kind x --prefix 12", "e"),
+        ("by-kind x --reverse --limit 2", "f e"),
+    ] {
+        assert_eq!(terminal.words(&format!("find things {arguments}")).await, keys, "{arguments}");
+    }
+    assert!(terminal.words("find things by-v true --long").await.ends_with(" 21 g"));
+    assert!(terminal.words("find things by-v true --json").await.contains(r#""key":"g""#));
+    terminal.fails("find things by-v 1 2", &["invalid-parameter"]).await;
+
+    let tags = json!({"v": Vec::from_iter(1_000..1_250)}).to_string();
+    for key in 0..5 {
+        cluster
+            .ask(0, Request::put(format!("/v1/kv/things/{key}"), tags.clone()))
+            .await
+            .expect(204);
+    }
+    let printed = terminal.words("find things by-v --start 1000 --end 2000").await;
+    assert_eq!(printed, ["0 1 2 3 4"; 250].join(" "));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn duplicates_fail_a_unique_index_and_are_refused_once_it_is_ready() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    terminal.all(&USERS[..3]).await;
+    terminal.ends(0, r#"put users eve {"mail":"a"}"#).await;
+    terminal.fails(USERS[3], &[r#""ada""#, r#""eve""#, "index-failed"]).await;
+    assert!(terminal.words("index list users").await.ends_with("by-mail /mail true failed"));
+    terminal.all(&["delete users eve", USERS[3]]).await;
+
+    let refused = [r#"key "eve" is refused"#, "by-mail", "not-unique"];
+    terminal.fails(r#"put users eve {"mail":"a"}"#, &refused).await;
+    terminal.fails("edit users eve --set /mail=a", &refused).await;
+    std::fs::write(terminal.folder.path().join("users.csv"), "id,mail\neve,a\n").expect("written");
+    terminal.fails("import users users.csv --key id", &refused).await;
+    assert_eq!(terminal.words("find users by-mail").await, "ada bob");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_ends_with_the_indexes_of_the_backup() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    terminal.all(&USERS).await;
+    terminal
+        .all(&[r#"put plain 1 {"v":1}"#, "bucket set timed --ttl 1h", "backup create saved"])
+        .await;
+    assert!(terminal.words("backup show saved").await.contains("indexes=by-mail(/mail, unique)"));
+    // The two keys swap their terms, so the present index would refuse either of them.
+    terminal
+        .all(&[
+            "delete users ada",
+            r#"put users bob {"mail":"a"}"#,
+            r#"put users ada {"mail":"b"}"#,
+        ])
+        .await;
+    for bucket in ["users", "plain", "timed"] {
+        terminal.ends(0, &format!("index create {bucket} later /v")).await;
+    }
+    for option in ["--keep-properties", "--prefix a"] {
+        let line = format!("backup restore saved --bucket users {option}");
+        terminal.fails(&line, &["\" is refused", "not-unique", "indexes alone"]).await;
+    }
+    terminal.ends(0, "backup restore saved --only-missing").await;
+    assert_eq!(terminal.states("users").await, json!({"by-mail": "ready", "later": "ready"}));
+
+    terminal.ends(0, "backup restore saved").await;
+    assert_eq!(terminal.states("users").await, json!({"by-mail": "ready"}));
+    assert_eq!(terminal.words("find users by-mail").await, "ada bob");
+    assert_eq!(
+        [terminal.states("plain").await, terminal.states("timed").await],
+        [Value::Null, Value::Null]
+    );
+
+    // Now no property differs, and the index is in the way again.
+    terminal
+        .all(&[
+            "delete users ada",
+            r#"put users bob {"mail":"a"}"#,
+            r#"put users ada {"mail":"b"}"#,
+        ])
+        .await;
+    terminal.all(&["backup restore saved", "backup restore saved --bucket users --as copy"]).await;
+    for bucket in ["users", "copy"] {
+        assert_eq!(terminal.words(&format!("find {bucket} by-mail")).await, "ada bob");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_makes_a_bucket_with_a_unique_index_ordinary_again() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    terminal
+        .all(&[
+            "put plain 1 v",
+            "bucket set timed --ttl 1h",
+            "put timed 1 v",
+            "backup create saved",
+        ])
+        .await;
+    for bucket in ["plain", "timed"] {
+        terminal.ends(0, &format!("bucket drop {bucket} --yes")).await;
+        terminal.ends(0, &format!("bucket create {bucket} --exact true")).await;
+        terminal.ends(0, &format!("index create {bucket} later /v --unique")).await;
+    }
+    terminal.all(&["cluster set --declared-only true", "backup restore saved"]).await;
+    for bucket in ["plain", "timed"] {
+        let shown = terminal.words(&format!("bucket get {bucket}")).await;
+        assert!(!shown.contains("EXACT") && !shown.contains("INDEX"), "{shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_reports_a_failed_index_unless_it_had_failed_in_the_backup() {
+    let cluster = Cluster::start(1).await;
+    let terminal = Terminal::at(cluster.http(0));
+    terminal.all(&USERS).await;
+    terminal
+        .all(&["backup create sound", "delete users ada", r#"put users eve {"mail":"a"}"#])
+        .await;
+    terminal
+        .fails("backup restore sound", &["its keys are restored", r#""ada""#, r#""eve""#])
+        .await;
+    assert_eq!(terminal.words("list users").await, "ada bob eve");
+
+    terminal.ends(0, "backup create failed").await;
+    let stderr = terminal.ends(0, "backup restore failed").await.1;
+    assert!(stderr.contains("as it had in the backup"), "{stderr}");
+    assert_eq!(terminal.states("users").await, json!({"by-mail": "failed"}));
+}
+
+/// A stand-in for a node. `respond` gets the method and the path of each request.
+async fn fake_node(
+    respond: impl Fn(Method, &str) -> (u16, Value) + Send + Sync + 'static,
+) -> Terminal {
+    let respond = Arc::new(respond);
+    let app = axum::Router::new().fallback(move |method: Method, uri: Uri| {
+        let (status, body) = respond(method, uri.path());
+        std::future::ready((StatusCode::from_u16(status).expect("a status"), body.to_string()))
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let terminal = Terminal::at(listener.local_addr().expect("an address"));
+    tokio::spawn(async { axum::serve(listener, app).await });
+    terminal
+}
+
+/// The properties of a bucket, with an index `i` of this field and state.
+fn properties(index: Option<(&str, &str)>) -> Value {
+    let mut all =
+        json!({"n": 3, "r": "quorum", "w": "quorum", "resolve": "siblings", "sloppy": false});
+    if let Some((field, state)) = index {
+        (all["indexes"], all["index_states"]) =
+            (json!({"i": {"fields": [field]}}), json!({"i": state}));
+    }
+    all
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn create_outlasts_an_absent_node_and_notices_a_drop_or_a_change() {
+    for (end, code, text) in [
+        (Some(("/a", "ready")), 0, "is being built"),
+        (None, 1, "was dropped meanwhile"),
+        (Some(("/b", "ready")), 1, "was changed meanwhile, to i(/b)"),
+    ] {
+        let requests = AtomicUsize::new(0);
+        let terminal = fake_node(move |_, _| match requests.fetch_add(1, Ordering::Relaxed) {
+            // The second of these comes from a node that has not caught up yet.
+            0 | 5 => (200, properties(None)),
+            1 | 4 => (503, Value::Null),
+            2 => (202, properties(Some(("/a", "building")))),
+            3 | 6 => (200, properties(Some(("/a", "building")))),
+            _ => (200, properties(end)),
+        });
+        let stderr = terminal.await.ends(code, "index create b i /a").await.1;
+        assert!(stderr.contains(text), "{stderr}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_an_older_release_is_named_as_the_cause() {
+    let terminal = fake_node(|method, path| match (method, path) {
+        (Method::GET, "/v1/cluster") => (200, json!({"feature_level": 2})),
+        (Method::GET, "/v1/buckets/b") => (200, properties(None)),
+        (Method::GET, _) => (404, Value::Null),
+        _ => (400, Value::Null),
+    })
+    .await;
+    for line in ["index create b i /a", "index drop b i", "index list b", "find b i"] {
+        terminal.fails(line, &["can't have indexes yet", "0.4.0"]).await;
+    }
+}
