@@ -20,7 +20,7 @@ SOUND, ANOMALY, WRONG_USAGE, NOT_PROVED, INTERRUPTED = 0, 1, 2, 4, 130
 STOP_SIGNALS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 
 # An accepted loss explains all anomalies of `verify` except these. A second run then has to find none.
-NEVER_ALLOWED = frozenset({"unknown-value", "failed-write-shown", "replicas-differ"})
+NEVER_ALLOWED = frozenset({"unknown-value", "failed-write-shown", "replicas-differ", "wrong-result"})
 
 # `verify` needs some successful operations, whatever the faults do.
 CALM_SECONDS = 3

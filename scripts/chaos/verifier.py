@@ -10,7 +10,13 @@ from .calls import until
 from .lab import Lab, NotProvedError
 
 ORDINARY_BUCKET, EXACT_BUCKET = "starling-verify", "starling-verify-exact"
-BUCKETS = ORDINARY_BUCKET, EXACT_BUCKET, "starling-verify-documents"
+BUCKETS = (
+    ORDINARY_BUCKET,
+    EXACT_BUCKET,
+    "starling-verify-documents",
+    "starling-verify-indexed",
+    "starling-verify-unique",
+)
 
 # Users can't pass these on, because the script depends on them.
 OWN_OPTIONS = "--node", "--duration", "--settle", "--bucket", "--history", "--check", "--json"

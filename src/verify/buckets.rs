@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::history::Item;
-use crate::nodes::{Request, elements, item_of};
+use crate::indexed;
+use crate::nodes::{Request, Response, elements, item_of};
 use crate::run::Run;
 use crate::workloads::BucketKind;
 
@@ -24,9 +25,6 @@ const RUNS: &str = "verify-";
 const ABANDONED_AFTER_SECONDS: u64 = 24 * 3_600;
 
 const DELETES_IN_A_BATCH: usize = 200;
-
-/// The feature level from which on buckets can hold documents.
-const DOCUMENTS_LEVEL: u64 = 3;
 
 /// The prefix of a run's keys.
 pub(crate) fn prefix(now: u64, seed: u64) -> String {
@@ -50,14 +48,20 @@ fn properties(kind: BucketKind) -> Value {
         BucketKind::Documents => {
             json!({"documents": true, "changes": true, "ttl": null, "r": "quorum", "w": "quorum"})
         }
+        BucketKind::Indexed | BucketKind::Unique => {
+            let is_exact = kind == BucketKind::Unique;
+            let mut all =
+                properties(if is_exact { BucketKind::Exact } else { BucketKind::Ordinary });
+            all["indexes"] = indexed::declarations(is_exact);
+            all
+        }
     }
 }
 
-/// Whether the cluster's feature level has document buckets.
-pub(crate) async fn has_documents(run: &Run) -> anyhow::Result<bool> {
+pub(crate) async fn feature_level(run: &Run) -> anyhow::Result<u64> {
     let response = run.insist(&Request::get("/v1/cluster".into()), Instant::now() + PATIENCE).await;
     ensure!(response.status == 200, "can't read the cluster's state: {}", response.detail());
-    Ok(response.json()["feature_level"].as_u64() >= Some(DOCUMENTS_LEVEL))
+    Ok(response.json()["feature_level"].as_u64().unwrap_or(0))
 }
 
 /// Gives the buckets their properties, unless they have them.
@@ -78,7 +82,9 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
             continue;
         }
         // An interrupted set-up leaves only properties to switch on. Anything else is somebody's choice.
-        let only_adds = differing.iter().all(|(_, value)| **value == true);
+        let only_adds = differing.iter().all(|(name, value)| {
+            **value == true || (*name == "indexes" && present[name].is_null())
+        });
         ensure!(
             only_adds || !has_own_properties(run, &bucket, deadline).await?,
             "the bucket {bucket} has other properties than verify needs: name another one with --bucket"
@@ -93,12 +99,32 @@ pub(crate) async fn prepare(run: &Run) -> anyhow::Result<()> {
         let request = Request::new(Method::PATCH, format!("/v1/buckets/{bucket}")).json(&wanted);
         let response = run.insist(&request, Instant::now() + PATIENCE).await;
         ensure!(
-            response.status == 200,
+            response.status == 200 || (response.status == 202 && !wanted["indexes"].is_null()),
             "can't set up the bucket {bucket}: {}. The first run needs all nodes to reach each other, and the right admin",
             response.detail()
         );
     }
-    check_rights(run).await
+    check_rights(run).await?;
+    wait_for_indexes(run).await
+}
+
+/// A unique index promises nothing before it is ready.
+async fn wait_for_indexes(run: &Run) -> anyhow::Result<()> {
+    let is_ready = |response: &Response| {
+        let properties = response.json();
+        properties["index_states"]
+            .as_object()
+            .is_some_and(|all| all.values().all(|it| it == "ready"))
+    };
+    for bucket in run.kinds().filter(|kind| kind.has_indexes()).map(|kind| run.bucket(kind)) {
+        let request = Request::get(format!("/v1/buckets/{bucket}"));
+        let response = run.insist_on(&request, Instant::now() + PATIENCE, is_ready).await;
+        ensure!(
+            is_ready(&response),
+            "the indexes of the bucket {bucket} are not ready: see `starling index list {bucket}`"
+        );
+    }
+    Ok(())
 }
 
 async fn has_own_properties(run: &Run, bucket: &str, deadline: Instant) -> anyhow::Result<bool> {

@@ -9,10 +9,10 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::history::{Attempt, Item, Kind, Operation, Outcome};
+use crate::history::{Attempt, Item, Kind, Operation, Outcome, Query, QueryPage};
 use crate::nodes::{Request, Response, elements, item_of};
 use crate::run::Run;
-use crate::workloads::{BucketKind, Workload};
+use crate::workloads::Workload;
 
 /// How long a node has for a request.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -23,7 +23,10 @@ const HURRIED: f64 = 0.02;
 /// How often a write is sent while the workloads run.
 const MOST_ATTEMPTS: u32 = 6;
 
-/// The share of writes outside the exact bucket that are sent once and without an `Idempotency-Key`, as with `curl`.
+/// A query is given up after so many failed pages.
+const MOST_FAILED_PAGES: usize = 3;
+
+/// The share of writes outside the exact buckets that are sent once and without an `Idempotency-Key`, as with `curl`.
 const PLAIN: f64 = 0.25;
 
 /// The share of writes that are not repeated if they were not applied. They must never show.
@@ -58,6 +61,8 @@ pub(crate) struct Seen {
 pub(crate) enum Basis<'a> {
     /// All versions that the key holds.
     Blind,
+    /// No version: the value becomes a sibling. Only for ordinary buckets.
+    Nothing,
     /// The versions that were seen, by `Starling-Context`. In an exact bucket, this is a condition.
     Context(&'a Seen),
     /// The same by `If-Match` or `If-None-Match`. Only for exact buckets.
@@ -99,7 +104,8 @@ impl OpenWrite {
             (item.revision, item.refused) = match (operation.outcome, &body["results"][place]) {
                 (Outcome::Ok, Value::Null) => (response.revision(), false),
                 (Outcome::Ok, result) => (result["revision"].as_u64().unwrap_or(0), false),
-                (Outcome::Refused, result) => (0, result.is_null() || result["status"] == 412),
+                (Outcome::Refused, Value::Null) => (0, response.status == 412),
+                (Outcome::Refused, result) => (0, result["status"] == 412),
                 _ => (0, false),
             };
         }
@@ -137,9 +143,19 @@ impl<'a> Client<'a> {
         format!("v{}", self.run.unique())
     }
 
+    /// The number of the period whose keys the workload uses at present.
+    pub fn period(&self) -> u64 {
+        self.run.now_us() / KEY_LIFE_US
+    }
+
+    /// The group of a period's values in an index. Other runs use the same index at the same time.
+    pub fn group(&self, period: u64) -> String {
+        format!("{}{period}", self.run.prefix)
+    }
+
     /// One of so many keys that the workload uses at present.
     pub fn present_key(&mut self, keys: u64) -> String {
-        format!("k{}", self.run.now_us() / KEY_LIFE_US * keys + self.random.random_range(0..keys))
+        format!("k{}", self.period() * keys + self.random.random_range(0..keys))
     }
 
     /// Mostly a present key, and sometimes one that was used before.
@@ -147,7 +163,7 @@ impl<'a> Client<'a> {
         if self.random.random_bool(0.9) {
             return self.present_key(keys);
         }
-        let end = (self.run.now_us() / KEY_LIFE_US + 1) * keys;
+        let end = (self.period() + 1) * keys;
         format!("k{}", self.random.random_range(end.saturating_sub(5 * keys)..end))
     }
 
@@ -176,9 +192,39 @@ impl<'a> Client<'a> {
     /// The same by a list. The workload must have no other keys.
     pub async fn list(&mut self, keys: &[&str]) -> Option<Vec<Seen>> {
         let (bucket, prefix) =
-            (self.run.bucket(BucketKind::Exact), self.run.prefix_of(self.workload));
+            (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
         let request = Request::get(format!("/v1/keys/{bucket}?values=true&prefix={prefix}"));
         self.read_entries(Kind::List, &request, "keys", keys).await
+    }
+
+    /// Reads all pages of a query, each through another node. Gives the query its id.
+    pub async fn find(&mut self, query: Query) {
+        let query = Query { id: self.run.unique(), ..query };
+        let (bucket, prefix) =
+            (self.run.bucket(self.workload.bucket), self.run.prefix_of(self.workload));
+        let (mut number, mut failed, mut cursor) = (0, 0, String::new());
+        while failed < MOST_FAILED_PAGES {
+            let Some(mut operation) = self.begin(Kind::List).await else { return };
+            let request = Request::get(format!("{}{cursor}", query.target(&bucket)));
+            let node = self.number + number + failed;
+            let response = self.attempt(&mut operation, node, &request, TIMEOUT).await;
+            let body = response.json();
+            let results = body["keys"].as_array().filter(|_| response.status == 200);
+            let is_last = results.is_some() && body["next"].is_null();
+            operation.page = Some(QueryPage { query: query.clone(), number, is_last });
+            if let Some(results) = results {
+                operation.outcome = Outcome::Ok;
+                operation.items = results.iter().map(|entry| item_of(entry, &prefix)).collect();
+                cursor = format!("&cursor={}", body["next"].as_str().unwrap_or_default());
+                number += 1;
+            } else {
+                failed += 1;
+            }
+            self.run.record(operation);
+            if is_last {
+                return;
+            }
+        }
     }
 
     /// Writes a value, or deletes the key. Returns the key's new state if the write was acknowledged.
@@ -195,6 +241,7 @@ impl<'a> Client<'a> {
         };
         let (request, seen) = match basis {
             Basis::Blind => (request, None),
+            Basis::Nothing => (request.header("starling-context", "none"), None),
             Basis::Context(seen) => {
                 let context = seen.context.as_deref().unwrap_or("none");
                 (request.header("starling-context", context), Some(seen))
@@ -241,7 +288,7 @@ impl<'a> Client<'a> {
 
     fn batch<'k>(&self, operations: impl Iterator<Item = (&'k str, Value)>) -> Request {
         let operations = operations.map(|(key, mut operation)| {
-            operation["bucket"] = self.run.bucket(BucketKind::Exact).into();
+            operation["bucket"] = self.run.bucket(self.workload.bucket).into();
             operation["key"] = format!("{}{key}", self.run.prefix_of(self.workload)).into();
             operation
         });

@@ -32,6 +32,8 @@ pub struct RunFacts {
     pub workloads: Vec<String>,
     /// The cluster's feature level was too low for a document bucket.
     pub lacks_documents: bool,
+    /// The cluster's feature level was too low for indexes.
+    pub lacks_indexes: bool,
     /// How long the workloads ran.
     pub duration_us: u64,
     /// Nodes whose replicas were down or incomplete at the end.
@@ -64,6 +66,45 @@ pub struct Operation {
     /// The requests that were sent for it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
+    /// Set for a list that is a page of a query. Its items are the results, in their order.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub page: Option<QueryPage>,
+}
+
+/// The place of a page in its query.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryPage {
+    /// The query.
+    pub query: Query,
+    /// The number of pages before it.
+    pub number: usize,
+    /// Whether the response had no cursor.
+    pub is_last: bool,
+}
+
+/// A query of an index with two fields: a group, and a number.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Query {
+    /// A number that no other query of the run has.
+    pub id: u64,
+    /// The name of the index.
+    pub index: String,
+    /// The value of the first field.
+    pub group: String,
+    /// The value of the second field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub equal: Option<i64>,
+    /// The least value of the second field.
+    #[serde(skip_serializing_if = "is_default")]
+    pub start: Option<i64>,
+    /// The first value of the second field that is left out.
+    #[serde(skip_serializing_if = "is_default")]
+    pub end: Option<i64>,
+    /// Whether the greatest value comes first.
+    pub reverse: bool,
+    /// The most results of a page.
+    pub limit: usize,
 }
 
 /// The kinds of operations.
@@ -76,7 +117,7 @@ pub enum Kind {
     Read,
     /// A GET at `one`.
     ReadAtOne,
-    /// One page of a list, at `quorum`.
+    /// One page of a list or of a query, at `quorum`.
     List,
     /// A page of changes that the follower got.
     Changes,
@@ -94,7 +135,7 @@ pub enum Kind {
 pub enum Outcome {
     /// It succeeded.
     Ok,
-    /// A condition did not hold.
+    /// A condition did not hold, or a unique index has refused it.
     Refused,
     /// It failed, and had no effect.
     Failed,

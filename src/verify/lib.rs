@@ -16,6 +16,7 @@ mod ending;
 mod figures;
 mod follower;
 pub mod history;
+mod indexed;
 mod judge;
 mod nodes;
 pub mod report;

@@ -149,18 +149,21 @@ impl Response {
         match self.status {
             200..300 => Outcome::Ok,
             412 => Outcome::Refused,
+            409 if self.code() == Some("not-unique") => Outcome::Refused,
             0 if self.silence.as_ref().is_some_and(reqwest::Error::is_connect) => Outcome::Failed,
             _ if self.code().is_some() && self.json()["maybe_applied"] == false => Outcome::Failed,
             _ => Outcome::Unknown,
         }
     }
 
-    /// A short name of the failure. A key without a value and a failed condition are no failures.
+    /// A short name of the failure. A key without a value and a refused write are no failures.
     pub fn error(&self) -> Option<String> {
         match (self.status, self.code(), &self.silence) {
             (_, _, Some(error)) if error.is_connect() => Some("no connection".into()),
             (_, _, Some(_)) => Some("no response".into()),
-            (200..=300 | 412, ..) | (404, Some("not-found"), _) => None,
+            (200..=300 | 412, ..) | (404, Some("not-found"), _) | (409, Some("not-unique"), _) => {
+                None
+            }
             (status, code, _) => Some(format!("{status} {}", code.unwrap_or("from a proxy"))),
         }
     }

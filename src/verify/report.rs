@@ -57,6 +57,9 @@ pub enum Anomaly {
     WrongOrder,
     WrongTotal,
     WrongCount,
+    NotUnique,
+    WrongResult,
+    MissingResult,
     StaleRead,
     WentBack,
     ReplicasDiffer,
@@ -75,6 +78,11 @@ impl Anomaly {
             Self::WrongOrder => "no order of the writes explains a response of an exact bucket",
             Self::WrongTotal => "the accounts have a wrong total",
             Self::WrongCount => "a counter differs from the sum of its increments",
+            Self::NotUnique => "two keys have the same term in a unique index",
+            Self::WrongResult => {
+                "a query has a result that does not match, is out of order, or comes twice"
+            }
+            Self::MissingResult => "a query misses a key that matched all the time",
             Self::StaleRead => "a read misses a write that was acknowledged before it began",
             Self::WentBack => "a read shows an older state than a read before it",
             Self::ReplicasDiffer => "the replicas of a key differ in the end",
@@ -104,7 +112,7 @@ pub struct Finding {
 pub struct WorkloadFigures {
     /// Its name.
     pub name: String,
-    /// Whether it ran in the exact bucket.
+    /// Whether it ran in an exact bucket.
     pub exact: bool,
     /// Whether it is a document bucket.
     pub documents: bool,
@@ -112,7 +120,7 @@ pub struct WorkloadFigures {
     pub reads: u64,
     /// Writes that were acknowledged.
     pub writes: u64,
-    /// Writes whose condition did not hold.
+    /// Writes whose condition did not hold, or that a unique index has refused.
     pub refused: u64,
     /// Operations that failed without an effect.
     pub failed: u64,

@@ -20,11 +20,17 @@ use crate::{buckets, ending};
 /// How long a node has for a request before or after the workloads.
 const UNHURRIED: Duration = Duration::from_secs(5);
 
+/// The feature level from which on buckets can hold documents.
+const DOCUMENTS_LEVEL: u64 = 3;
+
+/// The feature level from which on buckets can have indexes.
+const INDEXES_LEVEL: u64 = 3;
+
 /// The settings of a run.
 pub struct Plan {
     /// The cluster.
     pub nodes: Nodes,
-    /// The ordinary bucket. The others have the same name with `-exact` and `-documents`.
+    /// The ordinary bucket. The others have the same name with `-exact`, `-documents`, `-indexed` and `-unique`.
     pub bucket: String,
     /// How long the workloads run.
     pub duration: Duration,
@@ -76,7 +82,12 @@ pub(crate) struct Run {
 /// If the buckets can't be prepared. Later failures are part of the history.
 pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
     let mut run = Run::new(plan, progress);
-    if !buckets::has_documents(&run).await? {
+    let level = buckets::feature_level(&run).await?;
+    if level < INDEXES_LEVEL {
+        run.workloads.retain(|workload| !workload.bucket.has_indexes());
+        run.history().run.lacks_indexes = true;
+    }
+    if level < DOCUMENTS_LEVEL {
         run.workloads.retain(|workload| workload.bucket != BucketKind::Documents);
         run.history().run.lacks_documents = true;
     }
@@ -153,13 +164,22 @@ impl Run {
             BucketKind::Ordinary => "",
             BucketKind::Exact => "-exact",
             BucketKind::Documents => "-documents",
+            BucketKind::Indexed => "-indexed",
+            BucketKind::Unique => "-unique",
         };
         format!("{}{suffix}", self.plan.bucket)
     }
 
-    /// The buckets that the workloads use.
+    /// The buckets that the workloads use, in the order of their set-up. Those with indexes take longest, and come first:
+    /// `scripts/chaos.sh` begins once the ordinary bucket has its properties.
     pub fn kinds(&self) -> impl Iterator<Item = BucketKind> {
-        let all = [BucketKind::Exact, BucketKind::Ordinary, BucketKind::Documents];
+        let all = [
+            BucketKind::Unique,
+            BucketKind::Indexed,
+            BucketKind::Exact,
+            BucketKind::Ordinary,
+            BucketKind::Documents,
+        ];
         all.into_iter().filter(|kind| self.workloads.iter().any(|it| it.bucket == *kind))
     }
 

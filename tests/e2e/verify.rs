@@ -13,8 +13,13 @@ use crate::process::{Process, eventually, run};
 use crate::secured::Secured;
 
 const PATIENCE: Duration = Duration::from_secs(120);
-const BUCKETS: [&str; 3] =
-    ["starling-verify", "starling-verify-exact", "starling-verify-documents"];
+const BUCKETS: [&str; 5] = [
+    "starling-verify",
+    "starling-verify-exact",
+    "starling-verify-documents",
+    "starling-verify-indexed",
+    "starling-verify-unique",
+];
 
 /// A run that the test ends when it has seen enough, however slow the machine is.
 struct Verification<'a> {
@@ -90,7 +95,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
     }
     let (code, report) = verification.finish().await;
     assert_eq!((code, &report["verdict"]), (Some(0), &json!("sound")), "{report:#}");
-    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(6));
+    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(8));
     assert_eq!(report["nodes"].as_array().map(Vec::len), Some(3));
 
     let mut left = keys(&cluster, BUCKETS[0]).await;
@@ -120,7 +125,9 @@ async fn writes_that_vanish_are_found_in_all_buckets() {
     assert_eq!((code, &report["verdict"]), (Some(1), &json!("anomaly")), "{report:#}");
     assert!(report["anomalies"]["lost-write"].as_u64() > Some(0), "{report:#}");
     let findings = report["findings"].as_array().expect("findings");
-    for workload in ["register", "bank", "sets", "deletes", "one-writer", "counters"] {
+    for workload in
+        ["register", "bank", "sets", "deletes", "one-writer", "counters", "queries", "claims"]
+    {
         assert!(findings.iter().any(|it| it["workload"] == workload), "{workload}: {report:#}");
     }
     let text = run(&["verify", "--check", &verification.history]).await.stdout;

@@ -30,7 +30,7 @@ use starling_verify::report::Verdict;
 use starling_verify::{History, Plan, Progress, Report, judge};
 
 const AFTER_HELP: &str = "\
-It works in three buckets of its own, causes no faults, and deletes its keys afterwards.
+It works in five buckets of its own, causes no faults, and deletes its keys afterwards.
 The first run creates the buckets. That needs the right admin, and all nodes up. Later runs need read and write.
 Ctrl-C ends the workloads early, and still gives a verdict. A second Ctrl-C ends the command at once.
 
@@ -49,7 +49,7 @@ const FIRST_RESPONSE: Duration = Duration::from_secs(10);
 /// The exit code of a warning, as in `cluster status --check`.
 const NOT_PROVED: u8 = 4;
 
-/// Runs reads and writes in three buckets of its own, and checks that the cluster keeps its promises.
+/// Runs reads and writes in five buckets of its own, and checks that the cluster keeps its promises.
 /// Causes no faults, and deletes its keys afterwards.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
@@ -64,7 +64,7 @@ pub(super) struct VerifyArgs {
     /// Operations a second, at most
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
-    /// The ordinary bucket. The other two have this name with -exact and -documents
+    /// The ordinary bucket. The others have this name with -exact, -documents, -indexed and -unique
     #[arg(long, default_value = "starling-verify")]
     bucket: String,
     /// The consistency level of GETs. Writes always use quorum

@@ -3,7 +3,7 @@
 use crate::table::Align::{Left, Right};
 use crate::table::{Cell, Table};
 use starling_verify::Report;
-use starling_verify::history::{Item, Kind, Operation, Outcome};
+use starling_verify::history::{Item, Kind, Operation, Outcome, QueryPage};
 use starling_verify::report::{Finding, Verdict};
 
 /// Longer values are shown by their end, where a set has its newest element.
@@ -67,11 +67,25 @@ fn describe(operation: &Operation) -> String {
     let outcome = match (operation.kind, operation.outcome) {
         (Kind::Write, Outcome::Ok) => ": acknowledged",
         (_, Outcome::Ok) => "",
+        (_, Outcome::Refused) if operation.items.iter().all(|item| !item.refused) => {
+            ": refused as not unique"
+        }
         (_, Outcome::Refused) => ": refused with 412",
         (_, Outcome::Failed) => ": not applied",
         (_, Outcome::Unknown) => ": outcome unknown",
     };
-    format!("{name} {}{more}{outcome}", items.collect::<Vec<_>>().join("; "))
+    let name = operation.page.as_ref().map_or(name.into(), describe_page);
+    let none = if operation.items.is_empty() { "nothing" } else { "" };
+    format!("{name} {none}{}{more}{outcome}", items.collect::<Vec<_>>().join("; "))
+}
+
+fn describe_page(page: &QueryPage) -> String {
+    let (query, last) = (&page.query, if page.is_last { ", the last," } else { "" });
+    let mut text = format!("page {}{last} of {}", page.number + 1, query.index);
+    text.extend(query.equal.map(|equal| format!(" at {equal}")));
+    text.extend(query.start.map(|start| format!(" from {start}")));
+    text.extend(query.end.map(|end| format!(" below {end}")));
+    text + if query.reverse { " in reverse has" } else { " has" }
 }
 
 fn describe_item(item: &Item, kind: Kind) -> String {

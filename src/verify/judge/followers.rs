@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use super::{Evidence, KeyUse, writes_by_value};
 use crate::history::{Kind, Operation};
 use crate::report::{Anomaly, Finding};
+use crate::workloads::BucketKind;
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let adds_siblings = evidence.workload.bucket == BucketKind::Indexed;
     let found = evidence.keys.iter().filter_map(|(key, uses)| {
-        let back = went_back(uses).map(|pages| (Anomaly::FollowerWentBack, pages));
+        let back = went_back(uses, adds_siblings).map(|pages| (Anomaly::FollowerWentBack, pages));
         let (anomaly, operations) =
             back.or_else(|| Some((Anomaly::FollowerDiffers, differs(uses)?)))?;
         Some(evidence.finding(anomaly, Some(key), operations))
@@ -16,8 +18,9 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
     found.collect()
 }
 
-/// Finds pages of which the last one has an older state of the key than the one before.
-fn went_back<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
+/// Finds pages of which the last one has an older state of the key than the one before. If the workload adds siblings on
+/// purpose, a slow delete may remove a later one and keep an earlier one.
+fn went_back<'a>(uses: &[KeyUse<'a>], adds_siblings: bool) -> Option<Vec<&'a Operation>> {
     let writes = writes_by_value(uses);
     let is_deleted = uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());
     // Whether all values of a state were acknowledged before the write of this value began.
@@ -47,7 +50,7 @@ fn went_back<'a>(uses: &[KeyUse<'a>]) -> Option<Vec<&'a Operation>> {
             return Some(vec![before.operation, after.operation]);
         }
         for value in before.values.iter().filter(|value| !after.values.contains(value)) {
-            let may_be_deleted = after.values.is_empty() && is_deleted;
+            let may_be_deleted = is_deleted && (after.values.is_empty() || adds_siblings);
             if !may_be_deleted && is_older(after.values, value) {
                 return Some(vec![before.operation, after.operation]);
             }

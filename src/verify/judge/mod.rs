@@ -10,6 +10,7 @@ use crate::workloads::{BucketKind, WORKLOADS, Workload};
 
 mod exact;
 mod followers;
+pub(crate) mod indexes;
 pub(crate) mod registers;
 #[cfg(test)]
 mod tests;
@@ -129,6 +130,9 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
                 .into(),
         );
     }
+    if run.lacks_indexes {
+        notes.push("The workloads queries and claims did not run: they need a finished upgrade to release 0.4.0.".into());
+    }
     if run.resets > 0 {
         notes.push(format!("Resets that followers got after their beginning: {}.", run.resets));
     }
@@ -214,8 +218,10 @@ impl<'a> Evidence<'a> {
             Some(format!("writes still had an unknown outcome at the end ({unknown})"))
         } else if self.last(Kind::LastList).is_none() {
             Some("the keys could not be listed at the end".into())
+        } else if self.last(Kind::FollowerCopy).is_none() {
+            Some("the follower did not catch up".into())
         } else {
-            self.last(Kind::FollowerCopy).is_none().then(|| "the follower did not catch up".into())
+            self.workload.bucket.has_indexes().then(|| indexes::doubt(self)).flatten()
         }
     }
 
@@ -238,7 +244,7 @@ impl<'a> Evidence<'a> {
                 };
             }
             let (workload, attempts) = (operation.workload.clone(), operation.attempts.clone());
-            Operation { workload, items, attempts, ..*operation }
+            Operation { workload, items, attempts, page: operation.page.clone(), ..*operation }
         });
         let mut operations: Vec<Operation> = narrowed.collect();
         operations.sort_by_key(|operation| operation.begun_us);

@@ -13,6 +13,7 @@ fn op(kind: Kind, at: u64, values: &str) -> Operation {
         outcome: Outcome::Ok,
         items: vec![Item { key: "k".into(), values, ..Item::default() }],
         attempts: Vec::new(),
+        page: None,
     }
 }
 

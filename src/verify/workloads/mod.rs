@@ -13,6 +13,7 @@ use crate::report::Finding;
 mod bank;
 mod counters;
 mod deletes;
+mod indexes;
 mod one_writer;
 mod register;
 mod sets;
@@ -24,6 +25,8 @@ pub(crate) static WORKLOADS: &[Workload] = &[
     deletes::WORKLOAD,
     one_writer::WORKLOAD,
     counters::WORKLOAD,
+    indexes::QUERIES,
+    indexes::CLAIMS,
 ];
 
 /// The buckets of a run.
@@ -32,6 +35,16 @@ pub(crate) enum BucketKind {
     Ordinary,
     Exact,
     Documents,
+    /// An ordinary bucket with an index.
+    Indexed,
+    /// An exact bucket with a unique index, and another one.
+    Unique,
+}
+
+impl BucketKind {
+    pub const fn has_indexes(self) -> bool {
+        matches!(self, Self::Indexed | Self::Unique)
+    }
 }
 
 /// The operations of some clients, and their check.
@@ -46,7 +59,7 @@ pub(crate) struct Workload {
 
 impl Workload {
     pub fn is_exact(&self) -> bool {
-        self.bucket == BucketKind::Exact
+        matches!(self.bucket, BucketKind::Exact | BucketKind::Unique)
     }
 
     /// An operation that has just begun.
@@ -59,6 +72,7 @@ impl Workload {
             outcome: Outcome::Failed,
             items: Vec::new(),
             attempts: Vec::new(),
+            page: None,
         }
     }
 }

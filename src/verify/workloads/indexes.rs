@@ -1,0 +1,123 @@
+//! Writes, moves and deletes JSON values in buckets with indexes, and queries them in small pages.
+//!
+//! In the ordinary bucket, some values are written as siblings. In the exact one, keys claim and swap the terms of a
+//! unique index.
+
+use std::ops::Range;
+
+use rand::RngExt as _;
+
+use super::{BucketKind, Workload};
+use crate::client::{Basis, Client};
+use crate::history::Query;
+use crate::indexed::{BY_CLAIM, BY_TAG, IndexedValue};
+use crate::judge::indexes;
+
+pub(super) const QUERIES: Workload = Workload {
+    name: "queries",
+    bucket: BucketKind::Indexed,
+    step: |client| Box::pin(step_in_ordinary(client)),
+    check: indexes::check,
+};
+
+pub(super) const CLAIMS: Workload = Workload {
+    name: "claims",
+    bucket: BucketKind::Unique,
+    step: |client| Box::pin(step_in_exact(client)),
+    check: indexes::check,
+};
+
+/// The keys of one group.
+const KEYS: i64 = 5;
+
+/// Tags and claims. They are few, so that keys share them, and their order differs from that of their texts.
+const NUMBERS: Range<i64> = -2..12;
+
+/// One step in so many is a query.
+const STEPS_OF_A_ROUND: u64 = 4;
+
+/// The sizes of pages, which are used in turn. The largest holds a whole group.
+const LIMITS: [usize; 3] = [2, 1_000, 3];
+
+async fn step_in_ordinary(client: &mut Client<'_>) {
+    if is_time_to_query(client) {
+        return query(client, BY_TAG).await;
+    }
+    let (key, value) = new_value(client);
+    let (value, basis) = match client.random.random_range(0..7) {
+        0 => (None, Basis::Blind),
+        1 => (Some(IndexedValue { sibling: true, ..value }), Basis::Nothing),
+        _ => (Some(value), Basis::Blind),
+    };
+    client.write(&key, value.as_ref().map(IndexedValue::to_json), basis).await;
+}
+
+async fn step_in_exact(client: &mut Client<'_>) {
+    if is_time_to_query(client) {
+        let index = if client.random.random_bool(0.5) { BY_CLAIM } else { BY_TAG };
+        return query(client, index).await;
+    }
+    let (key, value) = new_value(client);
+    let value = match client.random.random_range(0..8) {
+        0 => return swap_claims(client).await,
+        1 => None,
+        2 => Some(value),
+        _ => Some(IndexedValue { claim: Some(client.random.random_range(NUMBERS)), ..value }),
+    };
+    client.write(&key, value.as_ref().map(IndexedValue::to_json), Basis::Blind).await;
+}
+
+fn is_time_to_query(client: &Client<'_>) -> bool {
+    (client.steps + 1).is_multiple_of(STEPS_OF_A_ROUND)
+}
+
+fn key(period: u64, number: i64) -> String {
+    format!("k{period}-{}", number % KEYS)
+}
+
+/// A present key, and a value without a claim. Most values of a key share one tag, so a query has to find the key even
+/// while it is replaced.
+fn new_value(client: &mut Client<'_>) -> (String, IndexedValue) {
+    let (period, number) = (client.period(), client.random.random_range(0..KEYS));
+    let mut tags = Vec::from_iter(client.random.random_bool(0.7).then_some(number));
+    for _ in 0..client.random.random_range(0..=2) {
+        tags.push(client.random.random_range(NUMBERS));
+    }
+    let (group, id) = (client.group(period), client.unique());
+    (key(period, number), IndexedValue { group, id, tags, ..IndexedValue::default() })
+}
+
+/// Exchanges the terms of two keys in one atomic batch. A unique index must allow that.
+async fn swap_claims(client: &mut Client<'_>) {
+    let (period, first) = (client.period(), client.random.random_range(0..KEYS));
+    let keys = [key(period, first), key(period, first + client.random.random_range(1..KEYS))];
+    let Some(seen) = client.get_all(&[&keys[0], &keys[1]]).await else { return };
+    let writes = seen.iter().zip(seen.iter().rev()).map(|(own, other)| {
+        let other = other.item.values.first().map(|json| IndexedValue::parse(json));
+        let (group, id) = (client.group(period), client.unique());
+        (own, IndexedValue { group, id, ..other.unwrap_or_default() }.to_json())
+    });
+    let writes: Vec<_> = writes.collect();
+    client.replace_all(&writes).await;
+}
+
+/// Queries mostly the group that is being written. Older groups show the damage of earlier faults.
+async fn query(client: &mut Client<'_>, index: &str) {
+    let (now, turn) = (client.period(), (client.steps / STEPS_OF_A_ROUND) as usize + client.number);
+    let period = match client.random.random_range(0..5) {
+        0 => client.random.random_range(0..=now),
+        1 => now.saturating_sub(1),
+        _ => now,
+    };
+    let number = client.random.random_range(NUMBERS);
+    let (equal, start, end) = match client.random.random_range(0..10) {
+        0 => (Some(number), None, None),
+        1 => (None, Some(number), None),
+        2 => (None, None, Some(number)),
+        3 => (None, Some(number - 3), Some(number + 3)),
+        _ => (None, None, None),
+    };
+    let (index, group) = (index.into(), client.group(period));
+    let (reverse, limit) = (turn % 2 == 1, LIMITS[turn % LIMITS.len()]);
+    client.find(Query { id: 0, index, group, equal, start, end, reverse, limit }).await;
+}
