@@ -92,7 +92,8 @@ def build(cluster: Cluster) -> None:
     for kind, is_exact in KINDS.items():
         cluster.ask("PUT", f"/v1/buckets/{kind}", {"exact": is_exact})
         cluster.load(kind, 100_000, 1024)
-    writers = [cluster.bench("write", it, "--keys 100000 --no-load --rate 500 --duration 600") for it in KINDS]
+    options = "--keys 100000 --no-load --rate 500 --duration 600"
+    writers = [cluster.bench("write", kind, options) for kind in KINDS]
     try:
         for kind in KINDS:
             # Nobody waits for the response, so that the node dies during the builds.

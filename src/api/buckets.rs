@@ -243,6 +243,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "IndexesShape")]
     pub indexes: Option<Value>,
+    /// Ignored, so that properties can be sent back as a GET has shown them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "BTreeMap<String, IndexState>")]
+    pub index_states: Option<BTreeMap<IndexName, IndexState>>,
 }
 
 /// A change of some of a bucket's properties (RFC 7396): what is absent stays as it is, and `null` returns a property to
@@ -333,6 +337,7 @@ impl From<BucketChange> for BucketPatch {
             documents,
             declared,
             indexes,
+            index_states: _,
         } = change;
         Self {
             n: Some(n),

@@ -40,6 +40,10 @@ pub enum IndexState {
     Ready,
     /// It is unique, and its build has found two keys with the same values. It enforces nothing.
     Failed,
+    /// Only a later release knows it.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 display_as_in_json!(IndexState);

@@ -59,6 +59,7 @@ fn a_change_of_a_bucket_makes_the_round_and_names_only_what_is_set() {
         exact: None,
         documents: None,
         indexes: None,
+        index_states: None,
     };
     let written = serde_json::to_value(&change).expect("it encodes");
     let expected = json!({"n": 2, "r": "one", "w": 2, "resolve": "lww", "ttl": "90m"});

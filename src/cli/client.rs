@@ -13,7 +13,7 @@ use starling_client::{Answer, Error, Request, Silence};
 use tokio::time::{Instant, sleep};
 
 use super::access::AccessArgs;
-use super::exit::{CODES, Unanswered, WrongUsage};
+use super::exit::{CODES, Unanswered, WrongUsage, in_one_line};
 use crate::output::tell;
 use starling_api::cluster::{ClusterView, NodeView};
 use starling_api::problem::Problem;
@@ -218,7 +218,7 @@ impl Client {
         &self,
         request: impl Fn() -> Request,
     ) -> anyhow::Result<Answer> {
-        let begun = Instant::now();
+        let (begun, mut is_told) = (Instant::now(), false);
         loop {
             let answer = send(request()).await;
             let is_away = match &answer {
@@ -227,6 +227,12 @@ impl Client {
             };
             if !is_away || begun.elapsed() > PATIENCE {
                 return answer;
+            }
+            if begun.elapsed() > PATIENCE / 10 && !std::mem::replace(&mut is_told, true) {
+                let why = answer.and_then(|answer| json(&answer)).err();
+                why.inspect(|why| {
+                    tell!("starling: trying again for up to a minute: {}", in_one_line(why))
+                });
             }
             sleep(ASK_AGAIN).await;
         }

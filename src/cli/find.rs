@@ -15,7 +15,8 @@ use starling_types::{Bucket, IndexName};
 
 const VALUES: &str = "\
 A VALUE is JSON, such as 123, -1.5, true or null. Any other text is a string.
-To find the string \"123\", keep its quotes from the shell: '\"123\"'.";
+To find the string \"123\", keep its quotes from the shell: '\"123\"'.
+`starling import` stores the cells of a CSV file as strings.";
 
 /// Lists the keys whose values match in an index, one a line. They are sorted by the index's fields, and then by key. A key
 /// comes once for each matching element of an array.

@@ -11,6 +11,7 @@
 
 mod clients;
 mod documents;
+mod indexes;
 mod mutate;
 mod peers;
 mod run;
@@ -52,6 +53,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         .chain(&tokens::TARGETS)
         .chain(&peers::TARGETS)
         .chain(&documents::TARGETS)
+        .chain(&indexes::TARGETS)
 }
 
 /// Names a way of reading.

@@ -329,6 +329,12 @@ pub enum ExactFailure {
          key in the same atomic batch"
     )]
     NotUnique(starling_types::IndexName),
+    /// Nothing was written.
+    #[error(
+        "the old or the new values of this atomic batch have more than 8 MiB of rows in the bucket's indexes, so nothing of \
+         it was done; send fewer operations in one batch"
+    )]
+    TooManyTerms,
     /// No leader has taken the request. Nothing was written.
     #[error(
         "{}. Nothing was done; retry, and see `starling cluster status`", without_leader(.0)

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
+
 use starling_node::MintedWrite;
 use starling_protocol::causality::{Context, Dot, Version};
 use starling_protocol::document::DocumentState;
@@ -270,9 +272,11 @@ fn attempt_of(id: &RequestId) -> usize {
     number.expect("only requests of the simulation are made") as usize
 }
 
-/// The number that a value carries; `None` for a tombstone or a document. A text may follow the number.
+/// The number that a value carries; `None` for a tombstone, a document or JSON. A text may follow the number.
 pub fn value_id(version: &Version) -> Option<ValueId> {
-    let body = &version.value().filter(|value| DocumentState::decode(&value.body).is_err())?.body;
+    let is_numbered =
+        |body: &&Bytes| !body.starts_with(b"{") && DocumentState::decode(body).is_err();
+    let body = version.value().map(|value| &value.body).filter(is_numbered)?;
     let text =
         std::str::from_utf8(body).ok().and_then(|text| text.split(' ').next()?.strip_prefix('v'));
     Some(text.and_then(|text| text.parse().ok()).expect("only our own values are written"))

@@ -12,8 +12,8 @@ use super::scenario::{Action, PlannedAction, SAFETY_PHASE};
 use super::world::{World, node_id};
 use starling_node::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
 use starling_node::{Node, Phase};
-use starling_protocol::cluster::Role;
-use starling_types::{Bucket, Weight};
+use starling_protocol::cluster::{Role, TransitionPhase};
+use starling_types::{Bucket, Epoch, Weight};
 
 /// Operators abort a transition after this long without a later state.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -145,7 +145,8 @@ fn asked(world: &World, first: usize) -> Option<(Running, Arc<Node>)> {
 
 /// The operators of a cluster that makes no progress: see [`Helper::look`].
 pub struct Helper {
-    seen: Option<(u64, Instant)>,
+    /// The epoch that began the transition, its phase, and since when it is in that phase.
+    seen: Option<(Option<(Epoch, TransitionPhase)>, Instant)>,
     waiting_since: Option<Instant>,
 }
 
@@ -160,11 +161,11 @@ impl Helper {
     pub async fn look(&mut self, world: &Arc<World>) {
         let Some((running, node)) = asked(world, 0) else { return };
         let Some(state) = node.cluster_state() else { return };
-        let epoch = state.epoch.get();
+        let step = state.transition.as_ref().map(|it| (it.begun, it.phase));
         let now = Instant::now();
         match self.seen {
-            Some((seen, _)) if seen == epoch => {}
-            _ => self.seen = Some((epoch, now)),
+            Some((seen, _)) if seen == step => {}
+            _ => self.seen = Some((step, now)),
         }
         let candidates: BTreeSet<usize> = world
             .machines
@@ -178,7 +179,7 @@ impl Helper {
         let is_stuck = self.seen.is_some_and(|(_, since)| since.elapsed() > PATIENCE);
         let world = Arc::clone(world);
         if state.transition.is_some() && is_stuck {
-            self.seen = Some((epoch, now));
+            self.seen = Some((step, now));
             let work = async move {
                 let aborted = Service::abort(&node).await;
                 world.common.trace.note("operator", &format!("gives up: {aborted:?}"));

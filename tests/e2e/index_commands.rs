@@ -87,7 +87,7 @@ async fn an_index_is_created_shown_replaced_and_dropped() {
 
     let stderr = terminal.ends(0, "index create orders by-status /date").await.1;
     assert!(stderr.contains("replaces the index by-status(/status /date)"), "{stderr}");
-    terminal.fails("index create orders by-date date", &["begins with a slash"]).await;
+    terminal.fails("index create orders by-date date", &["write a slash before each name"]).await;
     terminal.fails("index create orders by-date /date --unique", &["exact"]).await;
     terminal.fails("index drop orders by-date", &["no index by-date; it has by-status"]).await;
     terminal.ends(0, "index drop orders by-status").await;

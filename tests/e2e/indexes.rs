@@ -11,7 +11,7 @@ fn with_json(method: &str, target: &str, body: &Value) -> Request {
 
 fn get(target: &str) -> Request {
     let escaped = target.replace('"', "%22").replace('[', "%5B").replace(']', "%5D");
-    Request::new("GET", &format!("/v1/index/{escaped}"))
+    Request::new("GET", format!("/v1/index/{escaped}"))
 }
 
 fn batch(is_atomic: bool, bucket: &str, values: &[(&str, Value)]) -> Request {
@@ -141,4 +141,54 @@ async fn a_refusal_names_the_unique_index() {
         let told = json!([results[0]["status"], results[1]["status"], results[1]["index"]]);
         assert_eq!(told, json!([status_of_bob, 409, "by-mail"]));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_values_with_megabytes_of_rows_are_indexed_except_in_one_atomic_batch() {
+    let cluster = Cluster::start(3).await;
+    let names: Vec<String> = (0..35).map(|number| format!("{number:01000}")).collect();
+    let tags = |first: u32| json!({"tags": Vec::from_iter(first..first + 256)});
+    // Each key comes twice, so its two writes fall into different batches of the store.
+    let writes = [0, 100].map(|first| names.iter().map(move |name| (name.as_str(), tags(first))));
+    let writes: Vec<(&str, Value)> = writes.into_iter().flatten().collect();
+    for (bucket, is_exact) in [("ordinary", false), ("exact", true)] {
+        let path = format!("/v1/buckets/{bucket}");
+        let declare = async |name: &str| {
+            let properties = json!({"exact": is_exact, "indexes": {name: {"fields": ["/tags"]}}});
+            let mut shown = cluster.ask(0, with_json("PUT", &path, &properties)).await.json();
+            while shown["index_states"][name] != "ready" {
+                shown = cluster.ask(0, Request::new("GET", &*path)).await.expect(200).json();
+            }
+        };
+        declare("before").await;
+        if is_exact {
+            cluster.ask(0, batch(true, bucket, &writes)).await.expect(413);
+        }
+        let mut all = json!({"operations": []});
+        for (key, value) in &writes {
+            let put = json!({"method": "PUT", "bucket": bucket, "key": key, "json": value});
+            all["operations"].as_array_mut().expect("a list").push(put);
+        }
+        let written = cluster.ask(0, with_json("POST", "/v1/batch?timeout=30s", &all)).await.json();
+        assert!(
+            written["results"].as_array().expect("a list").iter().all(|it| it["status"] == 204)
+        );
+        for name in ["before", "after"] {
+            declare(name).await;
+            let query = |tag: u32| format!("{bucket}/{name}?limit=4&equal=[{tag}]");
+            assert_eq!(keys(&cluster, &query(355)).await, names.join(" "));
+            assert_eq!(keys(&cluster, &query(0)).await, "");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn properties_can_be_sent_back_and_a_wrong_parameter_names_the_right_ones() {
+    let cluster = Cluster::start(1).await;
+    let properties = json!({"indexes": {"i": {"fields": ["/t"]}}});
+    let shown = cluster.ask(0, with_json("PUT", "/v1/buckets/b", &properties)).await.json();
+    let again = cluster.ask(0, with_json("PUT", "/v1/buckets/b", &shown)).await.json();
+    assert_eq!(again["indexes"], shown["indexes"]);
+    let problem = cluster.ask(0, get("b/i?equals=[1]")).await.expect(400).json();
+    assert!(problem["detail"].as_str().expect("text").contains("queries take equal,"), "{problem}");
 }

@@ -25,19 +25,28 @@ impl SavedIndexes {
     /// Drops the indexes that could refuse a key.
     pub(super) async fn drop_unique(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let drops = unique_drops(&client.get_patiently(&format!("/v1/buckets/{bucket}")).await?);
-        send(client, bucket, &drops).await.context("its unique indexes can't be dropped")?;
         for name in drops.keys().filter(|name| !self.properties["indexes"][name].is_null()) {
             tell!(
-                "starling: the unique index {name} of {bucket} is dropped until the keys are restored"
+                "starling: the unique index {name} of {bucket} is dropped until the keys are restored. If this command \
+                 stops, run it again"
             );
         }
-        Ok(())
+        self.tell_removals(bucket, drops.keys());
+        send(client, bucket, &drops).await.context("its unique indexes can't be dropped")
+    }
+
+    /// Names those of these indexes that the backup lacks.
+    fn tell_removals<'a>(&self, bucket: &Bucket, names: impl Iterator<Item = &'a String>) {
+        for name in names.filter(|name| self.properties["indexes"][name].is_null()) {
+            tell!("starling: the index {name} of {bucket} is dropped, because the backup lacks it");
+        }
     }
 
     /// Gives the bucket exactly these indexes, and waits for their builds.
     pub(super) async fn declare(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let present: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
         if present["indexes"] != self.properties["indexes"] {
+            self.tell_removals(bucket, declarations(&present).map(|(name, _)| name));
             let sent = send(client, bucket, &patch(&present, &self.properties)).await;
             sent.context("its keys are restored, but its indexes can't be declared")?;
         }
@@ -56,7 +65,7 @@ impl SavedIndexes {
                 BuildEnd::Failed(why) => failures.push(why.to_string()),
             }
         }
-        ensure!(failures.is_empty(), "its keys are restored, but {}", failures.join("; "));
+        ensure!(failures.is_empty(), "its keys are restored; {}", failures.join("; "));
         Ok(())
     }
 }

@@ -169,7 +169,10 @@ impl Stopped {
     /// What is written, and how to continue behind the last entry of which that is certain.
     fn explain(&self, last: Option<Place>, is_kept: bool) -> String {
         let after = if self.is_within_batch { "perhaps some entries" } else { "nothing" };
-        let Some(last) = last else { return format!("{after} of the file was imported") };
+        let Some(last) = last else {
+            let part = if self.is_within_batch { "perhaps a part" } else { "nothing" };
+            return format!("{part} of the file was imported");
+        };
         let next = match last {
             _ if is_kept => "start the same command again to continue".into(),
             Place::Line(line) => format!("to continue, import the lines from {} on", line + 1),

@@ -20,8 +20,8 @@ use starling_types::{Bucket, IndexName};
 pub(super) enum IndexCommand {
     /// Declare an index, and wait until it is built
     ///
-    /// The build goes on if this command is interrupted. Run it again to wait again. An index of this name with other
-    /// fields is replaced. If a unique index finds duplicates, the command names two keys, and exits with 1.
+    /// The build goes on if this command is interrupted. Run it again to wait again. An index of this name is
+    /// replaced if its fields or --unique differ. If a unique index finds duplicates, the command names two keys, and exits with 1.
     Create(CreateArgs),
     /// Remove an index. The values stay
     Drop(NamedIndexArgs),

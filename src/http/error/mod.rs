@@ -341,7 +341,9 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::Undeclared(_) => Code::BucketUndeclared,
         OperationError::Exact(ExactFailure::NotExact(_)) => Code::NotExact,
         OperationError::Exact(ExactFailure::NotUnique(_)) => Code::NotUnique,
-        OperationError::Exact(ExactFailure::TooLarge) => Code::ValueTooLarge,
+        OperationError::Exact(ExactFailure::TooLarge | ExactFailure::TooManyTerms) => {
+            Code::ValueTooLarge
+        }
         OperationError::Exact(ExactFailure::NoMajority(_) | ExactFailure::TooFewCopies(_)) => {
             Code::Unavailable
         }

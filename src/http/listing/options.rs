@@ -102,7 +102,13 @@ impl<'a> QueryOptions<'a> {
                 let name = if is_header { "Starling-Equal" } else { "equal" };
                 give(&mut self.equal, name, Cow::Borrowed(text)).map(|()| true)
             }
-            _ => self.others.take(name, is_header, text),
+            _ => match self.others.take(name, is_header, text)? {
+                false if !is_header && name != "timeout" => Err(query::unknown(
+                    name,
+                    "queries take equal, start, end, prefix, limit, reverse, values, cursor, timeout",
+                )),
+                is_taken => Ok(is_taken),
+            },
         }
     }
 

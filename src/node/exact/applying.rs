@@ -20,7 +20,7 @@ use starling_protocol::operation::Acks;
 use starling_storage::Syncing;
 use starling_storage::schema::CopyKeys;
 
-/// A round ends once its entries and the rows that it has loaded have this many bytes.
+/// A round ends once its entries, the rows that it has loaded and the changed rows of indexes have this many bytes.
 pub(super) const ROUND_BYTES: u64 = 4 << 20;
 
 /// By the position of their entries.
@@ -74,7 +74,7 @@ impl ApplyRound {
             if let LogPayload::Members(members) = entry.payload {
                 (machine.head.members, syncing) = (members, Syncing::Always);
             }
-            if bytes >= ROUND_BYTES {
+            if bytes + machine.index_bytes >= ROUND_BYTES {
                 break;
             }
         }

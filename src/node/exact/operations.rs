@@ -416,6 +416,7 @@ impl BucketCall<'_> {
                 return Ok(AtomicAnswer { is_done: false, is_replay, results });
             }
             TransactionEnd::TooLarge => return Err(ExactFailure::TooLarge.into()),
+            TransactionEnd::TooManyTerms => return Err(ExactFailure::TooManyTerms.into()),
             TransactionEnd::ReceiptsFull => return Err(ExactFailure::ReceiptsFull.into()),
             TransactionEnd::KeyReused => return Err(OperationError::KeyReused),
         };

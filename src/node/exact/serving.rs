@@ -8,6 +8,7 @@ use tokio::time::timeout_at;
 
 use super::running::{MemberEvent, RunningMember};
 use super::stored::{ExactStoreError, PAGE_BYTES, StateCopy};
+use super::tidying::TIDIED_AT_ONCE;
 use super::{Exact, holders, peer_with};
 use crate::layout::Layout;
 use crate::memory::Growing;
@@ -125,9 +126,7 @@ impl Exact {
                     .await;
             }
             let page = self.read_within_memory(member, query, terms).await?;
-            let expired = page.keys.iter().filter(|(_, state)| state.head.has_expired(now_ms));
-            let expired: Vec<Dated> =
-                expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect();
+            let mut expired = expired_in(&page, now_ms);
             if expired.is_empty() {
                 // A round of confirming ends with the response that makes a majority.
                 let (got, n) = (
@@ -136,6 +135,13 @@ impl Exact {
                 );
                 let got = got.min(n);
                 return Some(ExactAnswer::of_read(page, Acks { got, required: got, n }));
+            }
+            drop(page);
+            // Many values may have expired together. A short page would remove only a few with each entry of the log.
+            if matches!(query.keys, QueriedKeys::Range(..) | QueriedKeys::Indexed(_)) {
+                let limit = query.limit.max(TIDIED_AT_ONCE as u32);
+                let longer = ExactQuery { limit, with_bodies: false, ..query.clone() };
+                expired = expired_in(&Box::pin(self.read(member, &longer)).await?, now_ms);
             }
             matches!(member.propose(Work::Tidy(expired)).await, ExactAnswer::Taken).then_some(())?;
         }
@@ -196,6 +202,11 @@ impl Exact {
         }
         Some(page)
     }
+}
+
+fn expired_in(page: &ExactPage, now_ms: u64) -> Vec<Dated> {
+    let expired = page.keys.iter().filter(|(_, state)| state.head.has_expired(now_ms));
+    expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect()
 }
 
 /// A page of changes. A key that changes meanwhile comes with its newer state, and once more on a later page.

@@ -291,6 +291,8 @@ impl StateCopy<'_> {
     }
 
     /// Loads rows into a machine, and returns their length. `forgives`: a damaged row counts as absent.
+    ///
+    /// It stops early among large lists of positions, because the machine may not need the others then.
     pub async fn load(
         self,
         machine: &mut StateMachine,
@@ -307,6 +309,9 @@ impl StateCopy<'_> {
             bytes += stored.as_ref().map_or(0, Bytes::len) as u64;
             let row = stored.map(|stored| decode(&stored)).transpose();
             machine.load(name.clone(), if forgives { or_default_if_damaged(row)? } else { row? });
+            if matches!(name, RowName::IndexPositions(..)) && bytes >= PAGE_BYTES as u64 {
+                break;
+            }
         }
         Ok(bytes)
     }

@@ -14,7 +14,7 @@ use starling_protocol::exact::{CLOCK_STEP_MS, Dated, DatedRow, StateHead, Work};
 const MOST_NAMED: u64 = 1_000_000;
 
 /// The most rows of each kind that one command removes.
-const TIDIED_AT_ONCE: usize = 500;
+pub(super) const TIDIED_AT_ONCE: usize = 500;
 
 /// A follower wakes its group if something is overdue by this many ms: the leader may have died in its sleep.
 const OVERDUE_MS: u64 = 2_000;

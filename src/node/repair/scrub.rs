@@ -59,11 +59,11 @@ impl Recurring for Scrubbing {
             // Anywhere, so that a node that is often restarted gets to all of them.
             None => (self.repair.runtime.random.u64() as usize).checked_rem(vnodes.len()),
         };
+        let place = following.unwrap_or_default();
+        let Some(vnode) = vnodes.get(place).copied() else { return Stand::Done };
         if following.is_none() {
             self.repair.replica.indexes.sweep_soon();
         }
-        let place = following.unwrap_or_default();
-        let Some(vnode) = vnodes.get(place).copied() else { return Stand::Done };
         self.last = Some(vnode);
         report.at(format!("vnode {} of {}", place + 1, vnodes.len()));
         match self.repair.scrub(vnode).await {

@@ -25,6 +25,7 @@ use crate::replica::edit::{
 use crate::replica::feed::moves::{EntryMove, EntryMoves};
 use crate::replica::hints::HintsOfBatch;
 use crate::replica::imprint::{Imprint, ImprintChange};
+use crate::replica::index::BATCH_ROW_BYTES;
 use crate::replica::locks::KeyGuard;
 use crate::replica::reading::Unreadable;
 use crate::replica::staged::{Act, Staged};
@@ -56,7 +57,29 @@ struct Changing {
     is_minted: bool,
     hints: HintsOfBatch,
     moves: EntryMoves,
-    guard: KeyGuard,
+    /// The replicas that get hints, for each key.
+    hinted: Vec<(Place, Vec<NodeId>)>,
+    /// The place of its first edit among all edits.
+    first: usize,
+    /// The length of its rows of indexes.
+    index_bytes: usize,
+    guard: Arc<KeyGuard>,
+}
+
+impl Changing {
+    fn new(guard: Arc<KeyGuard>, first: usize, count: usize) -> Self {
+        Self {
+            batch: Batch::default(),
+            changes: Vec::with_capacity(count - first),
+            is_minted: false,
+            hints: HintsOfBatch::default(),
+            moves: EntryMoves::default(),
+            hinted: Vec::new(),
+            first,
+            index_bytes: 0,
+            guard,
+        }
+    }
 }
 
 impl Replica {
@@ -76,6 +99,8 @@ impl Replica {
 
     /// Changes records in one batch. Each edit sees the result of those before it. If one is refused, the others still
     /// apply.
+    ///
+    /// Edits with many rows of indexes take several batches, one after the other. All keys stay locked until the last.
     pub async fn change_all<E: Edit>(
         self: &Arc<Self>,
         edits: Vec<(Place, E)>,
@@ -95,13 +120,19 @@ impl Replica {
             Ok(guard) => guard,
             Err(refusal) => return refuse_all(count, &refusal),
         };
-        let (batch, changes, hints) =
-            (Batch::default(), Vec::with_capacity(count), HintsOfBatch::default());
-        let moves = EntryMoves::default();
-        let mut changing = Changing { batch, changes, is_minted: false, hints, moves, guard };
+        let mut changing = Changing::new(Arc::new(guard), 0, count);
         let (mut repeated, mut all) = (repeated(&edits), Vec::with_capacity(count));
-        let mut hinted: Vec<(Place, Vec<NodeId>)> = Vec::new();
         for (place, edit) in edits {
+            if changing.index_bytes >= BATCH_ROW_BYTES {
+                let next = Changing::new(Arc::clone(&changing.guard), all.len(), count);
+                let full = std::mem::replace(&mut changing, next);
+                if let Err(error) = Box::pin(self.queue(full, &mut all, terms)).await.await {
+                    all.resize_with(count, || Err(Refusal::StoreFailed.into()));
+                    let failed = Box::pin(std::future::ready(Err(error)));
+                    return (all, Committing(Some((Arc::clone(&self.runtime), failed))));
+                }
+                repeated.values_mut().for_each(|earlier| *earlier = None);
+            }
             let (targets, earlier) = (edit.hinted().to_vec(), repeated.get_mut(place.key()));
             let known = earlier.as_deref().and_then(Option::as_ref);
             let is_repeated = known.is_some();
@@ -109,6 +140,7 @@ impl Replica {
                 |(mut staged, entry)| {
                     entry.into_iter().for_each(|entry| changing.moves.push(*entry, is_repeated));
                     let is_same = |(it, _): &&mut (Place, _)| it.key() == place.key();
+                    let hinted = &mut changing.hinted;
                     match is_repeated.then(|| hinted.iter_mut().find(is_same)).flatten() {
                         Some((_, earlier)) => earlier.extend(targets),
                         None if targets.is_empty() => {}
@@ -119,16 +151,28 @@ impl Replica {
                 },
             ));
         }
+        let committing = self.queue(changing, &mut all, terms).await;
+        (all, committing)
+    }
+
+    /// Queues a batch with its hints. If the store refuses it at once, its edits are refused.
+    async fn queue<R: From<Refusal>>(
+        self: &Arc<Self>,
+        mut changing: Changing,
+        all: &mut [Result<Changed, R>],
+        terms: &ChangeTerms,
+    ) -> Committing {
         if changing.batch.is_empty() {
-            return (all, self.already_there(&changing.changes, terms));
+            return self.already_there(&changing.changes, terms);
         }
-        for (place, targets) in &hinted {
+        for (place, targets) in &changing.hinted {
             Box::pin(self.hints.add_for_absent(&mut changing.hints, place, targets)).await;
         }
-        match self.commit(changing, terms.syncing) {
-            Ok(committing) => (all, committing),
-            Err(refusal) => refuse_all(count, &refusal),
-        }
+        let first = changing.first;
+        self.commit(changing, terms.syncing).unwrap_or_else(|refusal| {
+            all[first..].fill_with(|| Err(refusal.clone().into()));
+            Committing::default()
+        })
     }
 
     /// Computes one change. `known` is what an earlier edit of the batch has made of the record.
@@ -225,7 +269,7 @@ impl Replica {
         staged: &mut Staged,
         repeated: Option<&mut Repeated>,
     ) {
-        let Changing { batch, changes, is_minted, .. } = changing;
+        let Changing { batch, changes, is_minted, index_bytes, .. } = changing;
         *is_minted |= staged.changed.wrote.is_some();
         match &staged.act {
             Act::Nothing => {}
@@ -233,6 +277,7 @@ impl Replica {
             Act::Delete => batch.delete(Space::Records, place.key().clone()),
         }
         if !staged.index_rows.is_empty() {
+            *index_bytes += staged.index_rows.bytes();
             batch.append(std::mem::take(&mut staged.index_rows));
         }
         if staged.ends_quarantine {
@@ -260,7 +305,7 @@ impl Replica {
         changing: Changing,
         syncing: Syncing,
     ) -> Result<Committing, Refusal> {
-        let Changing { mut batch, changes, is_minted, mut hints, moves, guard } = changing;
+        let Changing { mut batch, changes, is_minted, mut hints, moves, guard, .. } = changing;
         let stamps = moves.add_to(&mut batch);
         batch.append(std::mem::take(&mut hints.batch));
         let mut span = Scope::begin_span(|branch| branch.part("commit"));

@@ -42,8 +42,8 @@ impl IndexChange {
             if let Some(definition) = definition.clone()
                 && all.iter().all(|it| it.name != *name)
             {
-                // An epoch's number may come again after a forced recovery, or in a restored cluster. Its hash does not.
-                let id = IndexId::new(name, state.stamp().hash);
+                // An epoch's number may come again after a forced recovery. Its hash does not.
+                let id = IndexId::new(name, &definition, state.stamp().hash);
                 all.push(DeclaredIndex { name: name.clone(), id, definition });
             }
         }
@@ -54,8 +54,8 @@ impl IndexChange {
         }
         match all.iter().find(|it| it.definition.is_unique() && !is_exact) {
             Some(DeclaredIndex { name, .. }) => Err(ChangeError::Properties(format!(
-                "index {name} is unique, and only an exact bucket can have unique indexes; use an exact bucket, or an index \
-                 that is not unique"
+                "index {name} is unique, and only an exact bucket can have unique indexes; create one with `starling bucket \
+                 create BUCKET --exact true`, or declare an index that is not unique"
             ))),
             None => Ok(all),
         }

@@ -181,6 +181,8 @@ pub enum TransactionEnd {
     /// Nothing was written: the write at this place would give its key a term that another key has in this unique index.
     /// Since feature level 3.
     NotUnique(u32, IndexName),
+    /// Nothing was written: its keys have too many rows in the indexes, or would have. Since feature level 3.
+    TooManyTerms,
 }
 
 impl TransactionEnd {

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::draft::Draft;
-use self::indexes::Duplicate;
+use self::indexes::{Duplicate, has_room};
 use super::command::{
     KeyAction, KeyHead, KeyOperation, KeyState, LogCommand, MOST_READ_BYTES, RequestNumber,
     Transaction, TransactionEnd, TransactionOutcome, Work,
@@ -35,12 +35,15 @@ pub struct StateMachine {
     changed: BTreeSet<RowName>,
     /// How many values were indexed without all their terms: they are no JSON, or an array was cut.
     pub skipped_values: u64,
+    /// About how many bytes of the rows of indexes were changed.
+    pub index_bytes: u64,
 }
 
 impl StateMachine {
     /// A machine for the state with this head.
     pub fn new(group: GroupId, head: StateHead) -> Self {
-        Self { group, head, rows: BTreeMap::new(), changed: BTreeSet::new(), skipped_values: 0 }
+        let (rows, changed) = (BTreeMap::new(), BTreeSet::new());
+        Self { group, head, rows, changed, skipped_values: 0, index_bytes: 0 }
     }
 
     /// The rows to load before a command can be applied. Ask again after loading them, until there are none.
@@ -88,7 +91,14 @@ impl StateMachine {
     pub fn apply(&mut self, command: LogCommand) -> Option<TransactionOutcome> {
         match command.work {
             Work::Transaction(transaction) => return self.once(transaction, command.time_ms),
-            Work::Tidy(all) => all.into_iter().for_each(|dated| self.tidy(dated)),
+            Work::Tidy(mut all) => {
+                // The leader logs the others again.
+                let left_out = self.left_out_of_tidying(&all);
+                all.retain(|it| {
+                    it.expiring_key().is_none_or(|key| has_room(key, left_out.as_ref()))
+                });
+                all.into_iter().for_each(|dated| self.tidy(dated));
+            }
             Work::BeginEra(era) => self.head.begin_era(era, command.time_ms),
             Work::DeclareIndexes(stamp, declared) => self.declare_indexes(stamp, declared),
             Work::BuildIndex(step) => self.build_index(&step, command.time_ms),
@@ -248,6 +258,9 @@ impl StateMachine {
         if self.reads_too_much(&operations) {
             return TransactionEnd::TooLarge;
         }
+        if self.have_too_many_rows(&operations, time_ms) {
+            return TransactionEnd::TooManyTerms;
+        }
         // The removal stays even if the transaction is refused: its response shows that the value is gone.
         for operation in &operations {
             if self.key(&operation.key).has_expired(time_ms) {
@@ -272,6 +285,9 @@ impl StateMachine {
         }
         let Draft { revision, written, .. } = draft;
         let positions = self.positions_of(&written);
+        if positions.left_out.is_some() {
+            return TransactionEnd::TooManyTerms;
+        }
         let expired = match self.check_claims(&positions, time_ms) {
             Ok(expired) => expired,
             Err(Duplicate { index, holder, key }) => {

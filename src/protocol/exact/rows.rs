@@ -182,6 +182,11 @@ pub enum DatedRow {
 }
 
 impl Dated {
+    /// The key, if this is the expiry of its value.
+    pub(super) const fn expiring_key(&self) -> Option<&Key> {
+        if let DatedRow::Expiry(key) = &self.row { Some(key) } else { None }
+    }
+
     /// The entry that a key has in this state, if it has one.
     pub fn of_key(key: &Key, head: &KeyHead) -> Option<Self> {
         let (row, ms) = match head.is_live() {

@@ -22,9 +22,11 @@ const MOST_STEPS: usize = 32;
 pub struct IndexId(pub [u8; 8]);
 
 impl IndexId {
-    /// The id of an index that is declared on top of the cluster state with this hash.
-    pub fn new(name: &IndexName, state_hash: u64) -> Self {
-        Self(xxh3_64_with_seed(name.as_str().as_bytes(), state_hash).to_be_bytes())
+    /// The id of an index that is declared on top of the cluster state with this hash. After a restore of all disks, that
+    /// state can come again with another declaration.
+    pub fn new(name: &IndexName, definition: &IndexDefinition, state_hash: u64) -> Self {
+        let declaration = postcard::to_stdvec(&(name, definition)).expect("they have no maps");
+        Self(xxh3_64_with_seed(&declaration, state_hash).to_be_bytes())
     }
 }
 
@@ -82,7 +84,7 @@ fn steps_of(pointer: &str) -> Result<Vec<String>, String> {
     }
     if parts.next() != Some("") {
         return Err(format!(
-            "a field is a JSON Pointer, which begins with a slash: \"/{pointer}\""
+            "{pointer:?} is no JSON Pointer; write a slash before each name, such as /mail or /address/city"
         ));
     }
     if pointer.split('~').skip(1).any(|rest| !rest.starts_with(['0', '1'])) {

@@ -20,7 +20,7 @@ pub fn failed(facts: &Facts) -> Option<Finding> {
             .because(why)
             .advise(
                 "First",
-                "This names two such keys. Change or delete one.",
+                "A query fails, and names two such keys. Change or delete one.",
                 Some(format!("starling find {bucket} {name}")),
             )
             .advise(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::upkeep::IndexWork;
-use super::{FORMAT, rows_of};
+use super::{BATCH_ROW_BYTES, FORMAT, rows_of};
 use crate::layout::Place;
 use crate::replica::holdings::resumed;
 use crate::runtime::instruments::PlantedBug;
@@ -38,7 +38,12 @@ impl IndexWork<'_> {
         let is_planted = replica.runtime.instruments.has(PlantedBug::BuildOutsideTheLock);
         let second = if is_planted { first.clone() } else { scan().await? };
         let (mut batch, mut bytes) = (Batch::default(), 0);
+        let mut next = first.next.into_iter().chain(second.next).min();
         for (key, stored) in second.entries.into_iter().filter(|(key, _)| keys.contains(key)) {
+            if batch.bytes() >= BATCH_ROW_BYTES {
+                next = next.into_iter().chain([key]).min();
+                break;
+            }
             let Ok((vnode, path)) = parse_record_key(&key) else { continue };
             let place = Place::new(vnode, path);
             bytes += stored.len() as u64;
@@ -51,7 +56,6 @@ impl IndexWork<'_> {
                 Err(_) => replica.put_into_quarantine(&place, &guard).await?,
             }
         }
-        let next = first.next.into_iter().chain(second.next).min();
         batch.put(Space::Index, IndexRows(index.id).progress(), frame::encode(FORMAT, &next));
         replica.disk.commit(batch, Syncing::Later).await?;
         replica.indexes.lock().builds.insert(index.id, next.clone());

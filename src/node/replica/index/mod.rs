@@ -30,6 +30,9 @@ pub use upkeep::IndexUpkeep;
 /// The format of the values in `Space::Index`.
 const FORMAT: u8 = 1;
 
+/// A batch takes no further record once its rows have this many bytes. A small value can have megabytes of rows.
+pub(super) const BATCH_ROW_BYTES: usize = 1 << 20;
+
 /// The key of the record with which a build goes on; `None` once it has ended.
 type NextRecord = Option<Bytes>;
 
@@ -54,6 +57,8 @@ struct IndexesState {
     emptied: u64,
     /// How often a sweep was asked for.
     sweeps_asked: u64,
+    /// The disk may have the mark that asks the next start for a sweep.
+    has_sweep_mark: bool,
 }
 
 impl Indexes {
@@ -72,7 +77,9 @@ impl Indexes {
                 return Ok(Self { state: Mutex::new(state), due: Notify::new() });
             };
             rest = rest.resume_behind(&key);
-            state.sweeps_asked += u64::from(key == IndexRows::SWEEP_MARK);
+            if key == IndexRows::SWEEP_MARK {
+                (state.sweeps_asked, state.has_sweep_mark) = (1, true);
+            }
             if let Some(rows) = IndexRows::of_row(&key) {
                 let stored = (key == rows.progress()).then(|| frame::decode(&value, FORMAT).ok());
                 state.builds.insert(rows.0, stored.flatten().unwrap_or(FIRST_RECORD));
@@ -92,6 +99,7 @@ impl Indexes {
     /// Has the rows swept, because this batch removes records without reading them. No record may be changing.
     pub fn sweep_after(&self, batch: &mut Batch) {
         if self.sweep_soon() {
+            self.lock().has_sweep_mark = true;
             batch.put(Space::Index, IndexRows::SWEEP_MARK, frame::encode(FORMAT, &()));
         }
     }

@@ -179,10 +179,11 @@ impl IndexUpkeep {
             }
         }
         let (begun_for, _gate) = (*begun_for, work.lock([].into_iter()).await?);
-        if begun_for == asked() {
+        if begun_for == asked() && work.replica.indexes.lock().has_sweep_mark {
             let mut batch = Batch::default();
             batch.delete(Space::Index, IndexRows::SWEEP_MARK);
             work.replica.disk.commit(batch, Syncing::Later).await?;
+            work.replica.indexes.lock().has_sweep_mark = false;
         }
         (self.sweeps_done, self.sweep) = (begun_for, None);
         Ok(begun_for == asked())

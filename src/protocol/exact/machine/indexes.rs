@@ -10,14 +10,23 @@ use crate::causality::Value;
 use crate::cluster::StateStamp;
 use crate::exact::command::{KeyAction, KeyOperation, KeyState, LogCommand, Transaction, Work};
 use crate::exact::indexes::{BuildStep, GroupBuild, GroupIndexes};
-use crate::exact::rows::{DatedRow, RowName, StateRow};
+use crate::exact::rows::{Dated, RowName, StateRow};
 use crate::index::{DeclaredIndex, IndexId, ValueTerms};
 use starling_types::{IndexName, Key};
+
+/// A command takes no further key once the old rows of its keys, or their new ones, have this many bytes. A small value
+/// can have megabytes of rows, so no other limit bounds them.
+const MOST_ROW_BYTES: u64 = 8 << 20;
+
+/// A row counts with this many bytes more than its position.
+const ROW_OVERHEAD: u64 = 64;
 
 /// The positions that keys are about to get.
 #[derive(Default)]
 pub(super) struct NewPositions {
     all: Vec<KeyPositions>,
+    /// The first key that has no room ([`MOST_ROW_BYTES`]). Those after it are missing too.
+    pub left_out: Option<Key>,
     /// How many values could not be parsed, or had an array cut.
     skipped: u64,
 }
@@ -47,7 +56,11 @@ impl NewPositions {
     ) -> Self {
         let (mut new, definitions) = (Self::default(), indexes.iter().map(|it| &it.definition));
         let definitions: Vec<_> = definitions.collect();
+        let mut bytes = 0;
         for (key, value) in values.take_while(|_| !indexes.is_empty()) {
+            if bytes >= MOST_ROW_BYTES {
+                return Self { left_out: Some(key.clone()), ..new };
+            }
             let terms = value.map(|value| ValueTerms::of(value, &definitions));
             new.skipped += u64::from(terms.as_ref().is_some_and(|terms| terms.is_skipped));
             for (place, DeclaredIndex { name, id, definition }) in indexes.iter().enumerate() {
@@ -57,6 +70,7 @@ impl NewPositions {
                     claims.extend(claim.clone());
                     positions.push(claim.unwrap_or_else(|| term.position(key)));
                 }
+                bytes += row_bytes(&positions);
                 let (index, key) = (name.clone(), key.clone());
                 new.all.push(KeyPositions { index, id: *id, key, positions, claims });
             }
@@ -69,6 +83,15 @@ impl NewPositions {
     }
 }
 
+fn row_bytes(positions: &[Bytes]) -> u64 {
+    positions.iter().map(|position| ROW_OVERHEAD + position.len() as u64).sum()
+}
+
+/// Whether a key comes before the first one that is left out.
+pub(super) fn has_room(key: &Key, left_out: Option<&Key>) -> bool {
+    left_out.is_none_or(|left_out| key < left_out)
+}
+
 impl StateMachine {
     /// Adds the rows of indexes that a command needs. All its other rows have to be loaded.
     pub(super) fn add_index_rows(&self, command: &LogCommand, needed: &mut BTreeSet<RowName>) {
@@ -77,26 +100,27 @@ impl StateMachine {
             return;
         }
         let is_expired = |key: &&Key| self.key(key).has_expired(time_ms);
-        let (mut changed, new): (Vec<&Key>, _) = match &command.work {
+        let mut changed = match &command.work {
             Work::Transaction(transaction) => {
-                let may_change = |it: &&KeyOperation| {
-                    !matches!(it.action, KeyAction::Get) || is_expired(&&it.key)
-                };
-                let keys = transaction.operations.iter().filter(may_change).map(|it| &it.key);
-                (keys.collect(), self.possible_claims(transaction, time_ms))
+                self.keys_changed_by(&transaction.operations, time_ms)
             }
-            Work::Tidy(all) => {
-                let keys = all.iter().filter_map(|dated| match &dated.row {
-                    DatedRow::Expiry(key) => Some(key),
-                    _ => None,
-                });
-                (keys.collect(), NewPositions::default())
-            }
+            Work::Tidy(all) => all.iter().filter_map(Dated::expiring_key).collect(),
+            _ => BTreeSet::new(),
+        };
+        let left_out = self.first_without_room(&changed);
+        changed.retain(|key| has_room(key, left_out));
+        let new = match &command.work {
+            Work::Transaction(transaction) => self.possible_claims(transaction, time_ms),
             Work::BuildIndex(step) => {
                 needed.extend(self.unchanged(step).map(|key| RowName::Value(key.clone())));
-                (self.unchanged(step).collect(), self.positions_of_step(step))
+                changed.extend(self.unchanged(step).filter(is_expired));
+                let new = self.positions_of_step(step);
+                needed.extend(
+                    new.all.iter().map(|it| RowName::IndexPositions(it.id, it.key.clone())),
+                );
+                new
             }
-            Work::BeginEra(_) | Work::AdvanceClock(_) | Work::DeclareIndexes(..) => return,
+            _ => NewPositions::default(),
         };
         for (of_key, claim) in new.claims() {
             needed.insert(RowName::IndexEntry(of_key.id, claim.clone()));
@@ -111,6 +135,48 @@ impl StateMachine {
         needed.retain(|name| {
             name.index().is_none_or(|id| !self.changed.contains(&RowName::WholeIndex(id)))
         });
+    }
+
+    /// Whether the keys that a transaction may change have too many rows now.
+    pub(super) fn have_too_many_rows(&self, operations: &[KeyOperation], time_ms: u64) -> bool {
+        self.head.has_indexes()
+            && self.first_without_room(&self.keys_changed_by(operations, time_ms)).is_some()
+    }
+
+    /// The first expired key that a tidying leaves out, because those before it have too many rows.
+    pub(super) fn left_out_of_tidying(&self, all: &[Dated]) -> Option<Key> {
+        self.first_without_room(&all.iter().filter_map(Dated::expiring_key).collect()).cloned()
+    }
+
+    fn keys_changed_by<'a>(
+        &self,
+        operations: &'a [KeyOperation],
+        time_ms: u64,
+    ) -> BTreeSet<&'a Key> {
+        let may_change = |it: &&KeyOperation| {
+            !matches!(it.action, KeyAction::Get) || self.key(&it.key).has_expired(time_ms)
+        };
+        operations.iter().filter(may_change).map(|it| &it.key).collect()
+    }
+
+    /// Loading more rows can only make the result earlier. It is final once the rows of all keys before it are loaded, so
+    /// it is the same on all members.
+    fn first_without_room<'a>(&self, keys: &BTreeSet<&'a Key>) -> Option<&'a Key> {
+        let (indexes, mut bytes) = (self.kept_indexes(), 0);
+        for key in keys {
+            if bytes >= MOST_ROW_BYTES {
+                return Some(key);
+            }
+            bytes += indexes.iter().map(|it| row_bytes(self.positions(it.id, key))).sum::<u64>();
+        }
+        None
+    }
+
+    fn positions(&self, id: IndexId, key: &Key) -> &[Bytes] {
+        match self.row(&RowName::IndexPositions(id, key.clone())) {
+            Some(StateRow::IndexPositions(positions)) => positions,
+            _ => &[],
+        }
     }
 
     /// The positions of the keys that a transaction has written.
@@ -147,10 +213,8 @@ impl StateMachine {
         self.skipped_values += new.skipped;
         let mut changes = Vec::with_capacity(new.all.len());
         for KeyPositions { id, key, positions, .. } in new.all {
-            let old = match self.row(&RowName::IndexPositions(id, key.clone())) {
-                Some(StateRow::IndexPositions(old)) => old.clone(),
-                _ => Vec::new(),
-            };
+            let old = self.positions(id, &key).to_vec();
+            self.index_bytes += row_bytes(&old) + row_bytes(&positions);
             for gone in old.iter().filter(|it| positions.binary_search(it).is_err()) {
                 self.set(RowName::IndexEntry(id, gone.clone()), None);
             }
@@ -196,7 +260,7 @@ impl StateMachine {
         );
     }
 
-    /// Indexes the keys of a step, if it continues the build.
+    /// Indexes the keys of a step that have room, if it continues the build.
     pub(super) fn build_index(&mut self, step: &BuildStep, time_ms: u64) {
         let Some(mut indexes) = self.indexes().cloned() else { return };
         let Some((_, build)) = indexes.all.iter_mut().find(|(it, _)| it.id == step.id) else {
@@ -206,17 +270,22 @@ impl StateMachine {
             GroupBuild::Running { after, done } if *after == step.after => *done,
             _ => return,
         };
+        let mut new = self.positions_of_step(step);
+        let taken = step.keys.partition_point(|(key, _)| has_room(key, new.left_out.as_ref()));
         let is_expired = |key: &&Key| self.key(key).has_expired(time_ms);
         let expired: Vec<Key> = self.unchanged(step).filter(is_expired).cloned().collect();
         expired.iter().for_each(|key| self.expire(key));
-        let new = self.positions_of_step(step);
+        new.all.retain(|it| !expired.contains(&it.key));
         *build = match self.check_claims(&new, time_ms) {
             Ok(expired) => {
                 expired.iter().for_each(|key| self.expire(key));
                 self.set_positions(new);
-                let after = step.keys.last().map(|(key, _)| key.clone()).or(step.after.clone());
-                let running = GroupBuild::Running { after, done: done + step.keys.len() as u64 };
-                if step.is_last { GroupBuild::Ended } else { running }
+                let last = step.keys[..taken].last().map(|(key, _)| key.clone());
+                let (after, done) = (last.or(step.after.clone()), done + taken as u64);
+                match step.is_last && taken == step.keys.len() {
+                    true => GroupBuild::Ended,
+                    false => GroupBuild::Running { after, done },
+                }
             }
             Err(Duplicate { holder, key, .. }) => {
                 self.remove_rows_of(step.id);

@@ -263,3 +263,50 @@ proptest! {
         }
     }
 }
+
+/// A key of 1,000 bytes with 256 terms, whose rows have about 280 KB.
+fn heavy(number: u32, lifespan: &str) -> KeyOperation {
+    let mails = Vec::from_iter(number * 256..(number + 1) * 256);
+    put_json(&format!("{number:01000}"), format!(r#"{{"mail": {mails:?}}}"#), lifespan)
+}
+
+fn with_heavy_keys(count: u32, lifespan: &str) -> TestBucket {
+    let mut bucket = TestBucket::with_era();
+    bucket.run((0..count).map(|number| heavy(number, lifespan)).collect());
+    bucket.apply(declare(1, vec![by_mail(false)]));
+    bucket
+}
+
+#[test]
+fn a_step_of_a_build_leaves_keys_to_the_next_once_it_has_too_many_rows() {
+    let mut bucket = with_heavy_keys(35, "none");
+    let keys = bucket.values().map(|(key, head, _)| (key.clone(), head.revision)).collect();
+    bucket.apply(Work::BuildIndex(BuildStep { id: ID, after: None, keys, is_last: true }));
+    assert!(matches!(bucket.build(), Some(GroupBuild::Running { done: 31, .. })));
+    bucket.build_all();
+    assert_eq!(bucket.entries().len(), 35 * 256);
+}
+
+#[test]
+fn a_batch_with_too_many_old_or_new_rows_is_refused_whole() {
+    let mut bucket = with_heavy_keys(35, "none");
+    bucket.build_all();
+    let new = (100..135).map(|number| heavy(number, "none"));
+    assert_eq!(bucket.run(new.collect()), TransactionEnd::TooManyTerms);
+    let delete = |number| KeyOperation { action: KeyAction::Delete, ..heavy(number, "none") };
+    assert_eq!(bucket.run((0..35).map(delete).collect()), TransactionEnd::TooManyTerms);
+    assert_eq!(bucket.entries().len(), 35 * 256);
+    assert!(is_done(&bucket.run((0..30).map(delete).collect())));
+    assert_eq!(bucket.entries().len(), 5 * 256);
+}
+
+#[test]
+fn expired_values_with_too_many_rows_take_several_tidyings() {
+    let mut bucket = with_heavy_keys(35, "1s");
+    bucket.build_all();
+    for left in [4, 0] {
+        let due = bucket.values().filter_map(|(key, head, _)| Dated::of_key(key, head)).collect();
+        bucket.apply(Work::Tidy(due));
+        assert_eq!((bucket.values().count(), bucket.entries().len()), (left, left * 256));
+    }
+}
