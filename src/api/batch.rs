@@ -93,6 +93,9 @@ pub struct BatchOperation<'a> {
     /// The `Starling-Sender` of a write.
     #[serde(borrow, default)]
     pub sender: Option<Str<'a>>,
+    /// The `Starling-Session`: `new`, or the token from the last result for this key.
+    #[serde(borrow, default)]
+    pub session: Option<Str<'a>>,
 }
 
 /// What an operation does.
@@ -257,6 +260,14 @@ pub struct FailedOperation<'a> {
     /// The token of what is there now, or of the write that may be there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context: Option<Cow<'a, str>>,
+    /// The token for the session's next request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub session: Option<Cow<'a, str>>,
+    /// With `max_staleness`: the proven age of the read, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub staleness: Option<u32>,
     /// With `not-unique`: the index that has refused the write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<Cow<'a, str>>,
@@ -279,6 +290,14 @@ pub struct DoneOperation<'a> {
     pub etag: Option<String>,
     /// The token for the next write.
     pub context: Cow<'a, str>,
+    /// The token for the session's next request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub session: Option<Cow<'a, str>>,
+    /// With `max_staleness`: the proven age of the read, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub staleness: Option<u32>,
     /// How many versions stand side by side.
     pub siblings: usize,
     /// When the key expires, if it does.
@@ -313,6 +332,14 @@ pub struct FoundValue<'a> {
     pub etag: String,
     /// The token for the next write.
     pub context: Cow<'a, str>,
+    /// The token for the session's next request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub session: Option<Cow<'a, str>>,
+    /// With `max_staleness`: the proven age of the read, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub staleness: Option<u32>,
     /// 1: it stands alone.
     pub siblings: usize,
     /// When it was written.
@@ -353,6 +380,14 @@ pub struct FoundSiblings<'a> {
     pub etag: String,
     /// The token that stands for all of them: a write with it replaces them.
     pub context: Cow<'a, str>,
+    /// The token for the session's next request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub session: Option<Cow<'a, str>>,
+    /// With `max_staleness`: the proven age of the read, in ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u32")]
+    pub staleness: Option<u32>,
     /// How many there are.
     pub siblings: usize,
     /// When the latest of them was written.

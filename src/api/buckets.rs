@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::display_as_in_json;
 use super::indexes::{IndexState, IndexView, IndexesShape};
+use super::limits::{LimitValues, LimitsPatch};
 pub use starling_protocol::causality::Resolve;
 use starling_types::{Bucket, IndexName, Level, NodeId, Separator, Ttl};
 
@@ -88,6 +89,13 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: BTreeMap<IndexName, IndexState>,
+    /// Its limits. Absent: it has none.
+    #[serde(default, skip_serializing_if = "LimitValues::is_empty")]
+    pub limits: LimitValues,
+    /// The size that counts towards `stored_bytes`, up to 20 s old. Absent without that limit, and until the size is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub used_bytes: Option<u64>,
     /// Present while the bucket is being dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DroppingView")]
@@ -247,6 +255,14 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: Option<BTreeMap<IndexName, IndexState>>,
+    /// All its limits. Left out: as they are.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<LimitsPatch>")]
+    pub limits: Option<Option<LimitsPatch>>,
+    /// Ignored, like `index_states`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub used_bytes: Option<u64>,
 }
 
 /// A change of some of a bucket's properties (RFC 7396): what is absent stays as it is, and `null` returns a property to
@@ -304,6 +320,10 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "IndexesShape")]
     pub indexes: Option<Value>,
+    /// The limits to change. `null` removes one, or all.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<LimitsPatch>")]
+    pub limits: Option<Option<LimitsPatch>>,
     /// In an exact bucket: later writes get greater revisions than this, which is at most 2^53 - 2^50.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_revision: Option<u64>,
@@ -321,7 +341,7 @@ impl BucketPatch {
     }
 }
 
-/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents`, `declared` and `indexes`.
+/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents`, `declared`, `indexes` and `limits`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
         let BucketChange {
@@ -338,6 +358,8 @@ impl From<BucketChange> for BucketPatch {
             declared,
             indexes,
             index_states: _,
+            limits,
+            used_bytes: _,
         } = change;
         Self {
             n: Some(n),
@@ -352,6 +374,7 @@ impl From<BucketChange> for BucketPatch {
             documents: documents.map(Some),
             declared: declared.map(Some),
             indexes,
+            limits: limits.map(|limits| limits.map(LimitsPatch::removing_others)),
             min_revision: None,
         }
     }
@@ -376,7 +399,7 @@ mod present_level {
 }
 
 /// A field that is there, even if it is `null`.
-fn read_present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(super) fn read_present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)

@@ -17,6 +17,8 @@ pub enum Code {
     InvalidParameter,
     /// The context token can't be used.
     InvalidContext,
+    /// The session token is not valid.
+    InvalidSession,
     /// The cursor can't be used for this list.
     InvalidCursor,
     /// The position can't be used for these changes.
@@ -29,6 +31,8 @@ pub enum Code {
     Unauthenticated,
     /// The caller lacks the right.
     Forbidden,
+    /// The bucket is over its quota.
+    QuotaExceeded,
     /// The invitation has brought a node in already.
     InvitationUsed,
     /// The invitation is too old.
@@ -101,6 +105,8 @@ pub enum Code {
     HeadersTooLarge,
     /// Too many requests at once.
     Overloaded,
+    /// A limit is reached.
+    RateLimited,
     /// Too many requests wait for changes.
     TooManyWatchers,
     /// This version can't do it.
@@ -111,6 +117,8 @@ pub enum Code {
     NotReady,
     /// Too few replicas have built the index.
     IndexBuilding,
+    /// The session is ahead of the replicas.
+    SessionAhead,
     /// Too many connections at once.
     TooManyConnections,
     /// The level was not reached in time.

@@ -73,6 +73,9 @@ pub struct KeyView {
 pub struct EndOfKeys<'a> {
     /// Where to go on after an error; `null`: these were all keys.
     pub next: Option<String>,
+    /// With a session: the token that covers all pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
     /// Why the list ends here.
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     pub error: Option<Problem<'a>>,

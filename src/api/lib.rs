@@ -24,6 +24,7 @@ pub mod index;
 pub mod indexes;
 pub mod invitations;
 pub mod keys;
+pub mod limits;
 pub mod log;
 pub mod problem;
 pub mod repair;

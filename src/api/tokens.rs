@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::buckets::read_present;
+use super::limits::{LimitValues, LimitsPatch};
 use starling_types::{BucketPattern, CallerName, Rights};
 
 /// A token to be made.
@@ -24,6 +26,25 @@ pub struct TokenRequest {
     /// The name in a client's certificate that may stand for the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CallerName>,
+    /// Limits for all tokens of this name. Limits that are left out stay as that name has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<LimitsPatch>,
+    /// Its rights hold only for keys that begin with this text. Such a token is always isolated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// Hides the names and figures of other buckets from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
+}
+
+/// A change of all tokens that have one name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct TokenPatch {
+    /// The limits to change. `null` removes one, or all.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<LimitsPatch>")]
+    pub limits: Option<Option<LimitsPatch>>,
 }
 
 /// A token, without its secret.
@@ -46,6 +67,16 @@ pub struct TokenView {
     /// When it was made (RFC 3339).
     #[serde(default)]
     pub created: Option<String>,
+    /// Its limits. Absent: it has none.
+    #[serde(default, skip_serializing_if = "LimitValues::is_empty")]
+    pub limits: LimitValues,
+    /// Its rights hold only for keys that begin with this text. Absent: for all keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub prefix: Option<String>,
+    /// Whether the names and figures of other buckets are hidden from it. Absent: they are not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
 }
 
 /// A token that was made.

@@ -3,14 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The busiest buckets and keys of the last minute, in requests that clients sent to this node.
+/// The busiest buckets, keys and tokens of the last minute, in requests that clients sent to this node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Top")]
 pub struct TopView {
-    /// Up to 100 buckets, the busiest first.
+    /// The 100 buckets with the most requests and the 100 with the most bytes, sorted by requests.
     pub buckets: Vec<RatesView>,
-    /// Up to 100 keys, the busiest first. Keys that are rarely used may be missing.
+    /// The same for keys. Keys that are rarely used may be missing.
     pub keys: Vec<RatesView>,
+    /// The same for the names of tokens.
+    #[serde(default)]
+    pub tokens: Vec<TokenRatesView>,
     /// Up to 100 keys that had 10 siblings or more within the last five minutes, the most first.
     pub many_siblings: Vec<ManySiblingsView>,
 }
@@ -23,6 +26,22 @@ pub struct RatesView {
     pub bucket: String,
     /// The key, with unusual characters percent-encoded; null for a whole bucket.
     pub key: Option<String>,
+    /// Reads, and pages of lists.
+    pub reads_per_second: f64,
+    /// Writes and deletions.
+    pub writes_per_second: f64,
+    /// Bytes of values that are read.
+    pub read_bytes_per_second: f64,
+    /// Bytes of values that are written.
+    pub written_bytes_per_second: f64,
+}
+
+/// How much the tokens of one name are used.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct TokenRatesView {
+    /// The name.
+    pub token: String,
     /// Reads, and pages of lists.
     pub reads_per_second: f64,
     /// Writes and deletions.

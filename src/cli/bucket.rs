@@ -3,11 +3,14 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use http::StatusCode;
+use indicatif::HumanBytes;
 use serde_json::Value;
 use starling_client::Request;
 
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
+use super::features::LIMITS;
+use super::limits::{self, LimitArg};
 use super::table::{Align, Table};
 use super::{bucket_contents, bucket_drop, exact_groups, index, level, output};
 use crate::output::tell;
@@ -110,6 +113,10 @@ struct ChangeArgs {
     /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: no expiry
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<Lifetime>,
+    /// Set a limit, or remove it with NAME=none; repeat for several. On each node: requests_per_second, bytes_per_second and
+    /// requests_at_once. In the cluster: stored_bytes. Bytes take sizes such as 10MiB
+    #[arg(long, value_name = "NAME=VALUE", value_parser = limits::parse)]
+    limit: Vec<LimitArg>,
     /// In an exact bucket: give later writes greater revisions than this
     #[arg(long, value_name = "REVISION")]
     min_revision: Option<u64>,
@@ -175,6 +182,7 @@ async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow:
         documents,
         ttl,
         group_by,
+        limit,
         min_revision,
     } = change;
     let patch = BucketPatch {
@@ -190,9 +198,12 @@ async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow:
         documents: documents.map(Some),
         declared: declared.map(Some),
         indexes: None,
+        limits: limits::patch(&limit).map(Some),
         min_revision,
     };
-    of.change(of.node.client()?.request("PATCH", &of.path()).json(&patch)).await
+    let client = of.node.client()?;
+    let changed = of.change(client.request("PATCH", &of.path()).json(&patch)).await;
+    if limit.is_empty() { changed } else { LIMITS.explain(&client, changed).await }
 }
 
 impl BucketArgs {
@@ -224,7 +235,7 @@ impl BucketArgs {
     }
 }
 
-/// A line for each bucket. `exact`, `documents`, `changes`, `declared` and `ttl` have a column only if some bucket uses them.
+/// A line for each bucket. Optional properties have a column only if some bucket uses them.
 fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<String>)>) -> String {
     type Column = (&'static str, fn(&BucketView<String>) -> Option<String>, &'static str);
     let buckets: Vec<_> = buckets.into_iter().collect();
@@ -234,6 +245,8 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
         ("CHANGES", |view| view.changes.then(|| "true".into()), "false"),
         ("DECLARED", |view| view.declared.then(|| "true".into()), "false"),
         ("TTL", |view| view.ttl.map(|ttl| ttl.to_string()), "none"),
+        ("LIMITS", |view| limits::describe(&view.limits), "none"),
+        ("USED", |view| view.used_bytes.map(|bytes| HumanBytes(bytes).to_string()), "-"),
     ];
     optional.retain(|(_, value, _)| buckets.iter().any(|(_, view)| value(view).is_some()));
     let mut columns = vec![("BUCKET", Align::Left), ("N", Align::Right)];

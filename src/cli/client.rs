@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::access::AccessArgs;
 use super::exit::{CODES, Unanswered, WrongUsage, in_one_line};
+use super::limits;
 use crate::output::tell;
 use starling_api::cluster::{ClusterView, NodeView};
 use starling_api::problem::Problem;
@@ -322,10 +323,10 @@ pub(super) fn read<T: DeserializeOwned>(answer: &Value) -> anyhow::Result<T> {
 pub(super) fn problem(answer: &Answer) -> anyhow::Error {
     match serde_json::from_slice::<Problem<'_>>(&answer.body) {
         Ok(Problem { code, detail, request_id, .. }) if request_id.is_empty() => {
-            anyhow!("{detail} ({code})")
+            anyhow!("{detail} ({code}){}", limits::advice(&code))
         }
         Ok(Problem { code, detail, request_id, .. }) => {
-            anyhow!("{detail} ({code}, request {request_id})")
+            anyhow!("{detail} ({code}, request {request_id}){}", limits::advice(&code))
         }
         Err(_) if answer.body.starts_with(SPEAKS_TLS) => {
             anyhow!(

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::client::NodeArgs;
 use super::exit::{CODES, Outcome};
-use super::index::support;
+use super::features::INDEXES;
 use super::list::KeyLinesArgs;
 use super::pages::Pages;
 use starling_types::{Bucket, IndexName};
@@ -63,7 +63,7 @@ pub(super) async fn run(args: FindArgs) -> anyhow::Result<Outcome> {
         .with("end", end.as_deref().map(OsStr::new))
         .with("prefix", args.prefix.as_deref())
         .with("reverse", args.reverse.then_some(OsStr::new("true")));
-    support::explain(&client, args.lines.print(pages).await).await
+    INDEXES.explain(&client, args.lines.print(pages).await).await
 }
 
 /// JSON stays text, so that no number is rounded.

@@ -31,6 +31,10 @@ pub(super) struct GetArgs {
     /// How many replicas must answer
     #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
     consistency: Option<Level>,
+    /// Accept a value that is out of date by at most this time, such as 10s. One replica can often serve such a read
+    #[arg(long = "max-staleness", value_name = "TIME", conflicts_with = "consistency")]
+    #[arg(value_parser = level::parse_staleness)]
+    max_staleness_ms: Option<u64>,
     /// Only this version of several siblings
     #[arg(long, value_name = "VERSION")]
     only: Option<String>,
@@ -75,6 +79,9 @@ async fn ask(args: &GetArgs, name: &KeyName) -> anyhow::Result<Answer> {
     if let Some(level) = args.consistency {
         path += &format!("&consistency={level}");
     }
+    if let Some(bound_ms) = args.max_staleness_ms {
+        path += &format!("&max_staleness={bound_ms}ms");
+    }
     if let Some(id) = &args.only {
         path += &format!("&version={}", utf8_percent_encode(id, NON_ALPHANUMERIC));
     }
@@ -83,7 +90,7 @@ async fn ask(args: &GetArgs, name: &KeyName) -> anyhow::Result<Answer> {
 }
 
 fn write_value_json(answer: &Answer) -> anyhow::Result<Outcome> {
-    output::write_json(&json!({
+    let mut value = json!({
         "context": answer.header("starling-context"),
         "version": answer.header("starling-version"),
         "etag": answer.header("etag"),
@@ -95,7 +102,11 @@ fn write_value_json(answer: &Answer) -> anyhow::Result<Outcome> {
         "expires": answer.header("starling-expires"),
         "acks": answer.header("starling-acks"),
         "value": STANDARD.encode(&answer.body),
-    }))?;
+    });
+    if let Some(age_ms) = answer.header("starling-staleness") {
+        value["staleness"] = json!(age_ms.parse::<u64>().ok());
+    }
+    output::write_json(&value)?;
     Ok(Outcome::Done)
 }
 

@@ -1,8 +1,8 @@
-//! Levels as arguments.
+//! Consistency levels and bounds of staleness as arguments.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use starling_types::{Level, LevelError};
+use starling_types::{Level, LevelError, duration};
 
 /// Takes the levels of reads.
 pub(super) fn of_reads() -> impl TypedValueParser<Value = Level> {
@@ -20,6 +20,12 @@ pub(super) fn parse_any(text: &str) -> Result<Level, LevelError> {
         true => Level::parse_count(text),
         false => Level::parse_name(text),
     }
+}
+
+/// Parses the bound of `--max-staleness`. Returns milliseconds.
+pub(super) fn parse_staleness(text: &str) -> Result<u64, &'static str> {
+    let bound_ms = duration::parse_ms(text).filter(|ms| (1..=3_600_000).contains(ms));
+    bound_ms.ok_or("use a duration from 1ms to 1h, such as 10s")
 }
 
 fn named(names: impl IntoIterator<Item = &'static str>) -> impl TypedValueParser<Value = Level> {

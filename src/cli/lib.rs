@@ -26,12 +26,14 @@ mod edit;
 mod exact_groups;
 mod exit;
 mod export;
+mod features;
 mod find;
 mod formulas;
 mod get;
 mod import;
 mod index;
 mod level;
+mod limits;
 mod list;
 mod log;
 mod manuals;
@@ -108,10 +110,10 @@ enum Command {
     /// Make the cluster's authority, and certificates of nodes and clients
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Make, show and revoke the tokens with which clients call
+    /// Make, show, limit and revoke the tokens with which clients call
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Show the busiest buckets and keys, and keys with many siblings
+    /// Show the busiest buckets, keys and tokens, and keys with many siblings
     Top(top::TopArgs),
     /// Show or change what a running node logs
     Log(log::LogArgs),

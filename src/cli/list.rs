@@ -40,6 +40,10 @@ pub(super) struct ListArgs {
     /// How many replicas must answer
     #[arg(long, value_name = "LEVEL", value_parser = level::of_reads())]
     consistency: Option<Level>,
+    /// In an exact bucket: accept a list that is out of date by at most this time, such as 10s
+    #[arg(long = "max-staleness", value_name = "TIME", conflicts_with = "consistency")]
+    #[arg(value_parser = level::parse_staleness)]
+    max_staleness_ms: Option<u64>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -60,10 +64,12 @@ pub(super) struct KeyLinesArgs {
 
 pub(super) async fn run(args: ListArgs) -> anyhow::Result<Outcome> {
     let reverse = args.reverse.then(|| OsString::from("true"));
+    let staleness = args.max_staleness_ms.map(|ms| OsString::from(format!("{ms}ms")));
     let pages = Pages::new(args.node.client()?, &args.bucket, args.consistency)
         .with("prefix", args.prefix.as_deref())
         .with("start", args.start.as_deref())
         .with("end", args.end.as_deref())
+        .with("max_staleness", staleness.as_deref())
         .with("reverse", reverse.as_deref());
     args.lines.print(pages).await
 }

@@ -12,6 +12,7 @@ use starling_client::{Answer, Request};
 
 use super::client::{Client, LONGEST, json, problem, read, send};
 use super::exit::Unanswered;
+use super::limits::{self, RATE_LIMITED};
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_api::keys::KeysView;
 use starling_types::{Bucket, IndexName, Level};
@@ -100,18 +101,22 @@ impl Pages {
 }
 
 /// Sends a request, and once more as long as the node is too busy or lacks replicas. Fails with the answer if that lasts.
+/// Waits for a rate limit as long as it takes.
 pub(super) async fn send_again(
     request: impl Fn() -> anyhow::Result<Request>,
 ) -> anyhow::Result<Answer> {
-    for wait in WAITS {
+    let mut waits = WAITS.iter();
+    loop {
         let answer = send(request()?).await?;
-        if !PASSING.contains(&answer.status) {
+        if answer.header("starling-error") == Some(RATE_LIMITED) {
+            limits::wait(answer.header("retry-after")).await;
+        } else if PASSING.contains(&answer.status) {
+            let wait = *waits.next().ok_or_else(|| problem(&answer))?;
+            tokio::time::sleep(wait).await;
+        } else {
             return Ok(answer);
         }
-        tokio::time::sleep(wait).await;
     }
-    let answer = send(request()?).await?;
-    if PASSING.contains(&answer.status) { Err(problem(&answer)) } else { Ok(answer) }
 }
 
 /// Sends operations as a batch, and again those that the node can't do now. Returns their results, in their order.
@@ -130,18 +135,21 @@ pub(super) async fn run_batch(
             send_again(|| Ok(client.request("POST", &path).repeatable().json(&body))).await?;
         let answer: BatchResults<'static> = read(&json(&answer)?)?;
         anyhow::ensure!(answer.results.len() == left.len(), "the response lacks results");
-        let sent = std::mem::take(&mut left);
+        let (sent, mut limited) = (std::mem::take(&mut left), 0);
         for (at, result) in sent.iter().zip(answer.results) {
             if let OperationResult::Failed(failed) = &result
                 && PASSING.iter().any(|status| status.as_u16() == failed.status)
             {
                 left.push(*at);
+                limited += usize::from(failed.code == RATE_LIMITED);
             }
             results.insert(*at, result);
         }
-        if left.len() == sent.len() {
+        if left.len() == sent.len() && limited < left.len() {
             let Some(wait) = waits.next() else { break };
             tokio::time::sleep(*wait).await;
+        } else if limited > 0 {
+            limits::wait(None).await;
         }
     }
     Ok(results.into_values().collect())

@@ -1,15 +1,18 @@
 //! `starling token`.
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use http::StatusCode;
 
-use super::client::{MAYBE_DONE, NodeArgs, problem, read, send_write};
+use super::client::{MAYBE_DONE, NodeArgs, json as json_of, problem, read, send, send_write};
 use super::exit::Outcome;
+use super::features::{ISOLATION, LIMITS};
+use super::limits::{self, LimitArg};
 use super::output;
-use super::table::{Align, Table};
+use super::table::{Align, Cell, Table};
 use crate::output::tell;
-use starling_api::tokens::{MadeToken, TokenRequest, TokenView, TokensView};
+use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
 use starling_types::{BucketPattern, CallerName, Right, Rights};
 
 /// What the name of a node's own token begins with.
@@ -22,6 +25,8 @@ pub(super) enum TokenCommand {
     Create(CreateArgs),
     /// Show the tokens there are, without their secrets
     List(ListArgs),
+    /// Change the limits of a token, and of all others with its name
+    Set(TokenSetArgs),
     /// Revoke a token: every node that is up refuses it at once
     Revoke(RevokeArgs),
 }
@@ -44,6 +49,16 @@ pub(super) struct CreateArgs {
     /// The name in a client's certificate that may stand for it
     #[arg(long, value_name = "NAME")]
     certificate: Option<CallerName>,
+    /// Allow only keys that begin with this text. Implies --isolated
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Hide the names and figures of other buckets, and the status of the cluster
+    #[arg(long)]
+    isolated: bool,
+    /// Set a limit on each node, or remove it with NAME=none; repeat for several: requests_per_second, bytes_per_second
+    /// (such as 10MiB) and requests_at_once. Tokens of one name share their limits
+    #[arg(long, value_name = "NAME=VALUE", value_parser = limits::parse_for_token)]
+    limit: Vec<LimitArg>,
     /// Write the node's answer as JSON
     #[arg(long)]
     json: bool,
@@ -54,6 +69,21 @@ pub(super) struct CreateArgs {
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {
     /// Write the node's answer as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct TokenSetArgs {
+    /// Its id or its name
+    token: String,
+    /// Set a limit on each node, or remove it with NAME=none; repeat for several: requests_per_second, bytes_per_second
+    /// (such as 10MiB) and requests_at_once. Tokens of one name share their limits
+    #[arg(long, value_name = "NAME=VALUE", value_parser = limits::parse_for_token, required = true)]
+    limit: Vec<LimitArg>,
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -75,25 +105,47 @@ pub(super) async fn run(command: TokenCommand) -> anyhow::Result<Outcome> {
             let answer = args.node.client()?.get_json("/v1/tokens").await?;
             output::show(&answer, args.json, |view: &TokensView| render(&view.tokens))?;
         }
+        TokenCommand::Set(args) => set(&args).await?,
         TokenCommand::Revoke(args) => revoke(&args).await?,
     }
     Ok(Outcome::Done)
 }
 
 async fn create(args: CreateArgs) -> anyhow::Result<()> {
-    let CreateArgs { name, rights, buckets, expires, certificate, json, node } = args;
+    let CreateArgs {
+        name,
+        rights,
+        buckets,
+        expires,
+        certificate,
+        prefix,
+        isolated,
+        limit,
+        json,
+        node,
+    } = args;
     let rights = Rights::try_from(rights.into_iter().collect::<std::collections::BTreeSet<_>>())?;
     let buckets = (!buckets.is_empty()).then_some(buckets);
-    let request = TokenRequest { name, rights, buckets, expires, certificate };
-    let answer = node.client()?.post_json("/v1/tokens", &request).await?;
+    let (client, limits) = (node.client()?, limits::patch(&limit));
+    let request =
+        TokenRequest { name, rights, buckets, expires, certificate, limits, prefix, isolated };
+    let answer = match client.post_json("/v1/tokens", &request).await {
+        sent if request.limits.is_some() => LIMITS.explain(&client, sent).await?,
+        sent if isolated || request.prefix.is_some() => ISOLATION.explain(&client, sent).await?,
+        sent => sent?,
+    };
     if json {
         return Ok(output::write_json(&answer)?);
     }
     let MadeToken { token, secret } = read(&answer)?;
     output::write_line(&secret)?;
     let until = token.expires.map_or_else(|| "without end".into(), |at| format!("until {at}"));
+    let mut bounds = String::new();
+    bounds.extend(token.prefix.map(|prefix| format!(", for keys that begin with {prefix:?}")));
+    bounds.extend(token.isolated.then_some(", isolated"));
+    bounds.extend(limits::describe(&token.limits).map(|all| format!(", with {all}")));
     tell!(
-        "token {} ({}): {} in {}, {until}. It is shown this once",
+        "token {} ({}): {} in {}{bounds}, {until}. It is shown this once",
         token.name,
         token.id,
         token.rights.join(", "),
@@ -102,14 +154,32 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The tokens with this id or name: at least one.
+fn find<'a>(tokens: &'a [TokenView], token: &str) -> anyhow::Result<Vec<&'a TokenView>> {
+    let named: Vec<_> = tokens.iter().filter(|it| it.id == token || it.name == token).collect();
+    ensure!(
+        !named.is_empty(),
+        "there is no token {token:?}; `starling token list` shows those there are"
+    );
+    Ok(named)
+}
+
+async fn set(args: &TokenSetArgs) -> anyhow::Result<()> {
+    let client = args.node.client()?;
+    let TokensView { tokens } = client.get("/v1/tokens").await?;
+    let path = format!("/v1/tokens/{}", find(&tokens, &args.token)?[0].id);
+    let patch = TokenPatch { limits: limits::patch(&args.limit).map(Some) };
+    let response = send(client.request("PATCH", &path).json(&patch)).await?;
+    let changed = LIMITS.explain(&client, json_of(&response)).await?;
+    output::show(&changed, args.json, |token: &TokenView| render(std::slice::from_ref(token)))
+}
+
 async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
     let client = node.client()?;
     let TokensView { tokens } = client.get("/v1/tokens").await?;
-    let named: Vec<&TokenView> =
-        tokens.iter().filter(|it| it.id == *token || it.name == *token).collect();
+    let named = find(&tokens, token)?;
     let revoked = match named[..] {
         [only] => only,
-        [] => bail!("there is no token {token:?}; `starling token list` shows those there are"),
         _ => {
             let both: Vec<TokenView> = named.into_iter().cloned().collect();
             tell!("{}", render(&both).trim_end());
@@ -139,24 +209,31 @@ fn is_last_admin(revoked: &TokenView, all: &[TokenView]) -> bool {
     rules(revoked) && !others.any(rules)
 }
 
+/// A line for each token. Optional fields have a column only if some token uses them.
 fn render(tokens: &[TokenView]) -> String {
-    let mut table = Table::new([
-        ("ID", Align::Left),
-        ("NAME", Align::Left),
-        ("RIGHTS", Align::Left),
-        ("BUCKETS", Align::Left),
-        ("EXPIRES", Align::Left),
-        ("CERTIFICATE", Align::Left),
-    ]);
+    type TokenColumn = (&'static str, fn(&TokenView) -> Option<String>, &'static str);
+    let mut optional: Vec<TokenColumn> = vec![
+        ("PREFIX", |token| token.prefix.as_ref().map(|prefix| format!("{prefix:?}")), "-"),
+        ("ISOLATED", |token| token.isolated.then(|| "true".into()), "false"),
+        ("LIMITS", |token| limits::describe(&token.limits), "none"),
+    ];
+    optional.retain(|(_, value, _)| tokens.iter().any(|token| value(token).is_some()));
+    let names = ["ID", "NAME", "RIGHTS", "BUCKETS", "EXPIRES", "CERTIFICATE"].into_iter();
+    let names = names.chain(optional.iter().map(|(name, ..)| *name));
+    let mut table = Table::new(names.map(|name| (name, Align::Left)).collect::<Vec<_>>());
     for token in tokens {
-        table.push([
-            token.id.as_str().into(),
-            token.name.as_str().into(),
-            token.rights.join(",").into(),
-            token.buckets.join(",").into(),
-            token.expires.clone().unwrap_or_else(|| "never".into()).into(),
-            token.certificate.clone().unwrap_or_else(|| "-".into()).into(),
-        ]);
+        let mut row = vec![
+            token.id.clone(),
+            token.name.clone(),
+            token.rights.join(","),
+            token.buckets.join(","),
+            token.expires.clone().unwrap_or_else(|| "never".into()),
+            token.certificate.clone().unwrap_or_else(|| "-".into()),
+        ];
+        row.extend(
+            optional.iter().map(|(_, value, unset)| value(token).unwrap_or((*unset).into())),
+        );
+        table.push(row.into_iter().map(Cell::from).collect::<Vec<_>>());
     }
     table.render()
 }
@@ -174,6 +251,9 @@ mod tests {
             expires: None,
             certificate: None,
             created: None,
+            limits: Default::default(),
+            prefix: None,
+            isolated: false,
         }
     }
 

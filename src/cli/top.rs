@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
@@ -15,20 +15,23 @@ use super::output::{self, tell};
 use super::signals::StopSignals;
 use super::table::{Align, Cell, Table};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
-use starling_api::top::{ManySiblingsView, RatesView, TopView};
+use starling_api::top::{ManySiblingsView, RatesView, TokenRatesView, TopView};
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
 /// A node that takes longer is left out.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Shows the busiest buckets and keys of the last minute, and keys with many siblings, over all nodes. On a terminal it
+/// Shows the busiest buckets, keys and tokens of the last minute, and keys with many siblings, over all nodes. On a terminal it
 /// updates the page until Ctrl-C.
 #[derive(Args, Debug)]
 pub(super) struct TopArgs {
     /// How many rows each table has
     #[arg(long, value_name = "ROWS", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
     limit: u8,
+    /// The order of the rows. Reads and writes count together
+    #[arg(long, value_enum, default_value_t = TopOrder::Requests)]
+    sort: TopOrder,
     /// Show the page once, also on a terminal
     #[arg(long)]
     once: bool,
@@ -37,6 +40,55 @@ pub(super) struct TopArgs {
     json: bool,
     #[command(flatten)]
     node: NodeArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum TopOrder {
+    Requests,
+    Bytes,
+}
+
+/// A row of buckets, keys or tokens.
+trait RatesRow: Clone {
+    /// The bucket or the token, and the key.
+    fn name(&self) -> (&str, Option<&str>);
+
+    /// Reads, writes, bytes read and bytes written.
+    fn rates_mut(&mut self) -> [&mut f64; 4];
+
+    fn rates(&self) -> [f64; 4] {
+        self.clone().rates_mut().map(|rate| *rate)
+    }
+}
+
+impl RatesRow for RatesView {
+    fn name(&self) -> (&str, Option<&str>) {
+        (self.bucket.as_str(), self.key.as_deref())
+    }
+
+    fn rates_mut(&mut self) -> [&mut f64; 4] {
+        [
+            &mut self.reads_per_second,
+            &mut self.writes_per_second,
+            &mut self.read_bytes_per_second,
+            &mut self.written_bytes_per_second,
+        ]
+    }
+}
+
+impl RatesRow for TokenRatesView {
+    fn name(&self) -> (&str, Option<&str>) {
+        (self.token.as_str(), None)
+    }
+
+    fn rates_mut(&mut self) -> [&mut f64; 4] {
+        [
+            &mut self.reads_per_second,
+            &mut self.writes_per_second,
+            &mut self.read_bytes_per_second,
+            &mut self.written_bytes_per_second,
+        ]
+    }
 }
 
 /// The sums over the nodes.
@@ -92,10 +144,10 @@ async fn gather(args: &TopArgs) -> anyhow::Result<ClusterTop> {
     if let (true, Some(first)) = (tops.is_empty(), missing.first()) {
         bail!("{first}");
     }
-    Ok(ClusterTop { top: sum(&tops, args.limit.into()), missing })
+    Ok(ClusterTop { top: sum(&tops, args.limit.into(), args.sort), missing })
 }
 
-fn sum(tops: &[TopView], limit: usize) -> TopView {
+fn sum(tops: &[TopView], limit: usize, order: TopOrder) -> TopView {
     let mut siblings: Vec<ManySiblingsView> =
         tops.iter().flat_map(|top| top.many_siblings.clone()).collect();
     siblings.sort_by_key(|key| std::cmp::Reverse(key.siblings));
@@ -103,26 +155,32 @@ fn sum(tops: &[TopView], limit: usize) -> TopView {
     siblings
         .retain(|it| listed.len() < limit && listed.insert((it.bucket.clone(), it.key.clone())));
     TopView {
-        buckets: sum_rates(tops.iter().flat_map(|top| &top.buckets), limit),
-        keys: sum_rates(tops.iter().flat_map(|top| &top.keys), limit),
+        buckets: sum_rates(tops.iter().flat_map(|top| &top.buckets), limit, order),
+        keys: sum_rates(tops.iter().flat_map(|top| &top.keys), limit, order),
+        tokens: sum_rates(tops.iter().flat_map(|top| &top.tokens), limit, order),
         many_siblings: siblings,
     }
 }
 
-fn sum_rates<'a>(rows: impl Iterator<Item = &'a RatesView>, limit: usize) -> Vec<RatesView> {
-    let mut sums: BTreeMap<_, RatesView> = BTreeMap::new();
+fn sum_rates<'a, Row: RatesRow + 'a>(
+    rows: impl Iterator<Item = &'a Row>,
+    limit: usize,
+    order: TopOrder,
+) -> Vec<Row> {
+    let mut sums: BTreeMap<_, Row> = BTreeMap::new();
     for row in rows {
-        let add = |sum: &mut RatesView| {
-            sum.reads_per_second += row.reads_per_second;
-            sum.writes_per_second += row.writes_per_second;
-            sum.read_bytes_per_second += row.read_bytes_per_second;
-            sum.written_bytes_per_second += row.written_bytes_per_second;
+        let add = |sum: &mut Row| {
+            sum.rates_mut().into_iter().zip(row.rates()).for_each(|(sum, rate)| *sum += rate);
         };
-        sums.entry((&row.bucket, &row.key)).and_modify(add).or_insert_with(|| row.clone());
+        sums.entry(row.name()).and_modify(add).or_insert_with(|| row.clone());
     }
-    let mut sums: Vec<RatesView> = sums.into_values().collect();
-    let requests = |row: &RatesView| row.reads_per_second + row.writes_per_second;
-    sums.sort_by(|a, b| requests(b).total_cmp(&requests(a)));
+    let mut sums: Vec<Row> = sums.into_values().collect();
+    let weight = |row: &Row| match (order, row.rates()) {
+        (TopOrder::Requests, [read, written, _, _]) | (TopOrder::Bytes, [_, _, read, written]) => {
+            read + written
+        }
+    };
+    sums.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
     sums.truncate(limit);
     sums
 }
@@ -132,6 +190,9 @@ fn render(top: &TopView) -> String {
         true => "No requests for keys in the last minute.\n".to_owned(),
         false => format!("{}\n{}", rates("BUCKET", &top.buckets), rates("KEY", &top.keys)),
     };
+    if !top.tokens.is_empty() {
+        text += &format!("\n{}", rates("TOKEN", &top.tokens));
+    }
     if !top.many_siblings.is_empty() {
         let mut table =
             Table::new([("KEY WITH MANY SIBLINGS", Align::Left), ("SIBLINGS", Align::Right)]);
@@ -143,17 +204,16 @@ fn render(top: &TopView) -> String {
     text
 }
 
-fn rates(heading: &'static str, rows: &[RatesView]) -> String {
+fn rates(heading: &'static str, rows: &[impl RatesRow]) -> String {
     let numbers =
         ["READS/S", "WRITES/S", "READ KIB/S", "WRITTEN KIB/S"].map(|name| (name, Align::Right));
     let mut table = Table::new([&[(heading, Align::Left)], &numbers[..]].concat());
     for row in rows {
-        let kib =
-            [row.read_bytes_per_second, row.written_bytes_per_second].map(|bytes| bytes / 1_024.0);
-        let numbers = [row.reads_per_second, row.writes_per_second, kib[0], kib[1]];
+        let ([reads, writes, read_bytes, written_bytes], (first, key)) = (row.rates(), row.name());
+        let numbers = [reads, writes, read_bytes / 1_024.0, written_bytes / 1_024.0];
         let numbers =
             numbers.map(|rate| Cell::from(format!("{rate:.*}", if rate < 1.0 { 2 } else { 1 })));
-        table.push([&[name(&row.bucket, row.key.as_deref())], &numbers[..]].concat());
+        table.push([&[name(first, key)], &numbers[..]].concat());
     }
     table.render()
 }
@@ -182,6 +242,7 @@ mod tests {
         };
         let node = |own: &str, siblings| TopView {
             buckets: Vec::new(),
+            tokens: Vec::new(),
             keys: vec![key(own, 3.0), key("shared", 2.0)],
             many_siblings: vec![ManySiblingsView {
                 bucket: "b".into(),
@@ -189,7 +250,7 @@ mod tests {
                 siblings,
             }],
         };
-        let top = sum(&[node("x", 11), node("y", 12)], 2);
+        let top = sum(&[node("x", 11), node("y", 12)], 2, TopOrder::Requests);
         assert_eq!(top.keys, [key("shared", 4.0), key("x", 3.0)]);
         assert_eq!(top.many_siblings, node("", 12).many_siblings);
     }

@@ -13,10 +13,12 @@ use crate::run::parse_hex;
 use starling_peer::http::frame::{Frame, FrameKind, HEAD_BYTES, Parsed, parse};
 use starling_peer::http::upgrade::{self, Agreed};
 use starling_peer::messages::{
-    Answer, DocumentMint, Envelope, Gossip, ListAsk, Mint, Packed, Reply, Request, Status,
+    Answer, Envelope, ExtendedMint, Gossip, ListAsk, Mint, Packed, Reply, Request, Status,
     UpgradeAsk, Versioned, decode_with, encode, encode_with,
 };
-use starling_protocol::causality::{Record, Summary, decode_with_digest, encode_with_digest};
+use starling_protocol::causality::{
+    Record, Session, Summary, decode_with_digest, encode_with_digest,
+};
 use starling_protocol::cluster::ClusterState;
 use starling_protocol::document::{Sender, WriteKind};
 use starling_tls::files::certificates;
@@ -104,9 +106,13 @@ fn requests() -> Vec<Vec<u8>> {
     let mints = first.iter().filter_map(|envelope| {
         let write = envelope.request.forwarded()?.clone();
         let mint = Mint { write, intent: None, lifespan: Lifespan::Kept, deadline_ms: 9 };
-        let document =
-            DocumentMint { mint: mint.clone(), kind: WriteKind::Edit, sender: Some(Sender(7)) };
-        Some([Request::Mint(Box::new(mint)), Request::MintDocument(Box::new(document))])
+        let document = ExtendedMint {
+            mint: mint.clone(),
+            kind: WriteKind::Edit,
+            sender: Some(Sender(7)),
+            session: Some(Session::New),
+        };
+        Some([Request::Mint(Box::new(mint)), Request::MintExtended(Box::new(document))])
     });
     let batch = first.iter().take(3).map(|envelope| Packed::of(&envelope.request)).collect();
     let later = later.into_iter().chain(mints.flatten()).chain([Request::Batch(batch)]);

@@ -13,9 +13,9 @@ use super::line_limit::LineLimit;
 use super::router::Group;
 use super::shown::Shown;
 use super::target;
-use starling_node::operation::{Caller, CallerError, Proof, Service};
+use starling_node::operation::{Caller, CallerError, Grant, Proof, Service};
 use starling_protocol::bearer::BearerToken;
-use starling_types::{AuthMode, Bucket, Right};
+use starling_types::{AuthMode, Bucket, KeyPath, Right};
 
 /// What a caller is asked for that has sent nothing.
 const CHALLENGE: &str = "Bearer realm=\"starling\"";
@@ -61,9 +61,11 @@ impl App {
         let authorization = call.head.headers.get(AUTHORIZATION);
         let judged = identify(&*self.service, authorization, shown).and_then(|caller| {
             let judged = match need {
-                Need::Right(right) => allow(&caller, right, || bucket_of(call)),
+                Need::Right(right) => allow(&caller, right, || bucket_of(call))
+                    .and_then(|()| allow_path(&caller, call)),
+                Need::Known => allow_status(&caller, call),
                 Need::AdminAlways => allow(&caller, Right::Admin, || None),
-                Need::Nothing | Need::Known | Need::OfOperations => Ok(()),
+                Need::Nothing | Need::OfOperations => Ok(()),
             };
             call.caller = Some(caller);
             judged
@@ -141,8 +143,12 @@ impl Reader {
     /// Refuses a reader that may no longer read.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), Failure> {
+        self.caller().map(drop)
+    }
+
+    pub(super) fn caller(&self) -> Result<Caller, Failure> {
         let caller = identify(&*self.service, self.authorization.as_ref(), &self.shown)?;
-        allow(&caller, Right::Read, || Some(self.bucket.clone()))
+        allow(&caller, Right::Read, || Some(self.bucket.clone())).map(|()| caller)
     }
 }
 
@@ -163,6 +169,18 @@ impl App {
         let asked = || RefusedCall { call, what: format!("{right} in a batch") };
         self.enforce(allow(caller, right, || Some(bucket.clone())), auth, asked)
     }
+
+    /// Refuses a key, or the prefix of a list or of changes, that does not begin with the prefix of the caller's token.
+    pub(super) fn judge_keys(&self, call: &Call<'_>, begin: &[u8]) -> Result<(), Failure> {
+        let Some(caller) = &call.caller else { return Ok(()) };
+        self.enforce(allow_keys(caller, begin), self.service.auth(), || RefusedCall::of(call))
+    }
+
+    /// The caller's grant, if other buckets are hidden from it.
+    pub(super) fn isolated<'c>(&self, call: &'c Call<'_>) -> Option<&'c Grant> {
+        let grant = &call.caller.as_ref()?.entry.grant;
+        (grant.tenancy().is_isolated && self.service.auth() == AuthMode::Enforce).then_some(grant)
+    }
 }
 
 /// The token in an `Authorization` header.
@@ -173,7 +191,7 @@ pub fn bearer(value: &HeaderValue) -> Option<BearerToken> {
 }
 
 /// The bucket that the path names. One that is malformed is refused by whoever reads the whole path.
-fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
+pub(super) fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
     let names_one = |group| {
         matches!(
             group,
@@ -204,6 +222,46 @@ fn allow(
         "token {caller} lacks the right {lacking}; use another one, or have one made by whoever has admin"
     );
     Err(Failure::new(Code::Forbidden, detail))
+}
+
+/// Refuses the key in the path. A malformed one is refused by the handler.
+fn allow_path(caller: &Caller, call: &Call<'_>) -> Result<(), Failure> {
+    let has_key = call.route.is_some_and(|route| route.key_form.is_some());
+    if has_key
+        && caller.entry.grant.tenancy().prefix.is_some()
+        && let Ok(KeyPath { key, .. }) = call.key_path()
+    {
+        return allow_keys(caller, key.as_bytes());
+    }
+    Ok(())
+}
+
+fn allow_keys(caller: &Caller, begin: &[u8]) -> Result<(), Failure> {
+    match &caller.entry.grant.tenancy().prefix {
+        Some(prefix) if !begin.starts_with(prefix.as_bytes()) => {
+            let detail = format!(
+                "token {caller} holds only for keys that begin with {prefix:?}; use such a key, or such a prefix in a list or in changes"
+            );
+            Err(Failure::new(Code::Forbidden, detail))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses an isolated caller the routes that every other token may read, except those whose handlers hide other buckets.
+fn allow_status(caller: &Caller, call: &Call<'_>) -> Result<(), Failure> {
+    let grant = &caller.entry.grant;
+    let is_allowed = match call.route.map_or("", |route| route.template) {
+        _ if !grant.tenancy().is_isolated => true,
+        "/v1/buckets" | "/v1/cluster" => true,
+        "/v1/buckets/{bucket}" => {
+            target::bucket(call.rest()).ok().is_none_or(|bucket| grant.is_for(&bucket))
+        }
+        _ => false,
+    };
+    let detail =
+        || format!("token {caller} is isolated, and sees only its own buckets; use another token");
+    if is_allowed { Ok(()) } else { Err(Failure::new(Code::Forbidden, detail())) }
 }
 
 impl From<CallerError> for Failure {

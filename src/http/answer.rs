@@ -15,14 +15,16 @@ use base64::Engine;
 use bytes::Bytes;
 use futures_util::{TryStream, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body::{Frame, SizeHint};
 use httpdate::HttpDate;
 use serde::Serialize;
 use time::OffsetDateTime;
 
-use starling_node::memory::Share;
-use starling_node::operation::{Acks, EtagSet};
+use crate::headers;
+use crate::tenants::TenantPlace;
+use starling_node::memory::{SMALL_BYTES, Share};
+use starling_node::operation::{Acks, EtagSet, ReadFreshness};
 use starling_protocol::causality::Dot;
 use starling_types::text::{BASE64, Hex, fill_digits};
 
@@ -38,6 +40,19 @@ pub struct Payload {
     more: Option<Body>,
     /// The share of memory for its large values, held until the last of them is sent.
     share: Option<Arc<Share>>,
+    places: Option<Arc<Vec<TenantPlace>>>,
+}
+
+/// Bytes that keep their request open until the connection has sent them.
+struct PlacedBytes {
+    bytes: Bytes,
+    _places: Arc<Vec<TenantPlace>>,
+}
+
+impl AsRef<[u8]> for PlacedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// A part of a body.
@@ -110,6 +125,13 @@ impl Payload {
         self.share = Some(share);
     }
 
+    /// Keeps a request's places until all is sent. A small body frees them at once, before its client can ask again.
+    pub(super) fn keep_places(&mut self, places: Vec<TenantPlace>) {
+        if self.more.is_some() || self.len() > SMALL_BYTES as u64 {
+            self.places = Some(Arc::new(places));
+        }
+    }
+
     /// Whether it keeps a share of memory.
     pub fn has_share(&self) -> bool {
         self.share.is_some()
@@ -139,7 +161,10 @@ impl Payload {
         if self.first.is_empty() {
             return None;
         }
-        let next = self.first.take();
+        let mut next = self.first.take();
+        if let Some(places) = &self.places {
+            next = Bytes::from_owner(PlacedBytes { bytes: next, _places: Arc::clone(places) });
+        }
         if self.first.is_empty() {
             self.first = self.rest.pop_front().unwrap_or_default();
         }
@@ -198,6 +223,12 @@ pub fn into_response(mut answer: Answer) -> Response {
         answer.extensions_mut().insert(HoldsMemory);
     }
     answer.map(|payload| if payload.is_empty() { Body::empty() } else { Body::new(payload) })
+}
+
+/// `Starling-Session` and `Starling-Staleness`, as far as the read has them.
+pub fn freshness(read: &ReadFreshness) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
+    let session = read.session.as_deref().map(|token| (headers::SESSION.clone(), text(token)));
+    session.into_iter().chain(read.staleness_ms.map(|ms| (headers::STALENESS.clone(), ms.into())))
 }
 
 /// 200 with a JSON body.

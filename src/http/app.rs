@@ -4,8 +4,8 @@
 use std::any::Any;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::extract::Request;
@@ -32,6 +32,7 @@ use super::refusal::{Signature, refusal};
 use super::router::{self, Group, Route};
 use super::shedding::Refusals;
 use super::shown::Shown;
+use super::tenants::{Limiter, Metered};
 use super::{audit, headers, preconditions, slow, target, trace};
 use starling_api::log::LogView;
 use starling_api::top::TopView;
@@ -39,7 +40,7 @@ use starling_node::memory::{PATIENCE, SMALL_BYTES, Share};
 use starling_node::operation::{AuditLog, Caller, KeyUse, OperationError, Scope, Service};
 use starling_node::view::NodeRole;
 use starling_tls::Credentials;
-use starling_types::{Bucket, KeyPath, ReplicationFactor, RequestId};
+use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, RequestId};
 
 /// The longest request target that is served.
 pub const MAX_TARGET_BYTES: usize = 16 * 1024;
@@ -68,6 +69,9 @@ pub trait Observer: Send + Sync + 'static {
 
     /// A caller lacked the right to what it asked for, and was served all the same or not.
     fn access_refused(&self, _is_served: bool) {}
+
+    /// A limit of a token or of a bucket has refused a request. The other name is empty.
+    fn limit_reached(&self, _: Limit, _token: &str, _bucket: &str) {}
 
     /// How busy the node is; called about ten times a second.
     fn load(&self, load: Load);
@@ -122,6 +126,7 @@ pub struct App {
     pub origins: Origins,
     pub(super) admission: Arc<Admission>,
     pub(super) watchers: Watchers,
+    pub(super) limiter: Limiter,
     pub(super) refusals: Refusals,
     pub(super) strangers: Strangers,
     pub(super) slow_lines: LineLimit,
@@ -181,6 +186,9 @@ pub struct Call<'a> {
     pub subject: Option<String>,
     /// Set for a batch, once its body is read.
     pub batch: Option<Box<BatchSummary>>,
+    /// False if neither its token nor any bucket had limits when it arrived.
+    pub(super) may_be_limited: bool,
+    pub(super) metered: Mutex<Metered>,
 }
 
 /// What the log says of a batch.
@@ -212,6 +220,8 @@ impl<'a> Call<'a> {
             caller: None,
             subject: None,
             batch: None,
+            may_be_limited: false,
+            metered: Mutex::default(),
         }
     }
 
@@ -255,6 +265,7 @@ impl App {
     ) -> Self {
         let admission = Arc::new(Admission::new(limits.max_requests));
         Self {
+            limiter: Limiter::new(&service, &observer),
             service,
             observer,
             limits,
@@ -322,6 +333,9 @@ impl App {
             outcome,
             started.elapsed().as_secs_f64(),
         );
+        if let Some(metered) = call.metered.get_mut().ok().filter(|it| it.is_limited()) {
+            Box::pin(std::mem::take(metered).finish(answer.body_mut())).await;
+        }
         if !body.skip().await || self.is_closing.load(Ordering::Relaxed) {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -351,9 +365,7 @@ impl App {
         let admitted = match group {
             // An overloaded node must still report its health and metrics.
             Group::Operations => return Ok(None),
-            Group::Keys | Group::Batch | Group::Lists | Group::Queries | Group::Changes => {
-                self.admission.admit(idle)
-            }
+            _ if group.is_for_data() => self.admission.admit(idle),
             // The node must stay manageable while requests for keys are refused.
             _ => self.admission.admit_first(idle),
         };
@@ -409,6 +421,7 @@ impl App {
             let detail = "Idempotency-Key is for writes of keys; leave it out here";
             return Err(Failure::new(Code::InvalidRequest, detail));
         }
+        self.limiter.admit_request(call, route.group)?;
         let permit = self.admit(route.group)?;
         call.others = permit.as_ref().map_or(0, |permit| permit.before);
         body.take_place(permit);
@@ -418,10 +431,7 @@ impl App {
 
     /// Adds what all answers have in common.
     pub(super) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
-        let is_key = matches!(
-            call.group(),
-            Some(Group::Keys | Group::Batch | Group::Lists | Group::Queries | Group::Changes)
-        );
+        let is_key = call.group().is_some_and(Group::is_for_data);
         let is_write = !call.head.method.is_safe();
         let told = ErrorContext { request_id: &call.request_id, is_write };
         let mut answer = done.unwrap_or_else(|failure| {

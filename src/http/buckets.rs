@@ -25,7 +25,11 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
         Some(_) => return Err(Failure::new(Code::InvalidParameter, "all is true or false")),
     };
     let mut buckets = BTreeMap::new();
-    for (bucket, properties) in app.service.buckets()? {
+    let is_shown = |bucket: &Bucket| app.isolated(call).is_none_or(|grant| grant.is_for(bucket));
+    for (bucket, mut properties) in
+        app.service.buckets()?.into_iter().filter(|(it, _)| is_shown(it))
+    {
+        properties.used_bytes.take_if(|_| !may_count(app, call, &bucket));
         let contents = (wants_all && may_count(app, call, &bucket)).then(BucketContents::default);
         buckets.insert(bucket, ListedBucket { properties, contents });
     }
@@ -42,10 +46,11 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::json(&BucketsView { buckets }))
 }
 
-/// A token for some buckets must not learn what the others hold.
+/// A token for some buckets must not learn what the others hold, nor a token with a prefix what the other keys hold.
 fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
+    let grant = call.caller.as_ref().map(|caller| &caller.entry.grant);
     app.service.auth() != AuthMode::Enforce
-        || call.caller.as_ref().is_some_and(|caller| caller.entry.grant.is_for(bucket))
+        || grant.is_some_and(|it| it.is_for(bucket) && it.tenancy().prefix.is_none())
 }
 
 /// `GET /v1/buckets/{bucket}`; a bucket without properties of its own has the defaults.
@@ -57,11 +62,11 @@ pub async fn show(app: &App, call: &Call<'_>, name: &str) -> Result<Answer, Fail
     query::none(call.head.uri.query())?;
     let mut view = app.service.bucket(&bucket)?;
     app.service.add_index_states(vec![(&bucket, &mut view)]).await;
-    let group = match may_count(app, call, &bucket) {
-        true => app.service.exact_group(&bucket).await,
-        false => None,
-    };
-    Ok(answer::json(&BucketView { group, ..view }))
+    match may_count(app, call, &bucket) {
+        true => view.group = app.service.exact_group(&bucket).await,
+        false => view.used_bytes = None,
+    }
+    Ok(answer::json(&view))
 }
 
 /// `PUT` and `DELETE /v1/buckets/{bucket}`: answers with the bucket's new properties; 202 if its

@@ -13,7 +13,7 @@ use super::parameters::{DEFAULT_TIMEOUT, parse_timeout};
 use super::query;
 use super::{audit, json};
 use starling_api::changes::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
-use starling_api::cluster::{ClusterPatch, PhaseView, TransitionView};
+use starling_api::cluster::{ClusterPatch, ClusterView, PhaseView, TransitionView};
 use starling_api::repair::{ChosenCopy, RepairBegun};
 use starling_types::NodeId;
 
@@ -23,6 +23,10 @@ use starling_types::NodeId;
 /// `not-ready`.
 pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
+    if app.isolated(call).is_some() {
+        // An import needs the cluster's id and limits. The verdict, the statuses and a transition tell of other buckets.
+        return Ok(answer::json(&ClusterView { transition: None, ..app.service.cluster()? }));
+    }
     Ok(answer::json(&app.service.overview().await?))
 }
 

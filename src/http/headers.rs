@@ -28,6 +28,10 @@ pub static X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 pub static REPLAYED: HeaderName = HeaderName::from_static("starling-replayed");
 /// In an exact bucket: the revision of the write.
 pub static REVISION: HeaderName = HeaderName::from_static("starling-revision");
+/// The token for a session's next request.
+pub static SESSION: HeaderName = HeaderName::from_static("starling-session");
+/// The proven age of a read with `max_staleness`, in ms.
+pub static STALENESS: HeaderName = HeaderName::from_static("starling-staleness");
 /// `possible`: one member of an exact bucket was read without asking the others.
 pub static STALE: HeaderName = HeaderName::from_static("starling-stale");
 /// How many different versions the key holds.

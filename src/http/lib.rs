@@ -47,6 +47,7 @@ pub mod openapi;
 mod opening;
 mod ops;
 mod origin;
+mod page_meter;
 #[doc(hidden)]
 pub mod parameters;
 mod port;
@@ -63,6 +64,7 @@ mod shown;
 mod slow;
 #[doc(hidden)]
 pub mod target;
+mod tenants;
 mod tokens;
 mod trace;
 mod ui;

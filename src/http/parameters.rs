@@ -2,6 +2,7 @@
 //! that comes twice with different values is refused, and so is an unknown one.
 
 use std::borrow::Cow;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
@@ -18,6 +19,9 @@ pub const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest that a client can wait for a change. Proxies commonly allow 60 s of silence.
 pub const MAX_WAIT: Duration = Duration::from_secs(50);
+
+/// The greatest `max_staleness`: an hour.
+const MOST_STALENESS_MS: u64 = 3_600_000;
 
 /// What kind of request the parameters come with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +56,7 @@ const W: [&str; 2] = ["w", "Starling-W"];
 const TIMEOUT: [&str; 2] = ["timeout", "Starling-Timeout"];
 const SLOPPY: [&str; 2] = ["sloppy", "Starling-Sloppy"];
 const TTL: [&str; 2] = ["ttl", "Starling-Ttl"];
+const MAX_STALENESS: [&str; 2] = ["max_staleness", "Starling-Max-Staleness"];
 
 /// All options of a request, not parsed yet.
 #[derive(Debug, Default)]
@@ -62,6 +67,8 @@ pub struct RawParameters<'a> {
     timeout: Option<Given<'a>>,
     sloppy: Option<Given<'a>>,
     ttl: Option<Given<'a>>,
+    max_staleness: Option<Given<'a>>,
+    session: Option<Given<'a>>,
     version: Option<Cow<'a, str>>,
     context: Option<&'a str>,
     sender: Option<Given<'a>>,
@@ -126,9 +133,10 @@ impl<'a> RawParameters<'a> {
         let of_operations = asked.context.is_some()
             || !asked.meta.is_empty()
             || asked.ttl.is_some()
-            || asked.sender.is_some();
+            || asked.sender.is_some()
+            || asked.session.is_some();
         if asked.is_for_batch && of_operations {
-            let detail = "contexts, metadata, senders and ttl belong to the operations of a batch; send them there";
+            let detail = "contexts, metadata, senders, sessions and ttl belong to the operations of a batch; send them there";
             return Err(Failure::new(Code::InvalidParameter, detail));
         }
         Ok(asked)
@@ -143,6 +151,7 @@ impl<'a> RawParameters<'a> {
             "timeout" => (&mut self.timeout, TIMEOUT),
             "sloppy" => (&mut self.sloppy, SLOPPY),
             "ttl" => (&mut self.ttl, TTL),
+            "max_staleness" | "max-staleness" => (&mut self.max_staleness, MAX_STALENESS),
             _ => return None,
         })
     }
@@ -152,16 +161,20 @@ impl<'a> RawParameters<'a> {
             return keep(&mut self.version, name, value);
         }
         let takes = match kind {
-            Kind::Read => "reads take consistency, r, timeout, sloppy, version, wait",
+            Kind::Read => {
+                "reads take consistency, r, timeout, sloppy, version, wait, max_staleness"
+            }
             Kind::Write => {
                 "writes take consistency, w, timeout, sloppy, and PUT, POST and PATCH take ttl"
             }
-            Kind::Batch => "batches take consistency, r, w, timeout, sloppy",
+            Kind::Batch => "batches take consistency, r, w, timeout, sloppy, max_staleness",
             Kind::List => {
-                "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout"
+                "lists take prefix, start, end, limit, reverse, values, cursor, consistency, r, timeout, max_staleness"
             }
         };
-        let slot = self.slot(name).filter(|(_, names)| *names != TTL || kind == Kind::Write);
+        let slot = self
+            .slot(name)
+            .filter(|(_, names)| names[0] == name && (*names != TTL || kind == Kind::Write));
         let (slot, [name, _]) = slot.ok_or_else(|| query::unknown(name, takes))?;
         give(slot, name, value)
     }
@@ -176,6 +189,9 @@ impl<'a> RawParameters<'a> {
         }
         if name == "sender" {
             return give(&mut self.sender, "Starling-Sender", Cow::Borrowed(value));
+        }
+        if name == "session" {
+            return give(&mut self.session, "Starling-Session", Cow::Borrowed(value));
         }
         match self.slot(name) {
             Some((slot, [_, name])) => give(slot, name, Cow::Borrowed(value)),
@@ -212,6 +228,34 @@ impl<'a> RawParameters<'a> {
     /// `Starling-Sender`.
     pub fn sender(&self) -> Option<&str> {
         self.sender.as_ref().map(|given| &*given.text)
+    }
+
+    /// `Starling-Session`.
+    pub fn session(&self) -> Option<&str> {
+        self.session.as_ref().map(|given| &*given.text)
+    }
+
+    /// `max_staleness`, in ms. In a batch it holds only for the reads.
+    ///
+    /// # Errors
+    /// `invalid-parameter`.
+    pub fn max_staleness_ms(&self, kind: Kind) -> Result<Option<NonZeroU32>, Failure> {
+        let Some(Given { name, text }) = &self.max_staleness else { return Ok(None) };
+        let wrong = |detail: String| Err(Failure::new(Code::InvalidParameter, detail));
+        if kind == Kind::Write && !self.is_for_batch {
+            return wrong(format!("{name} goes with reads; leave it out of a write"));
+        }
+        if let Some(Given { name: other, .. }) =
+            [&self.consistency, &self.r, &self.sloppy].into_iter().flatten().next()
+        {
+            return wrong(format!(
+                "{name} chooses the replicas itself, so it does not go with {other}; leave one of them out"
+            ));
+        }
+        match duration::parse_ms(text).filter(|ms| (1..=MOST_STALENESS_MS).contains(ms)) {
+            Some(ms) => Ok(NonZeroU32::new(ms as u32).filter(|_| kind != Kind::Write)),
+            None => wrong(format!("{name} is a duration such as 500ms or 10s, from 1ms to 1h")),
+        }
     }
 
     /// `Starling-Meta-*`: the rest of the name, and the value.
@@ -381,12 +425,14 @@ pub fn parse_wait(given: Option<&Given<'_>>) -> Result<Duration, Failure> {
 fn headers(kind: Kind) -> &'static str {
     match kind {
         Kind::Read | Kind::Write => {
-            "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Ttl, -Context, -Sender, -Meta-<name>, -Request-Id"
+            "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Ttl, -Context, -Sender, -Session, -Max-Staleness, -Meta-<name>, -Request-Id"
         }
-        Kind::Batch => "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Request-Id",
+        Kind::Batch => {
+            "Starling-Consistency, -R, -W, -Timeout, -Sloppy, -Max-Staleness, -Request-Id"
+        }
         Kind::List => {
             "Starling-Prefix, -Start, -End, -Limit, -Reverse, -Values, -Cursor, -Consistency, -R, -Timeout, \
-             -Request-Id"
+             -Session, -Max-Staleness, -Request-Id"
         }
     }
 }

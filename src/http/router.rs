@@ -66,6 +66,13 @@ pub(super) enum Group {
     Documents,
 }
 
+impl Group {
+    /// Whether its requests read or write keys.
+    pub(super) const fn is_for_data(self) -> bool {
+        matches!(self, Self::Keys | Self::Batch | Self::Lists | Self::Queries | Self::Changes)
+    }
+}
+
 /// One route.
 #[derive(Debug)]
 pub struct Route {
@@ -243,7 +250,10 @@ pub static ROUTES: [Route; 42] = [
     route(
         "/v1/tokens/{id}",
         Group::Access,
-        &[(DELETE, Need::AdminAlways, |app, call, _| Box::pin(tokens::revoke(app, call)))],
+        &[
+            (DELETE, Need::AdminAlways, |app, call, _| Box::pin(tokens::revoke(app, call))),
+            (PATCH, Need::AdminAlways, |app, call, body| Box::pin(tokens::patch(app, call, body))),
+        ],
     ),
     route(
         "/healthz",

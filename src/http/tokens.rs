@@ -9,9 +9,9 @@ use super::answer::{self, Answer, Payload};
 use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
-use super::{json, query};
-use starling_api::tokens::{MadeToken, TokenRequest, TokenView, TokensView};
-use starling_node::operation::{Grant, NewToken, TokenEntry, TopologyError};
+use super::{audit, json, query};
+use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
+use starling_node::operation::{Grant, LimitsPatch, NewToken, TokenEntry, TopologyError};
 use starling_types::{BucketPattern, Right, TokenId, Ttl};
 
 /// `GET /v1/tokens`.
@@ -35,14 +35,16 @@ pub async fn create(
     body: &mut RequestBody<'_>,
 ) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
-    let TokenRequest { name, rights, buckets, expires, certificate } =
+    let TokenRequest { name, rights, buckets, expires, certificate, limits, prefix, isolated } =
         json::parse(call, body).await?;
     call.subject = Some(format!("token {name}"));
     let all = || rights.have(Right::Admin).then(|| vec![BucketPattern::all()]);
     let grant = Grant::new(rights.clone(), buckets.or_else(all).unwrap_or_default());
+    let grant =
+        if isolated || prefix.is_some() { grant.and_then(|it| it.isolated(prefix)) } else { grant };
     let grant = grant.map_err(|error| TopologyError::Token(error.into()))?;
     let expires_ms = expires.map(|text| expiry(&text, app.service.wall_ms())).transpose()?;
-    let new = NewToken { name, grant, expires_ms, certificate };
+    let new = NewToken { name, grant, expires_ms, certificate, limits: limits.unwrap_or_default() };
     let made = app.service.create_token(new).await?;
     call.subject = Some(format!("token {} ({})", made.entry.name(), made.token.id()));
     let token = view(made.token.id(), &made.entry);
@@ -57,6 +59,31 @@ pub async fn create(
 /// # Errors
 /// `no-such-token`, `token-conflict`, `unavailable` where a node does not confirm it.
 pub async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    let id = id_in_path(app, call)?;
+    app.service.revoke_token(id).await?;
+    let mut answer = Answer::new(Payload::default());
+    *answer.status_mut() = StatusCode::NO_CONTENT;
+    Ok(answer)
+}
+
+/// `PATCH /v1/tokens/{id}`: changes the limits of all tokens with that token's name.
+///
+/// # Errors
+/// `no-such-token`, `unsupported-media-type`, `invalid-request`, `upgrade-unfinished`, `unavailable`.
+pub async fn patch(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let id = id_in_path(app, call)?;
+    let patch: TokenPatch = json::parse_patch(call, body).await?;
+    call.subject = call.subject.take().map(|token| format!("{token}: {}", audit::whole(&patch)));
+    let entry = app.service.limit_token(id, LimitsPatch::of_field(patch.limits)).await?;
+    Ok(answer::json(&view(id, &entry)))
+}
+
+/// Also names the token for the log.
+fn id_in_path(app: &App, call: &mut Call<'_>) -> Result<TokenId, Failure> {
     query::none(call.head.uri.query())?;
     let Some(id) = TokenId::parse_hex(call.rest()) else {
         let detail = "the id of a token has 16 hex digits; GET /v1/tokens lists those there are";
@@ -64,13 +91,11 @@ pub async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     };
     let name = app.service.tokens().iter().find(|(other, _)| *other == id).map(|it| it.1.name());
     call.subject = Some(format!("token {} ({id})", name.unwrap_or_default()));
-    app.service.revoke_token(id).await?;
-    let mut answer = Answer::new(Payload::default());
-    *answer.status_mut() = StatusCode::NO_CONTENT;
-    Ok(answer)
+    Ok(id)
 }
 
 fn view(id: TokenId, entry: &TokenEntry) -> TokenView {
+    let tenancy = entry.grant.tenancy();
     TokenView {
         id: id.to_string(),
         name: entry.name(),
@@ -79,6 +104,9 @@ fn view(id: TokenId, entry: &TokenEntry) -> TokenView {
         expires: entry.expires_ms.map(answer::rfc3339),
         certificate: entry.certificate.as_ref().map(ToString::to_string),
         created: Some(answer::rfc3339(entry.created_ms)),
+        limits: tenancy.limits.into(),
+        prefix: tenancy.prefix.clone(),
+        isolated: tenancy.is_isolated,
     }
 }
 

@@ -1,60 +1,58 @@
-//! Reports reads and writes of keys to the observer and the audit log. Single requests and operations of batches are reported alike.
+//! Reports reads and writes of keys to the observer, the limits and the audit log.
+//! Single requests and operations of batches are reported alike.
+
+use std::borrow::Cow;
 
 use http::Method;
 
 use super::answer;
-use super::app::{App, Call, Observer};
+use super::app::{App, Call};
 use super::error::{Code, Failure};
+use super::tenants::RequestCost;
+use starling_node::operation::WriteKind;
 use starling_node::operation::{
-    AuditEntry, Get, GetAnswer, KeyUse, ListAnswer, OperationError, UseKind, Write, WriteAnswer,
+    AuditEntry, Caller, Get, GetAnswer, KeyUse, OperationError, UseKind, Write, WriteAnswer,
 };
-use starling_node::operation::{ChangesPage, KeyChange, WriteKind};
 use starling_protocol::causality::{Content, Shown, Version};
 use starling_types::{Bucket, KeyPath};
 
 /// Reads a key, and reports it.
-pub(super) async fn read(app: &App, get: Get) -> Result<GetAnswer, OperationError> {
+pub(super) async fn read(
+    app: &App,
+    call: &Call<'_>,
+    get: Get,
+) -> Result<GetAnswer, OperationError> {
     let path = get.path.clone();
     let read = app.service.get(get).await;
-    note_read(app, &path, read.as_ref().ok());
+    note_read(app, call, &path, read.as_ref().ok());
     read
 }
 
 /// Reports a read that has ended; `None` if it has failed.
-pub(super) fn note_read(app: &App, path: &KeyPath, read: Option<&GetAnswer>) {
+pub(super) fn note_read(app: &App, call: &Call<'_>, path: &KeyPath, read: Option<&GetAnswer>) {
+    let bytes = read.map_or(0, |read| value_bytes(&read.shown));
+    charge_bytes(app, call, &path.bucket, bytes);
     app.observer.key_used(&KeyUse {
         kind: UseKind::Read,
         bucket: &path.bucket,
         key: Some(&path.key),
-        bytes: read.map_or(0, |read| value_bytes(&read.shown)),
+        token: token_name(call.caller.as_ref()).as_deref(),
+        bytes,
         siblings: read.map(|read| read.siblings),
     });
 }
 
-/// Reports a page of a list.
-pub(super) fn note_page(observer: &dyn Observer, bucket: &Bucket, page: &ListAnswer) {
-    let bytes = page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum();
-    observer.key_used(&KeyUse { kind: UseKind::List, bucket, key: None, bytes, siblings: None });
-}
-
-/// Reports a page of changes as one of a list, unless it is empty.
-pub(super) fn note_changes(observer: &dyn Observer, bucket: &Bucket, page: &ChangesPage) {
-    let bytes = page.changes.iter().map(|change| match &**change {
-        KeyChange::Written(listed) => value_bytes(&listed.shown),
-        KeyChange::Deleted { .. } => 0,
-    });
-    if let Some(bytes) = bytes.reduce(|sum, more| sum + more) {
-        observer.key_used(&KeyUse {
-            kind: UseKind::List,
-            bucket,
-            key: None,
-            bytes,
-            siblings: None,
-        });
+fn charge_bytes(app: &App, call: &Call<'_>, bucket: &Bucket, bytes: u64) {
+    if call.may_be_limited {
+        app.limiter.charge(call.caller.as_ref(), bucket, RequestCost { requests: 0, bytes });
     }
 }
 
-fn value_bytes(shown: &Shown) -> u64 {
+pub(super) fn token_name(caller: Option<&Caller>) -> Option<Cow<'_, str>> {
+    caller.map(|caller| caller.entry.holder.name())
+}
+
+pub(super) fn value_bytes(shown: &Shown) -> u64 {
     let versions = match shown {
         Shown::Nothing { .. } => &[],
         Shown::One(version) => std::slice::from_ref(version),
@@ -70,6 +68,7 @@ pub(super) async fn write(
     write: Write,
 ) -> Result<WriteAnswer, OperationError> {
     let begun = BegunWrite::new(app, call, &write);
+    charge_bytes(app, call, &begun.path.bucket, begun.value_bytes.unwrap_or_default());
     let wrote = app.service.write(write).await;
     begun.end(wrote.as_ref());
     wrote
@@ -112,6 +111,7 @@ impl<'a> BegunWrite<'a> {
             kind: if self.value_bytes.is_some() { UseKind::Write } else { UseKind::Delete },
             bucket: &self.path.bucket,
             key: Some(&self.path.key),
+            token: token_name(self.call.caller.as_ref()).as_deref(),
             bytes: self.value_bytes.filter(|_| wrote.is_ok()).unwrap_or(0),
             siblings: match wrote {
                 Ok(wrote) => Some(wrote.siblings),

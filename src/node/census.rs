@@ -176,7 +176,7 @@ impl Node {
 }
 
 /// Gives each vnode to its first replica that is up and has not failed.
-fn share_out(
+pub(crate) fn share_out(
     layout: &Layout,
     vnodes: Vec<VnodeId>,
     failed: &BTreeSet<NodeId>,

@@ -25,7 +25,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_protocol::cluster::groups::token_of;
 use starling_protocol::operation::OperationError;
 use starling_protocol::ring::Table;
-use starling_types::{Bucket, KeyPath, ReplicationFactor, VnodeId};
+use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, VnodeId};
 
 /// How long the other nodes have to release damaged keys.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -201,6 +201,10 @@ impl Node {
             features.is_dropping(bucket).then(|| self.cluster.drops.waiting_for(layout));
         let number = features.drops().finished() + 1;
         BucketView {
+            used_bytes: features
+                .limits(bucket)
+                .get(Limit::StoredBytes)
+                .and_then(|_| self.quotas.used_bytes(bucket)),
             dropping: waiting_for.map(|waiting_for| DroppingView { number, waiting_for }),
             ..view_of(n, self.layout.bucket_settings(layout, bucket), features, bucket)
         }

@@ -221,12 +221,13 @@ impl Node {
             Request::Turn { path, table, is_over } => {
                 self.answer_turn(&self.layout.place(path, table)?, is_over, &terms).await
             }
-            write @ (Request::Write(_) | Request::Mint(_) | Request::MintDocument(_)) => {
+            write @ (Request::Write(_) | Request::Mint(_) | Request::MintExtended(_)) => {
                 Box::pin(self.answer_writes(vec![write], &terms)).await.swap_remove(0)
             }
             Request::Exact(request) => Box::pin(self.exact.answer(*request, &terms))
                 .await
                 .map(|it| Answer::Exact(Box::new(it))),
+            Request::Sizes(buckets, vnodes) => self.quotas.answer(&terms.at, &buckets, &vnodes),
             rarer => {
                 Box::pin(self.reply_to_rarer(terms.at, rarer, from.clone(), terms.deadline)).await
             }

@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep};
 use crate::Node;
 use crate::layout::{Layout, Peer};
 use crate::operation::{
-    BucketPatch, FindError, FoundPage, IndexQuery, List, ListAnswer, OperationError, TopologyError,
+    BucketPatch, FindError, FoundPage, IndexQuery, List, ListAnswer, OperationError, ReadFreshness,
+    TopologyError,
 };
 use crate::view::BucketView;
 use starling_api::indexes::{IndexState, parse_indexes};
@@ -106,7 +107,12 @@ impl Node {
         let index =
             index.ok_or_else(|| FindError::NoSuchIndex(bucket.clone(), query.index.clone()))?;
         let positions = query.range_in(&index.definition).map_err(FindError::Unfit)?.clone();
-        let mut range = IndexRange { id: index.id, positions, order };
+        let mut range = IndexRange {
+            id: index.id,
+            positions,
+            order,
+            key_prefix: list.selection.prefix.clone(),
+        };
         let subject =
             postcard::to_stdvec(&(0_u8, bucket, &range)).expect("plain data always encodes");
         let (key, now_ms) = (self.layout.token_key_of(layout), self.runtime.clock.wall_ms());
@@ -125,7 +131,14 @@ impl Node {
                 Cursor { made_ms: now_ms, partition: PartitionId::new(0), bound: Some(last) };
             cursor.seal_for(&subject, key, (state.cluster, state.features.level()))
         });
-        Ok(ListAnswer { keys, is_sorted: true, is_stale: false, next, shares })
+        Ok(ListAnswer {
+            keys,
+            is_sorted: true,
+            is_stale: false,
+            next,
+            shares,
+            freshness: ReadFreshness::default(),
+        })
     }
 
     /// Responds to a node that works with the same cluster state.

@@ -14,10 +14,10 @@ use crate::coordinator::WriteOutcome;
 use crate::coordinator::fetched::{comparable_digest, heads_of};
 use crate::layout::Place;
 use crate::memory::Growing;
-use crate::operation::{Terms, Write};
+use crate::operation::{Freshness, Terms, Write};
 use crate::peers::calls::CallTerms;
 use starling_peer::messages::{
-    Answer, Carried, DocumentMint, ForwardedWrite, Mint, Minted, Part, Refusal, Reply, Request,
+    Answer, Carried, ExtendedMint, ForwardedWrite, Mint, Minted, Part, Refusal, Reply, Request,
 };
 use starling_protocol::causality::{DecodeError, Record, Summary};
 use starling_protocol::document::WriteKind;
@@ -116,7 +116,7 @@ impl Node {
             Request::Turn { path, table, is_over: false } => {
                 sorted.turns.push(at, place(path, table)?)
             }
-            write @ (Request::Write(_) | Request::Mint(_) | Request::MintDocument(_)) => {
+            write @ (Request::Write(_) | Request::Mint(_) | Request::MintExtended(_)) => {
                 sorted.writes.push(at, write)
             }
             _ => return Err(Refusal::Malformed),
@@ -269,12 +269,12 @@ impl Node {
     /// A forwarded write, unless its deadline has passed by this node's clock: its client may have written something
     /// else since.
     fn forwarded_write(&self, request: Request, terms: &CallTerms) -> Result<Write, Refusal> {
-        let (request, kind, sender) = match request {
-            Request::MintDocument(document) => {
-                let DocumentMint { mint, kind, sender } = *document;
-                (Request::Mint(Box::new(mint)), kind, sender)
+        let (request, kind, sender, session) = match request {
+            Request::MintExtended(extended) => {
+                let ExtendedMint { mint, kind, sender, session } = *extended;
+                (Request::Mint(Box::new(mint)), kind, sender, session.map(Arc::new))
             }
-            other => (other, WriteKind::Whole, None),
+            other => (other, WriteKind::Whole, None, None),
         };
         let (write, intent, lifespan, deadline) = match request {
             Request::Write(write) => (*write, None, Lifespan::default(), terms.deadline),
@@ -295,7 +295,9 @@ impl Node {
         let ForwardedWrite { mutation, level, sloppy, .. } = write;
         let drawn = || RequestId::from_random(self.runtime.random.u128());
         let request_id = terms.request_id.clone().unwrap_or_else(drawn);
-        let terms = Terms { level: Some(level), sloppy: Some(sloppy), deadline, request_id };
+        let freshness = Freshness { session, max_staleness_ms: None };
+        let terms =
+            Terms { level: Some(level), sloppy: Some(sloppy), deadline, request_id, freshness };
         Ok(Write { mutation, kind, intent, sender, lifespan, terms })
     }
 }
@@ -330,6 +332,11 @@ fn answer_of(mut outcome: WriteOutcome, is_mint: bool) -> Answer {
     let is_replay = outcome.as_ref().is_ok_and(|answer| answer.is_replay);
     let expires_ms = outcome.as_ref().ok().and_then(|answer| answer.expires_ms);
     let counters = outcome.as_mut().map(|it| std::mem::take(&mut it.counters)).unwrap_or_default();
+    let session = outcome.as_mut().ok().and_then(|answer| answer.session.take());
     let minted = Box::new(Minted { outcome, is_replay, expires_ms });
-    if counters.is_empty() { Answer::Minted(minted) } else { Answer::Counted(minted, counters) }
+    if counters.is_empty() && session.is_none() {
+        Answer::Minted(minted)
+    } else {
+        Answer::MintedExtended(minted, counters, session)
+    }
 }

@@ -44,6 +44,7 @@ mod mentions;
 pub mod operation;
 mod overview;
 mod peers;
+mod quotas;
 mod reach;
 mod repair;
 mod replica;
@@ -80,6 +81,7 @@ use self::handoff::Handoff;
 use self::layout::CurrentLayout;
 use self::overview::Overview;
 use self::peers::Peers;
+use self::quotas::Quotas;
 use self::repair::{Doubts, Repair};
 use self::replica::Replica;
 use self::runtime::Runtime;
@@ -102,6 +104,7 @@ pub struct Node {
     transfer: Arc<Transfer>,
     cluster: Cluster,
     overview: Overview,
+    quotas: Arc<Quotas>,
     forwarded: Forwarded,
     has_lost_data: bool,
     doubts: Doubts,

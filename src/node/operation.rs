@@ -8,6 +8,7 @@ mod find;
 mod list;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -35,7 +36,11 @@ use starling_api::buckets::BucketContents;
 pub use starling_api::buckets::{BucketChange, BucketPatch};
 pub use starling_api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
 pub use starling_api::cluster::ClusterPatch;
-use starling_protocol::causality::{Content, Context, Intent, Modified, Shown, VersionHead};
+pub use starling_api::limits::LimitsPatch;
+pub use starling_protocol::causality::Session;
+use starling_protocol::causality::{
+    Content, Context, Intent, KeySession, Modified, Shown, VersionHead,
+};
 use starling_protocol::cluster::StateStamp;
 pub use starling_protocol::cluster::{InvitationError, Invited};
 pub use starling_protocol::document::{Sender, WriteKind};
@@ -47,8 +52,8 @@ pub use starling_storage::BoxFuture;
 pub use starling_telemetry::usage::{KeyUse, UseKind};
 pub use starling_telemetry::{AuditEntry, AuditLog, Scope, Span, StepTime, Timeline, Tracer};
 use starling_types::{
-    AuthMode, Bucket, Epoch, InvitationId, KeyPath, Level, Lifespan, NodeId, RequestId, Serial,
-    TokenId, Ttl,
+    AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Level, Lifespan, Limits, NodeId,
+    RequestId, Serial, TokenId, Ttl,
 };
 
 /// What goes with every operation on a key.
@@ -62,6 +67,41 @@ pub struct Terms {
     pub deadline: Instant,
     /// For logs; also on the replicas.
     pub request_id: RequestId,
+    /// The guarantees beside the level.
+    pub freshness: Freshness,
+}
+
+/// The guarantees between `one` and `quorum`. The default has none.
+#[derive(Clone, Debug, Default)]
+pub struct Freshness {
+    /// Set if the client has a session, and so gets a token.
+    pub session: Option<Arc<Session>>,
+    /// `max_staleness` of a read. It takes the place of the level.
+    pub max_staleness_ms: Option<NonZeroU32>,
+}
+
+impl Freshness {
+    /// Whether the request has neither guarantee.
+    pub const fn is_plain(&self) -> bool {
+        self.session.is_none() && self.max_staleness_ms.is_none()
+    }
+
+    /// The session, if it has seen versions of its key.
+    pub(crate) fn of_key(&self) -> Option<&KeySession> {
+        match self.session.as_deref()? {
+            Session::OfKey(session) if !session.dots.is_empty() => Some(session),
+            _ => None,
+        }
+    }
+}
+
+/// The part of a read's response that answers its [`Freshness`].
+#[derive(Clone, Debug, Default)]
+pub struct ReadFreshness {
+    /// The session's next token.
+    pub session: Option<Box<str>>,
+    /// The proven age; 0 after a quorum read.
+    pub staleness_ms: Option<u32>,
 }
 
 impl Terms {
@@ -158,6 +198,8 @@ pub struct GetAnswer {
     pub share: Option<Arc<Share>>,
     /// Set in an exact bucket.
     pub exact: Option<ExactRead>,
+    /// The session token and the staleness.
+    pub freshness: ReadFreshness,
 }
 
 /// Why a change of the layout was not begun.
@@ -246,7 +288,8 @@ pub trait Service: Send + Sync + 'static {
     /// Lists the keys of a bucket that have values.
     fn list(&self, list: List) -> BoxFuture<'_, Result<ListAnswer, ListError>>;
 
-    /// Finds keys by an index. The list has the bucket, the order and the page. Its level and its range of keys are ignored.
+    /// Finds keys by an index. The list has the bucket, the prefix of the keys, the order and the page. Its level and its bounds
+    /// are ignored.
     fn find(&self, list: List, query: IndexQuery) -> BoxFuture<'_, Result<ListAnswer, FindError>> {
         Box::pin(std::future::ready(Err(FindError::NoSuchIndex(
             list.selection.bucket,
@@ -283,6 +326,29 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// [`TokenFailure`].
     fn open_context(&self, token: &str, path: &KeyPath) -> Result<Context, TokenFailure>;
+
+    /// Opens a session token, or the word `new`. A list has no key.
+    ///
+    /// # Errors
+    /// [`TokenFailure`].
+    fn open_session(&self, _: &str, _: &Bucket, _: Option<&Key>) -> Result<Session, TokenFailure> {
+        Err(OperationError::LevelTooLow("a request can have a session".into()).into())
+    }
+
+    /// Whether any bucket has limits. Every request asks.
+    fn has_limited_buckets(&self) -> bool {
+        false
+    }
+
+    /// A bucket's limits.
+    fn limits_of(&self, _: &Bucket) -> Limits {
+        Limits::default()
+    }
+
+    /// The last known size of a bucket with a quota.
+    fn used_bytes(&self, _: &Bucket) -> Option<u64> {
+        None
+    }
 
     /// Where a key lies and what each replica holds; repairs nothing.
     ///
@@ -512,6 +578,15 @@ pub trait Service: Send + Sync + 'static {
     /// [`TopologyError`].
     fn create_token(&self, _: NewToken) -> BoxFuture<'_, Result<MadeToken, TopologyError>> {
         Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("tokens can be made".into()))))
+    }
+
+    /// Changes the limits of a token, and of the other token with its name.
+    fn limit_token(
+        &self,
+        id: TokenId,
+        _: LimitsPatch,
+    ) -> BoxFuture<'_, Result<Arc<TokenEntry>, TopologyError>> {
+        Box::pin(std::future::ready(Err(TokenError::Unknown(id).into())))
     }
 
     /// Revokes a token. Every node that is up refuses it from then on.

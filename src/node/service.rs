@@ -10,8 +10,9 @@ use crate::Node;
 use crate::memory::Memory;
 use crate::operation::{
     Atomic, AtomicAnswer, BoxFuture, BucketChange, BucketPatch, Caller, CallerError, ChangeRequest,
-    ClusterPatch, Get, GetAnswer, Invited, List, ListAnswer, ListError, MadeToken, NewToken, Proof,
-    RecoverRequest, Service, TokenEntry, TokenFailure, TopologyError, Tracer, Write,
+    ClusterPatch, Get, GetAnswer, Invited, LimitsPatch, List, ListAnswer, ListError, MadeToken,
+    NewToken, Proof, RecoverRequest, Service, Session, TokenEntry, TokenFailure, TopologyError,
+    Tracer, Write,
 };
 use crate::operation::{FindError, Follow, FollowError, Follower, IndexQuery, KeyWatch};
 use crate::view::{
@@ -22,7 +23,7 @@ use starling_api::buckets::BucketContents;
 use starling_protocol::causality::{Context, ContextToken};
 use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_types::{
-    AuthMode, Bucket, Epoch, InvitationId, KeyPath, NodeId, RequestId, Serial, TokenId,
+    AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Limits, NodeId, RequestId, Serial, TokenId,
 };
 
 /// Does the operations in exact buckets one by one, and all others together. The results have the order of the operations.
@@ -47,6 +48,12 @@ async fn by_kind<T, R, One: Future<Output = R>, All: Future<Output = Vec<R>>>(
         .into_iter()
         .filter_map(|is_exact| if is_exact { exact.next() } else { others.next() })
         .collect()
+}
+
+fn only_in_exact_lists(bucket: &Bucket) -> OperationError {
+    OperationError::Level(format!(
+        "a list takes a session or max_staleness only in an exact bucket, and bucket {bucket} is not exact; list it at quorum"
+    ))
 }
 
 impl Node {
@@ -153,6 +160,9 @@ impl Service for Arc<Node> {
             }),
             false => Box::pin(async move {
                 let bucket = list.selection.bucket.clone();
+                if !list.terms.freshness.is_plain() {
+                    return Err(only_in_exact_lists(&bucket).into());
+                }
                 let page = self.coordinator.list(list).await?;
                 Ok(self.unless_exact(&bucket, self.unless_closed(&bucket, Ok(page)))?)
             }),
@@ -181,6 +191,39 @@ impl Service for Arc<Node> {
     fn open_context(&self, token: &str, path: &KeyPath) -> Result<Context, TokenFailure> {
         let key = self.layout.token_key()?;
         ContextToken::open(token, path, key).map_err(|why| TokenFailure::Invalid(why.to_string()))
+    }
+
+    fn open_session(
+        &self,
+        token: &str,
+        bucket: &Bucket,
+        key: Option<&Key>,
+    ) -> Result<Session, TokenFailure> {
+        let layout = self.layout.serving()?;
+        layout.require_sessions()?;
+        if key.is_none() && !self.exact.has(bucket) {
+            return Err(only_in_exact_lists(bucket).into());
+        }
+        let drops = layout.state.features.drops();
+        match self.layout.session_seal(&layout).open(token, bucket, key) {
+Some(Session::OfKey(seen)) if drops.has_dropped_since(bucket, seen.finished_drops) => Ok(Session::New),
+Some(session) => Ok(session),
+None => Err(TokenFailure::Invalid(
+"the session token is damaged, or belongs to another key or cluster; send the token from the last response for \
+                 this key, or begin with `new`".into())),
+}
+    }
+
+    fn has_limited_buckets(&self) -> bool {
+        self.layout.has_limits()
+    }
+
+    fn limits_of(&self, bucket: &Bucket) -> Limits {
+        self.layout.get().map(|layout| layout.state.features.limits(bucket)).unwrap_or_default()
+    }
+
+    fn used_bytes(&self, bucket: &Bucket) -> Option<u64> {
+        self.quotas.used_bytes(bucket)
     }
 
     fn explain(
@@ -349,6 +392,14 @@ impl Service for Arc<Node> {
 
     fn create_token(&self, new: NewToken) -> BoxFuture<'_, Result<MadeToken, TopologyError>> {
         Box::pin(self.cluster.access.create_token(new))
+    }
+
+    fn limit_token(
+        &self,
+        id: TokenId,
+        limits: LimitsPatch,
+    ) -> BoxFuture<'_, Result<Arc<TokenEntry>, TopologyError>> {
+        Box::pin(self.cluster.access.limit_token(id, limits))
     }
 
     fn revoke_token(&self, id: TokenId) -> BoxFuture<'_, Result<(), TopologyError>> {

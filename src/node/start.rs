@@ -49,10 +49,12 @@ use super::layout::{CurrentLayout, Layout};
 use super::mentions;
 use super::overview::Overview;
 use super::peers::{Learn, Peers};
+use super::quotas::Quotas;
 use super::repair::{Doubts, Repair};
 use super::replica::Replica;
 use super::replica::feed::FeedUpkeep;
 use super::replica::index::IndexUpkeep;
+use super::replica::sizes::SizeUpkeep;
 use super::replica::vnodes::Retirement;
 use super::runtime::instruments::{Instruments, PlantedBug};
 use super::runtime::opened::Opened;
@@ -186,6 +188,7 @@ impl Node {
             coordinator,
             handoff: Arc::new(Handoff::new(&below)),
             overview: Overview::new(&below, &repair, &transfer, &cluster.topology, &exact),
+            quotas: Arc::new(Quotas::new(&below, &exact)),
             exact,
             repair,
             cluster,
@@ -277,6 +280,8 @@ impl Node {
         self.repair.start();
         self.runtime.run(FeedUpkeep::new(&self.replica));
         self.runtime.run(IndexUpkeep::new(&self.replica));
+        self.runtime.run(SizeUpkeep::new(&self.replica));
+        self.quotas.start();
         self.transfer.start_receiving();
         self.transfer.release.start();
         self.cluster.transitions.start();

@@ -69,6 +69,8 @@ pub(super) fn view_of(
             .map(|it| (it.name.clone(), (&it.definition).into()))
             .collect(),
         index_states: <_>::default(),
+        limits: features.limits(bucket).into(),
+        used_bytes: None,
         dropping: None,
         group: None,
     }

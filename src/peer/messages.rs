@@ -54,7 +54,7 @@ pub use exact::{
 pub use holdings::Holdings;
 pub use index::{BuildReport, IndexAnswer, IndexAsk, IndexPageEnd, IndexRange};
 pub use list::ListAsk;
-pub use mint::{DocumentMint, Mint, Minted};
+pub use mint::{ExtendedMint, Mint, Minted};
 pub use packed::Packed;
 pub use refusal::Refusal;
 pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport};
@@ -309,10 +309,12 @@ pub enum Request {
     Witness(Witness),
     /// Have you removed the bucket that is being dropped? Since version 14.
     Dropped,
-    /// Takes the place of [`Request::Mint`] in a document bucket. Since version 14.
-    MintDocument(Box<DocumentMint>),
+    /// Takes the place of [`Request::Mint`] in a document bucket, or with a session. Since version 14.
+    MintExtended(Box<ExtendedMint>),
     /// About indexes. Since version 14.
     Index(Box<IndexAsk>),
+    /// How large are these buckets in these vnodes? Since version 14.
+    Sizes(Vec<Bucket>, Vec<VnodeId>),
 }
 
 impl Request {
@@ -321,7 +323,7 @@ impl Request {
         match self {
             Self::Write(write) => Some(write),
             Self::Mint(mint) => Some(&mint.write),
-            Self::MintDocument(document) => Some(&document.mint.write),
+            Self::MintExtended(extended) => Some(&extended.mint.write),
             _ => None,
         }
     }

@@ -122,6 +122,9 @@ pub struct WriteAnswer {
     /// The numbers that an edit has incremented. Told between nodes beside this.
     #[serde(skip)]
     pub counters: Counters,
+    /// The session's next token. Told between nodes beside this.
+    #[serde(skip)]
+    pub session: Option<String>,
 }
 
 /// How one replica answered.
@@ -282,6 +285,12 @@ pub enum OperationError {
     /// An edit or a document was refused. Nothing was written. Since feature level 3.
     #[error(transparent)]
     Document(#[from] DocumentError),
+    /// Nothing was written. Since feature level 3.
+    #[error(
+        "no replica in reach has what this session has seen, so nothing was done; retry with the same token, or give up \
+         its guarantees and begin again with `new`"
+    )]
+    SessionAhead(Reached),
     /// Not all nodes support what was asked for. Nothing was sent. Never sent to another node: like the next
     /// one, it stays behind those that are.
     #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]

@@ -6,12 +6,13 @@ use std::time::Duration;
 use super::Controls;
 use super::backup::NodeCheckpoints;
 use starling_api::log::LogView;
-use starling_api::top::{ManySiblingsView, RatesView, TopView};
+use starling_api::top::{ManySiblingsView, RatesView, TokenRatesView, TopView};
 use starling_http::{Checkpoints, Load, Observer};
 use starling_node::Node;
+use starling_telemetry::limited::LimitedCounts;
 use starling_telemetry::usage::{KeyUse, Top, Traffic, Usage};
 use starling_telemetry::{AuditLog, Metrics};
-use starling_types::{Bucket, Key, NodeId};
+use starling_types::{Bucket, Key, Limit, NodeId};
 
 /// Records what the HTTP API reports, and gives it access to the process's controls.
 pub(super) struct ProcessObserver {
@@ -20,6 +21,7 @@ pub(super) struct ProcessObserver {
     node: Arc<Node>,
     controls: Arc<Controls>,
     usage: Arc<Usage>,
+    limited: Arc<LimitedCounts>,
     checkpoints: Arc<NodeCheckpoints>,
 }
 
@@ -34,10 +36,14 @@ impl ProcessObserver {
         let usage = Arc::new(Usage::default());
         let counted = Arc::clone(&usage);
         metrics.register_samples(move || counted.samples());
+        let limited = Arc::new(LimitedCounts::default());
+        let counted = Arc::clone(&limited);
+        metrics.register_samples(move || counted.samples());
         let logs = Arc::clone(controls);
         metrics.register_samples(move || logs.audit.iter().flat_map(AuditLog::samples).collect());
         Self {
             usage,
+            limited,
             checkpoints: Arc::clone(checkpoints),
             id: id.clone(),
             metrics: Arc::clone(metrics),
@@ -75,6 +81,10 @@ impl Observer for ProcessObserver {
         self.metrics.access_refused(is_served);
     }
 
+    fn limit_reached(&self, limit: Limit, token: &str, bucket: &str) {
+        self.limited.count(limit, token, bucket);
+    }
+
     fn load(&self, Load { limit, in_flight }: Load) {
         self.metrics.load(limit, in_flight);
     }
@@ -92,18 +102,23 @@ impl Observer for ProcessObserver {
     }
 
     fn top(&self) -> TopView {
-        let Top { covers, buckets, keys, siblings } = self.usage.top();
-        let rates = |bucket: &Bucket, key: Option<&Key>, traffic: &Traffic| {
-            let rate = |count: u64| count as f64 / covers.as_secs_f64();
-            RatesView {
-                bucket: bucket.to_string(),
-                key: key.map(Key::to_string),
-                reads_per_second: rate(traffic.reads),
-                writes_per_second: rate(traffic.writes),
-                read_bytes_per_second: rate(traffic.read_bytes),
-                written_bytes_per_second: rate(traffic.written_bytes),
-            }
+        let Top { covers, buckets, keys, tokens, siblings } = self.usage.top();
+        let rate = |count: u64| count as f64 / covers.as_secs_f64();
+        let rates = |bucket: &Bucket, key: Option<&Key>, traffic: &Traffic| RatesView {
+            bucket: bucket.to_string(),
+            key: key.map(Key::to_string),
+            reads_per_second: rate(traffic.reads),
+            writes_per_second: rate(traffic.writes),
+            read_bytes_per_second: rate(traffic.read_bytes),
+            written_bytes_per_second: rate(traffic.written_bytes),
         };
+        let tokens = tokens.into_iter().map(|(token, traffic)| TokenRatesView {
+            token,
+            reads_per_second: rate(traffic.reads),
+            writes_per_second: rate(traffic.writes),
+            read_bytes_per_second: rate(traffic.read_bytes),
+            written_bytes_per_second: rate(traffic.written_bytes),
+        });
         let many_siblings = siblings.iter().map(|(path, count)| ManySiblingsView {
             bucket: path.bucket.to_string(),
             key: path.key.to_string(),
@@ -115,6 +130,7 @@ impl Observer for ProcessObserver {
                 .iter()
                 .map(|(path, traffic)| rates(&path.bucket, Some(&path.key), traffic))
                 .collect(),
+            tokens: tokens.collect(),
             many_siblings: many_siblings.collect(),
         }
     }

@@ -5,6 +5,7 @@
 mod audit;
 mod exposition;
 mod labels;
+pub mod limited;
 mod lines;
 pub mod metrics;
 mod process;

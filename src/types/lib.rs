@@ -10,6 +10,7 @@ pub mod duration;
 mod ids;
 mod key;
 mod level;
+mod limits;
 mod names;
 mod range;
 mod release;
@@ -32,12 +33,14 @@ pub use ids::{
 };
 pub use key::{Key, KeyError, KeyPath, MAX_KEY_BYTES};
 pub use level::{Level, LevelError, ReadLevel, WriteLevel};
+pub use limits::{Limit, LimitError, Limits};
 pub use names::{Bucket, IndexName, NameError, NodeId, Zone};
 pub use range::{KeyRange, Order};
 pub use release::{
     ACCESS_SINCE, ATTEMPTS_SINCE, CENSUS_SINCE, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE,
     ERAS_SINCE, EXACT_SINCE, EXPIRY_SINCE, FIRST_MESSAGE_VERSION, FeatureLevel, INDEXES_SINCE,
-    MessageVersions, MessageVersionsError, RENEWAL_SINCE, Release, STARTS_SINCE, WITNESSES_SINCE,
+    LIMITS_SINCE, MessageVersions, MessageVersionsError, RENEWAL_SINCE, Release, SESSIONS_SINCE,
+    STARTS_SINCE, WITNESSES_SINCE,
 };
 pub use ring::{
     PartitionCount, PartitionCountError, PartitionId, ReplicationFactor, ReplicationFactorError,

@@ -132,7 +132,7 @@ lint() {
 # Runs the commands of the tested pages on the cluster.
 run_pages() {
     local page wrong=()
-    for page in README.md docs/{tour,documents,indexes,exact-buckets,changes,alerts}.md; do
+    for page in README.md docs/{tour,documents,indexes,sessions,exact-buckets,changes,alerts}.md; do
         python3 "$CHECKS/check-readme.py" "$page" --base-port "$CLUSTER_BASE_PORT" --path "$(dirname "$CLUSTER_BINARY")" ||
             wrong+=("$page")
     done

@@ -36,6 +36,10 @@ impl Request {
         Self::new("DELETE", target)
     }
 
+    pub fn json(method: &str, target: &str, body: &serde_json::Value) -> Self {
+        Self::new(method, target).header("Content-Type", "application/json").body(body.to_string())
+    }
+
     pub fn put(target: impl Into<String>, body: impl Into<Vec<u8>>) -> Self {
         Self::new("PUT", target).body(body)
     }

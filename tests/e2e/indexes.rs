@@ -5,10 +5,6 @@ use serde_json::{Value, json};
 use crate::cluster::Cluster;
 use crate::http::Request;
 
-fn with_json(method: &str, target: &str, body: &Value) -> Request {
-    Request::new(method, target).header("Content-Type", "application/json").body(body.to_string())
-}
-
 fn get(target: &str) -> Request {
     let escaped = target.replace('"', "%22").replace('[', "%5B").replace(']', "%5D");
     Request::new("GET", format!("/v1/index/{escaped}"))
@@ -16,7 +12,7 @@ fn get(target: &str) -> Request {
 
 fn batch(is_atomic: bool, bucket: &str, values: &[(&str, Value)]) -> Request {
     let put = |(key, value): &(&str, Value)| json!({"method": "PUT", "bucket": bucket, "key": key, "value": base64_of(value)});
-    with_json(
+    Request::json(
         "POST",
         "/v1/batch",
         &json!({"atomic": is_atomic, "operations": Vec::from_iter(values.iter().map(put))}),
@@ -56,7 +52,7 @@ async fn both_kinds_of_bucket_are_queried_alike() {
     for (bucket, is_exact) in [("ordinary", false), ("exact", true)] {
         let properties = format!("/v1/buckets/{bucket}");
         cluster
-            .ask(0, with_json("PUT", &properties, &json!({"exact": is_exact})))
+            .ask(0, Request::json("PUT", &properties, &json!({"exact": is_exact})))
             .await
             .expect(200);
         let order = |status: &str, date: Value| json!({"status": status, "date": date});
@@ -70,7 +66,7 @@ async fn both_kinds_of_bucket_are_queried_alike() {
         cluster.ask(1, batch(false, bucket, &orders)).await.expect(200);
         let indexes = json!({"i": {"fields": ["/status", "/date"]}});
         let declared = cluster
-            .ask(2, with_json("PATCH", &properties, &json!({"indexes": indexes})))
+            .ask(2, Request::json("PATCH", &properties, &json!({"indexes": indexes})))
             .await
             .json();
         assert_eq!(declared["indexes"], indexes);
@@ -121,16 +117,16 @@ async fn a_refusal_names_the_unique_index() {
     let cluster = Cluster::start(1).await;
     let properties =
         json!({"exact": true, "indexes": {"by-mail": {"fields": ["/mail"], "unique": true}}});
-    while cluster.ask(0, with_json("PUT", "/v1/buckets/users", &properties)).await.json()["index_states"]
+    while cluster.ask(0, Request::json("PUT", "/v1/buckets/users", &properties)).await.json()["index_states"]
         ["by-mail"]
         != "ready"
     {}
     let mail = |number: u8| json!({"mail": number});
-    cluster.ask(0, with_json("PUT", "/v1/kv/users/ada", &mail(1))).await.expect(204);
-    let edit = with_json("POST", "/v1/kv/users/eve", &json!({"increment": {"/mail": 1}}));
+    cluster.ask(0, Request::json("PUT", "/v1/kv/users/ada", &mail(1))).await.expect(204);
+    let edit = Request::json("POST", "/v1/kv/users/eve", &json!({"increment": {"/mail": 1}}));
     let both = [("bob", mail(2)), ("eve", mail(1))];
     for request in
-        [with_json("PUT", "/v1/kv/users/eve", &mail(1)), edit, batch(true, "users", &both)]
+        [Request::json("PUT", "/v1/kv/users/eve", &mail(1)), edit, batch(true, "users", &both)]
     {
         let problem = cluster.ask(0, request).await.expect(409).json();
         let told = json!([problem["code"], problem["index"], problem["maybe_applied"]]);
@@ -155,7 +151,7 @@ async fn small_values_with_megabytes_of_rows_are_indexed_except_in_one_atomic_ba
         let path = format!("/v1/buckets/{bucket}");
         let declare = async |name: &str| {
             let properties = json!({"exact": is_exact, "indexes": {name: {"fields": ["/tags"]}}});
-            let mut shown = cluster.ask(0, with_json("PUT", &path, &properties)).await.json();
+            let mut shown = cluster.ask(0, Request::json("PUT", &path, &properties)).await.json();
             while shown["index_states"][name] != "ready" {
                 shown = cluster.ask(0, Request::new("GET", &*path)).await.expect(200).json();
             }
@@ -169,7 +165,8 @@ async fn small_values_with_megabytes_of_rows_are_indexed_except_in_one_atomic_ba
             let put = json!({"method": "PUT", "bucket": bucket, "key": key, "json": value});
             all["operations"].as_array_mut().expect("a list").push(put);
         }
-        let written = cluster.ask(0, with_json("POST", "/v1/batch?timeout=30s", &all)).await.json();
+        let written =
+            cluster.ask(0, Request::json("POST", "/v1/batch?timeout=30s", &all)).await.json();
         assert!(
             written["results"].as_array().expect("a list").iter().all(|it| it["status"] == 204)
         );
@@ -186,8 +183,8 @@ async fn small_values_with_megabytes_of_rows_are_indexed_except_in_one_atomic_ba
 async fn properties_can_be_sent_back_and_a_wrong_parameter_names_the_right_ones() {
     let cluster = Cluster::start(1).await;
     let properties = json!({"indexes": {"i": {"fields": ["/t"]}}});
-    let shown = cluster.ask(0, with_json("PUT", "/v1/buckets/b", &properties)).await.json();
-    let again = cluster.ask(0, with_json("PUT", "/v1/buckets/b", &shown)).await.json();
+    let shown = cluster.ask(0, Request::json("PUT", "/v1/buckets/b", &properties)).await.json();
+    let again = cluster.ask(0, Request::json("PUT", "/v1/buckets/b", &shown)).await.json();
     assert_eq!(again["indexes"], shown["indexes"]);
     let problem = cluster.ask(0, get("b/i?equals=[1]")).await.expect(400).json();
     assert!(problem["detail"].as_str().expect("text").contains("queries take equal,"), "{problem}");

@@ -119,6 +119,7 @@ pub fn wrote() -> Step {
         expires_ms: None,
         revision: None,
         counters: <_>::default(),
+        session: None,
     })
 }
 
@@ -214,6 +215,7 @@ fn found(shown: Shown, siblings: usize) -> GetAnswer {
         epoch: Epoch::new(7),
         share: None,
         exact: None,
+        freshness: <_>::default(),
     }
 }
 
@@ -417,6 +419,8 @@ impl Service for Script {
             indexes: <_>::default(),
             index_states: <_>::default(),
             dropping: None,
+            limits: <_>::default(),
+            used_bytes: None,
         })
     }
 

@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 56] = [
+pub static ABOUT: [About; 60] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -63,6 +63,16 @@ pub static ABOUT: [About; 56] = [
             "The token can't be decoded, was not made by this cluster, or belongs to another key. \
              Nothing was written.",
             "Read the key and send the Starling-Context of that answer, unchanged.",
+        ],
+    ),
+    about(
+        Code::InvalidSession,
+        "invalid-session",
+        StatusCode::BAD_REQUEST,
+        "The session token is not valid",
+        [
+            "The token in Starling-Session is damaged, or belongs to another key or cluster.",
+            "Send the token from the last response for this key unchanged, or begin again with new.",
         ],
     ),
     about(
@@ -127,6 +137,16 @@ pub static ABOUT: [About; 56] = [
         [
             "The caller is known, but has not the right that this call needs, or not in this bucket.",
             "Read the detail: it names the right. Use another token, or have somebody with admin make one.",
+        ],
+    ),
+    about(
+        Code::QuotaExceeded,
+        "quota-exceeded",
+        StatusCode::FORBIDDEN,
+        "The bucket is over its quota",
+        [
+            "The bucket stores more than its limit stored_bytes. Nothing was written. Reads, DELETE and PATCH work.",
+            "Delete keys, or have the limit raised. Deletions count within 20 s.",
         ],
     ),
     about(
@@ -510,6 +530,19 @@ pub static ABOUT: [About; 56] = [
     ),
     later(
         about(
+            Code::RateLimited,
+            "rate-limited",
+            StatusCode::TOO_MANY_REQUESTS,
+            "A limit is reached",
+            [
+                "The token or the bucket has reached the limit that the detail names. Nothing was written.",
+                "Retry after Retry-After, and send less, or have the limit raised.",
+            ],
+        ),
+        1,
+    ),
+    later(
+        about(
             Code::TooManyWatchers,
             "too-many-watchers",
             StatusCode::TOO_MANY_REQUESTS,
@@ -567,6 +600,19 @@ pub static ABOUT: [About; 56] = [
             [
                 "Too few replicas have indexed all their keys, so a query could miss some.",
                 "Retry later. `starling cluster status` shows the progress.",
+            ],
+        ),
+        1,
+    ),
+    later(
+        about(
+            Code::SessionAhead,
+            "session-ahead",
+            StatusCode::SERVICE_UNAVAILABLE,
+            "The session is ahead of the replicas",
+            [
+                "No replica in reach has what the session has seen. Nothing was written.",
+                "Retry with the same token. To go on without its guarantees, begin again with new.",
             ],
         ),
         1,

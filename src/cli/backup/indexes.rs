@@ -8,8 +8,9 @@ use serde_json::{Map, Value, json};
 
 use super::properties::send_between_transitions;
 use crate::client::{Client, json as json_of, read};
+use crate::features::INDEXES;
+use crate::index;
 use crate::index::builds::{self, BuildEnd};
-use crate::index::{self, support};
 use crate::output::tell;
 use starling_api::indexes::IndexView;
 use starling_types::{Bucket, IndexName};
@@ -81,7 +82,7 @@ async fn send(
     let (path, body) = (format!("/v1/buckets/{bucket}"), json!({"indexes": indexes}));
     let request = || client.request("PATCH", &path).json(&body);
     let response = send_between_transitions(client, bucket, request).await?;
-    support::explain(client, json_of(&response)).await.map(drop)
+    INDEXES.explain(client, json_of(&response)).await.map(drop)
 }
 
 fn declarations(properties: &Value) -> impl Iterator<Item = (&String, &Value)> {

@@ -168,7 +168,10 @@ impl BackupMembers {
         let made = self.present.iter().map(|node| node.call::<CheckpointView>("PUT", &checkpoint));
         let made = try_join_all(made).await?;
         let mut listed: Value = first.call("GET", "/v1/buckets").await?;
-        let buckets = read(&listed["buckets"].take())?;
+        let mut buckets: BTreeMap<_, Value> = read(&listed["buckets"].take())?;
+        for properties in buckets.values_mut().filter_map(Value::as_object_mut) {
+            properties.remove("used_bytes");
+        }
         // No bucket has this random name, so the response has the defaults.
         let defaults = first.call("GET", &format!("/v1/buckets/{id}")).await?;
         try_join_all(self.present.iter().map(|node| node.call::<HoldView>("GET", &hold))).await?;

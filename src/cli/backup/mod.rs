@@ -12,6 +12,7 @@ mod delete;
 mod documents;
 mod history;
 mod indexes;
+mod limits;
 mod list;
 mod marker;
 mod members;

@@ -1,4 +1,5 @@
-//! Restores the properties of a bucket. They pass as JSON, so new ones need no code here. Indexes are in `indexes.rs`.
+//! Restores the properties of a bucket. They pass as JSON, so new ones need no code here. Indexes and limits have
+//! files of their own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use tokio::time::sleep;
 
 use super::documents::BackupPlan;
 use super::indexes::{self, SavedIndexes};
+use super::limits::SavedLimits;
 use crate::client::{Client, json as json_of, read};
 use crate::output::tell;
 use crate::pages::send_again;
@@ -38,6 +40,8 @@ pub(super) struct PropertyChange {
     pub replaces_own: bool,
     /// `None` leaves the bucket's indexes alone.
     pub indexes: Option<SavedIndexes>,
+    /// `None` leaves the bucket's limits alone.
+    pub limits: Option<SavedLimits>,
 }
 
 #[derive(Debug)]
@@ -82,8 +86,14 @@ impl ClusterBuckets {
             wanted["declared"] = present.unwrap_or(&self.defaults)["declared"].clone();
         }
         let indexes = Some(SavedIndexes { properties: wanted.clone() });
+        let has_limits =
+            !wanted["limits"].is_null() || present.is_some_and(|it| !it["limits"].is_null());
+        let limits = has_limits.then(|| SavedLimits {
+            values: wanted["limits"].clone(),
+            is_declared_only: self.is_declared_only,
+        });
         if difference(present.unwrap_or(&self.defaults), &wanted).is_empty() {
-            return PropertyChange { indexes, ..self.keep(bucket) };
+            return PropertyChange { indexes, limits, ..self.keep(bucket) };
         }
         if self.is_declared_only {
             wanted["declared"] = true.into();
@@ -96,7 +106,13 @@ impl ClusterBuckets {
             Some(_) => PropertyStep::Set(wanted),
             None => PropertyStep::Reset { declares: self.is_declared_only },
         };
-        PropertyChange { step: Some(step), changes, replaces_own: present.is_some(), indexes }
+        PropertyChange {
+            step: Some(step),
+            changes,
+            replaces_own: present.is_some(),
+            indexes,
+            limits,
+        }
     }
 
     /// The change that leaves the properties alone, and only lets the bucket take writes.
@@ -115,7 +131,7 @@ impl PropertyChange {
         ["exact", "documents", "group_by"].iter().any(|name| self.changes.contains_key(*name))
     }
 
-    /// Changes the properties, and waits until the bucket's data has moved. Declares no index.
+    /// Changes the properties, and waits until the bucket's data has moved. Declares no index, and sets no limit.
     pub(super) async fn apply(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let path = format!("/v1/buckets/{bucket}");
         let (method, body) = match &self.step {
@@ -153,6 +169,7 @@ async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<
     }
     let mut rest = difference(&client.get_patiently(&path).await?, saved);
     rest.remove("indexes");
+    rest.remove("limits");
     if rest.is_empty() {
         return Ok(());
     }
@@ -201,6 +218,9 @@ pub(super) fn describe(properties: &Map<String, Value>) -> String {
     let one = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
         Value::Object(all) if name == "indexes" => format!("{name}={}", indexes::describe(all)),
+        Value::Object(_) if name == "limits" => {
+            crate::limits::describe(&read(value).unwrap_or_default()).unwrap_or_default()
+        }
         Value::Null if ["exact", "documents", "declared"].contains(&name.as_str()) => {
             format!("{name}=false")
         }

@@ -15,6 +15,7 @@ use super::batches::Batch;
 use super::write::Write;
 use crate::client::{Client, problem, send};
 use crate::exit::NotUnique;
+use crate::limits::{self, RATE_LIMITED};
 use crate::pages::{PASSING, WAITS, send_again};
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_types::{Bucket, Level};
@@ -83,12 +84,15 @@ impl Writer {
                 self.takes_batches.store(false, Ordering::Relaxed);
                 continue;
             };
+            let is_limited = results.results.iter().any(|result| matches!(result, OperationResult::Failed(failed) if failed.code == RATE_LIMITED));
             let (done, refused) = settle(&mut left, results, &mut left_alone)?;
             if done > 0 {
                 waits = WAITS.iter();
             }
             if let Some(why) = refused {
                 tokio::time::sleep(*waits.next().ok_or(why)?).await;
+            } else if is_limited {
+                limits::wait(None).await;
             }
         }
         Ok(left_alone)
@@ -151,7 +155,8 @@ impl Writer {
     }
 }
 
-/// Takes off the writes that are done. Returns how many these are, and why others have to be sent again.
+/// Takes off the writes that are done. Returns how many these are, and why others have to be sent again, unless a rate
+/// limit is the only cause.
 ///
 /// # Errors
 /// Names the place of what will never be written.
@@ -167,6 +172,9 @@ fn settle(
             done += 1;
             continue;
         };
+        if failed.code == RATE_LIMITED {
+            continue;
+        }
         if failed.status == 412 && writes.front().is_some_and(|write| write.condition.is_some()) {
             writes.clear();
             *left_alone += 1;
@@ -177,7 +185,8 @@ fn settle(
             let why = anyhow!("{} ({})", failed.detail, failed.code);
             return Err(why.context(write.not_unique()).context(place));
         }
-        let why = anyhow!("{place}: {} ({})", failed.detail, failed.code);
+        let why =
+            anyhow!("{place}: {} ({}){}", failed.detail, failed.code, limits::advice(&failed.code));
         if !PASSING.iter().any(|status| status.as_u16() == failed.status) {
             return Err(why);
         }

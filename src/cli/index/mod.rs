@@ -1,7 +1,6 @@
 //! `starling index`.
 
 pub(crate) mod builds;
-pub(crate) mod support;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use self::builds::BuildEnd;
 use crate::client::{Client, NodeArgs, json as json_of, read};
 use crate::exit::Outcome;
+use crate::features::INDEXES;
 use crate::output::{self, tell};
 use crate::table::{Align, Table};
 use starling_api::buckets::BucketView;
@@ -92,7 +92,7 @@ async fn drop_index(index: &NamedIndexArgs) -> anyhow::Result<()> {
     let (client, bucket) = (of.node.client()?, &of.bucket);
     let before: BucketView<String> = client.get(&of.path()).await?;
     if before.indexes.is_empty() {
-        support::require(&client).await?;
+        INDEXES.require(&client).await?;
         bail!("bucket {bucket} has no index {name}, and no other index");
     }
     if !before.indexes.contains_key(name) {
@@ -110,7 +110,7 @@ async fn list(args: &IndexedBucketArgs) -> anyhow::Result<()> {
     let client = args.node.client()?;
     let properties = client.get_json(&args.path()).await?;
     if read::<BucketView<String>>(&properties)?.indexes.is_empty() {
-        support::require(&client).await?;
+        INDEXES.require(&client).await?;
     }
     output::show(&properties, args.json, |view| {
         render(view).unwrap_or_else(|| format!("bucket {} has no indexes\n", args.bucket))
@@ -133,7 +133,7 @@ impl NamedIndexArgs {
         let (path, patch) = (self.of.path(), json!({"indexes": {self.name.as_str(): declaration}}));
         let response =
             client.send_patiently(|| client.request("PATCH", &path).json(&patch)).await?;
-        support::explain(client, json_of(&response)).await
+        INDEXES.explain(client, json_of(&response)).await
     }
 }
 

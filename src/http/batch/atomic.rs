@@ -12,7 +12,9 @@ use crate::preconditions::{self, Both};
 use crate::usage::{self, BegunWrite};
 use crate::{headers, kv};
 use starling_api::batch::at_index;
-use starling_node::operation::{Atomic, AtomicAnswer, AtomicOperation, AtomicResult};
+use starling_node::operation::{
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Session, Terms,
+};
 
 /// Carries out an atomic batch, whose body has these bytes.
 ///
@@ -29,30 +31,28 @@ pub async fn run(
     let mut results = Results::new(app, call, operations.len());
     let Some(first) = operations.first() else { return results.into_answer() };
     let (mut prepared, mut begun) = (Vec::new(), Vec::new());
+    let mut terms = requested.atomic_terms();
     for (index, operation) in operations.iter().enumerate() {
         let with_place = |failure: Failure| {
             let detail =
                 format!("nothing of the batch was done: {}", at_index(index, &failure.detail()));
             failure.with_detail(detail)
         };
-        prepared.push(prepare(requested, first, operation).map_err(with_place)?);
+        prepared.push(prepare(requested, first, operation, &mut terms).map_err(with_place)?);
     }
     let (expected, prepared): (Vec<Both<'_>>, Vec<AtomicOperation>) = prepared.into_iter().unzip();
     // A batch without writes is a read, and a read has no receipt.
     let has_writes = prepared.iter().any(|it| !matches!(it, AtomicOperation::Read(..)));
-    let intent = kv::intent_of_batch(&call.head.headers, body)?.filter(|_| has_writes);
+    let intent = kv::intent_of_batch(&call.head.headers, &without_sessions(body, operations))?
+        .filter(|_| has_writes);
+    requested.admit(operations)?;
     for operation in &prepared {
         begun.push(match operation {
             AtomicOperation::Write(write) => Some(BegunWrite::new(app, call, write)),
             _ => None,
         });
     }
-    let atomic = Atomic {
-        bucket: path(first)?.bucket,
-        operations: prepared,
-        intent,
-        terms: requested.atomic_terms(),
-    };
+    let atomic = Atomic { bucket: path(first)?.bucket, operations: prepared, intent, terms };
     let AtomicAnswer { is_done, is_replay, results: outcomes } =
         match app.service.atomic(atomic).await {
             Ok(answer) => answer,
@@ -65,7 +65,7 @@ pub async fn run(
     for (((operation, expected), begun), outcome) in
         operations.iter().zip(expected).zip(begun).zip(outcomes)
     {
-        match report(app, operation, begun, outcome) {
+        match report(app, call, operation, begun, outcome) {
             Ok(outcome) => {
                 results.add(EndedOperation { operation, expected, outcome: Ok(outcome) })
             }
@@ -103,10 +103,27 @@ fn refusal_of(refusals: Vec<Failure>) -> Failure {
     failure.with_results(refusals)
 }
 
+/// The parts of the body between its session tokens. A client may have a later token when it repeats the batch.
+fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec<&'b [u8]> {
+    let mut parts = Vec::new();
+    for token in operations.iter().filter_map(|operation| operation.said.session.as_deref()) {
+        // A token without escapes is a slice of the body.
+        if body.as_ptr_range().contains(&token.as_ptr()) {
+            let at = token.as_ptr().addr() - body.as_ptr().addr();
+            parts.push(&body[..at]);
+            body = &body[at + token.len()..];
+        }
+    }
+    parts.push(body);
+    parts
+}
+
+/// Also gives `terms` the operation's session, if that has seen more.
 fn prepare<'a>(
     requested: &Requested<'_>,
     first: &Operation<'_>,
     operation: &'a Operation<'a>,
+    terms: &mut Terms,
 ) -> Result<(Both<'a>, AtomicOperation), Failure> {
     if operation.said.bucket != first.said.bucket {
         let detail = "all operations of an atomic batch have to be in one exact bucket";
@@ -117,25 +134,32 @@ fn prepare<'a>(
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
     let expected = expected_by(operation)?;
-    let prepared = match requested.wanted(operation, &expected)? {
-        Wanted::Read(get) => {
-            AtomicOperation::Read(get.path.key, preconditions::for_write(&expected))
+    let (session, prepared) = match requested.wanted(operation, &expected, None)? {
+        Wanted::Read(get) => (
+            get.terms.freshness.session,
+            AtomicOperation::Read(get.path.key, preconditions::for_write(&expected)),
+        ),
+        Wanted::Write(write) => {
+            (write.terms.freshness.session.clone(), AtomicOperation::Write(write))
         }
-        Wanted::Write(write) => AtomicOperation::Write(write),
     };
+    let sessions = terms.freshness.session.take().into_iter().chain(session);
+    terms.freshness.session = sessions
+        .max_by_key(|it| if let Session::OfBucket(_, revision) = **it { revision } else { 0 });
     Ok((expected, prepared))
 }
 
 /// Reports an operation to the counts and the audit log, and returns its outcome.
 fn report(
     app: &App,
+    call: &Call<'_>,
     operation: &Operation<'_>,
     begun: Option<BegunWrite<'_>>,
     result: AtomicResult,
 ) -> Result<OperationOutcome, Failure> {
     let failure = match result {
         AtomicResult::Read(read) => {
-            usage::note_read(app, &path(operation)?, Some(&read));
+            usage::note_read(app, call, &path(operation)?, Some(&read));
             return Ok(OperationOutcome::Read(*read));
         }
         AtomicResult::Wrote(wrote) => {

@@ -9,8 +9,7 @@ mod operation;
 pub mod request;
 mod results;
 
-use std::collections::HashMap;
-use std::convert::Infallible;
+use std::collections::{BTreeMap, HashMap};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -124,22 +123,30 @@ async fn carry_out(
 }
 
 async fn perform<'a>(requested: &Requested<'_>, run: Run<'a>) -> Vec<EndedOperation<'a>> {
-    if let Some(before) = run.before {
-        // Its other end is only ever dropped.
-        let _ = before.await;
+    let mut renewed = match run.before {
+        Some(before) => before.await.unwrap_or_default(),
+        None => RenewedSessions::new(),
+    };
+    let sent = run.operations[0].said.session.as_deref();
+    let latest = sent.and_then(|sent| renewed.get(sent)).map(String::as_str);
+    let ended = requested.perform(run.operations, latest).await;
+    if let Some(next) = run.own {
+        renewed.extend(sent.map(str::to_owned).zip(ended[0].session().map(String::from)));
+        drop(next.send(renewed));
     }
-    let ended = requested.perform(run.operations).await;
-    drop(run.own);
     ended
 }
+
+/// For each session token that operations on one key have sent, the token after the last of them.
+type RenewedSessions = BTreeMap<String, String>;
 
 /// Operations that follow one another in a batch and are done together: all of them reads, or all writes.
 struct Run<'a> {
     operations: Vec<&'a Operation<'a>>,
     /// What a single operation has to wait for.
-    before: Option<oneshot::Receiver<Infallible>>,
+    before: Option<oneshot::Receiver<RenewedSessions>>,
     /// What a later one waits for. It is done alone, so that it is over once it has ended itself.
-    own: Option<oneshot::Sender<Infallible>>,
+    own: Option<oneshot::Sender<RenewedSessions>>,
 }
 
 impl Run<'_> {
@@ -173,8 +180,8 @@ fn runs<'a>(operations: &'a [Operation<'a>]) -> Vec<Run<'a>> {
 /// waits at the other.
 #[derive(Debug, Default)]
 struct KeyOrder {
-    before: Option<oneshot::Receiver<Infallible>>,
-    own: Option<oneshot::Sender<Infallible>>,
+    before: Option<oneshot::Receiver<RenewedSessions>>,
+    own: Option<oneshot::Sender<RenewedSessions>>,
 }
 
 fn turns(operations: &[Operation<'_>]) -> Vec<KeyOrder> {

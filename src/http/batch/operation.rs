@@ -8,11 +8,12 @@ use crate::app::{App, Call};
 use crate::error::{Code, Failure};
 use crate::parameters::{Kind, RawParameters};
 use crate::preconditions::{self, Both};
+use crate::tenants::RequestCost;
 use crate::usage::{self, BegunWrite};
 use crate::{body, kv, parameters};
 use starling_api::batch::{BatchMethod, BatchOperation};
 use starling_node::operation::{
-    Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer,
+    Freshness, Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Value};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Right};
@@ -48,6 +49,16 @@ pub enum OperationOutcome {
     Read(GetAnswer),
     /// It has written it.
     Wrote(WriteAnswer),
+}
+
+impl EndedOperation<'_> {
+    /// The session token in its result.
+    pub fn session(&self) -> Option<&str> {
+        match self.outcome.as_ref().ok()? {
+            OperationOutcome::Read(read) => read.freshness.session.as_deref(),
+            OperationOutcome::Wrote(wrote) => wrote.session.as_deref(),
+        }
+    }
 }
 
 impl Operation<'_> {
@@ -89,6 +100,10 @@ impl<'a> Requested<'a> {
                 sloppy: terms.sloppy,
                 deadline: call.complete + terms.timeout,
                 request_id: call.request_id.clone(),
+                freshness: Freshness {
+                    session: None,
+                    max_staleness_ms: asked.max_staleness_ms(kind)?,
+                },
             }))
         };
         let terms = [terms(Kind::Read)?, terms(Kind::Write)?];
@@ -102,15 +117,25 @@ impl<'a> Requested<'a> {
         terms.cloned().expect("there are terms for each kind of operation in the batch")
     }
 
-    /// Does operations together: all of them reads, or all writes, and no two on one key.
-    pub async fn perform<'o>(&self, operations: Vec<&'o Operation<'o>>) -> Vec<EndedOperation<'o>> {
+    /// Does operations together: all of them reads, or all writes, and no two on one key. `session` takes the place of a
+    /// single operation's token.
+    pub async fn perform<'o>(
+        &self,
+        operations: Vec<&'o Operation<'o>>,
+        session: Option<&str>,
+    ) -> Vec<EndedOperation<'o>> {
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         let mut judged = Vec::with_capacity(operations.len());
         for operation in operations {
             let (expected, wanted) = match expected_by(operation) {
                 Ok(expected) => {
-                    let wanted = self.wanted(operation, &expected);
-                    (expected, wanted)
+                    let wanted = self.wanted(operation, &expected, session);
+                    (
+                        expected,
+                        wanted.and_then(|it| {
+                            self.admit(std::slice::from_ref(operation)).map(|()| it)
+                        }),
+                    )
                 }
                 Err(failure) => ((None, None), Err(failure)),
             };
@@ -151,20 +176,40 @@ impl<'a> Requested<'a> {
             true => (self.app.service.get_all(reads).await, Vec::new()),
             false => (Vec::new(), self.app.service.write_all(writes).await),
         };
-        paths
-            .iter()
-            .zip(&read)
-            .for_each(|(path, read)| usage::note_read(self.app, path, read.as_ref().ok()));
+        paths.iter().zip(&read).for_each(|(path, read)| {
+            usage::note_read(self.app, self.call, path, read.as_ref().ok())
+        });
         begun.into_iter().zip(&written).for_each(|(begun, wrote)| begun.end(wrote.as_ref()));
         let read = read.into_iter().map(|answer| answer.map(OperationOutcome::Read));
         read.chain(written.into_iter().map(|answer| answer.map(OperationOutcome::Wrote))).collect()
     }
 
-    /// What an operation asks of the node.
+    /// Checks the limits for operations of one bucket together, and charges them.
+    pub(super) fn admit(&self, operations: &[Operation<'_>]) -> Result<(), Failure> {
+        let Some(first) = operations.first().filter(|_| self.call.may_be_limited) else {
+            return Ok(());
+        };
+        let (limiter, bucket) = (&self.app.limiter, path(first)?.bucket);
+        if operations
+            .iter()
+            .any(|it| matches!(it.said.method, BatchMethod::Put | BatchMethod::Post))
+        {
+            limiter.check_quota(&bucket)?;
+        }
+        let bytes = operations.iter().map(|operation| operation.value.len() as u64).sum();
+        limiter.admit(
+            self.call,
+            Some(&bucket),
+            RequestCost { requests: operations.len() as u64, bytes },
+        )
+    }
+
+    /// What an operation asks of the node. `session` takes the place of its own token.
     pub(super) fn wanted(
         &self,
         operation: &Operation<'_>,
         expected: &Both<'_>,
+        session: Option<&str>,
     ) -> Result<Wanted, Failure> {
         let said = &operation.said;
         let lifespan = lifespan(said)?;
@@ -175,9 +220,15 @@ impl<'a> Requested<'a> {
         let path = path(operation)?;
         let right = if operation.is_read() { Right::Read } else { Right::Write };
         self.app.judge_operation(self.call, right, &path.bucket)?;
+        self.app.judge_keys(self.call, path.key.as_bytes())?;
         let [reading, writing] = &self.terms;
         let terms = if operation.is_read() { reading } else { writing };
-        let terms = terms.clone().expect("there are terms for each kind of operation in the batch");
+        let mut terms =
+            terms.clone().expect("there are terms for each kind of operation in the batch");
+        if let Some(token) = session.or(said.session.as_deref()) {
+            terms.freshness.session =
+                Some(kv::session(&*self.app.service, token, &path.bucket, Some(&path.key))?);
+        }
         if Instant::now() >= terms.deadline {
             let detail =
                 "the deadline had passed when it was this operation's turn; nothing was done";

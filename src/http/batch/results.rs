@@ -102,6 +102,8 @@ impl<'a> Results<'a> {
             version: Some(wrote.version.to_string()),
             etag: wrote.set.map(|set| format!("\"{set}\"")),
             context: Cow::Borrowed(&wrote.context),
+            session: wrote.session.as_deref().map(Cow::from),
+            staleness: None,
             siblings: wrote.siblings,
             expires: wrote.expires_ms.map(answer::rfc3339),
             revision: wrote.revision,
@@ -133,6 +135,8 @@ impl<'a> Results<'a> {
                 version: None,
                 etag: Some(etag),
                 context: Cow::Borrowed(&*got.context),
+                session: got.freshness.session.as_deref().map(Cow::from),
+                staleness: got.freshness.staleness_ms,
                 siblings: got.siblings,
                 expires: got.expires_ms.map(answer::rfc3339),
                 revision: got.exact.map(|read| read.revision),
@@ -212,6 +216,8 @@ fn put_found(
     got: &GetAnswer,
 ) {
     let (key, context) = (KeyName::of(&operation.key), Cow::Borrowed(&*got.context));
+    let (session, staleness) =
+        (got.freshness.session.as_deref().map(Cow::from), got.freshness.staleness_ms);
     if let [version] = versions
         && let Some(value) = version.value()
     {
@@ -223,6 +229,8 @@ fn put_found(
             version: version.dot().to_string(),
             etag,
             context,
+            session,
+            staleness,
             siblings: got.siblings,
             modified: answer::rfc3339(version.stamp().wall_ms()),
             expires: got.expires_ms.map(answer::rfc3339),
@@ -242,6 +250,8 @@ fn put_found(
         version: None,
         etag,
         context,
+        session,
+        staleness,
         siblings: got.siblings,
         modified: answer::rfc3339(newest.unwrap_or_default()),
         expires: got.expires_ms.map(answer::rfc3339),

@@ -11,14 +11,13 @@ use tokio::time::Instant;
 
 use super::watchers::Watcher;
 use super::{counted, render};
-use crate::access::Reader;
 use crate::answer::{Answer, Payload};
-use crate::app::{App, Call, Observer};
+use crate::app::{App, Call};
 use crate::error::{ErrorContext, Failure};
+use crate::page_meter::PageMeter;
 use crate::parameters::MAX_TIMEOUT;
-use crate::usage;
 use starling_node::operation::{ChangesPage, Follower, Service};
-use starling_types::{Bucket, RequestId};
+use starling_types::RequestId;
 
 /// After this time without a change the client gets its position. That keeps proxies from closing the connection, and
 /// shows whether the client is still there.
@@ -32,9 +31,7 @@ pub struct LongPauses(pub Duration);
 pub struct EventSource {
     pub follower: Box<dyn Follower>,
     pub watcher: Watcher,
-    /// `None`: anybody may have the changes.
-    pub reader: Option<Reader>,
-    pub bucket: Bucket,
+    pub meter: PageMeter,
     pub with_values: bool,
 }
 
@@ -42,21 +39,21 @@ pub struct EventSource {
 struct EventStream {
     source: EventSource,
     service: Arc<dyn Service>,
-    observer: Arc<dyn Observer>,
     request_id: RequestId,
     /// `caught_up` of the last event.
     caught_up: bool,
+    /// The position after the last page.
+    position: String,
 }
 
 /// The response that begins with this page.
 pub fn stream(app: &App, call: &Call<'_>, source: EventSource, first: ChangesPage) -> Answer {
-    let (service, observer) = (Arc::clone(&app.service), Arc::clone(&app.observer));
     let mut events = EventStream {
         source,
-        service,
-        observer,
+        service: Arc::clone(&app.service),
         request_id: call.request_id.clone(),
         caught_up: false,
+        position: first.next.clone(),
     };
     let first = events.event_of(&first);
     let rest = stream::unfold(Some(events), |events| async move {
@@ -80,17 +77,27 @@ impl EventStream {
         if patience.is_over() {
             return Ok(None);
         }
+        tokio::select! {
+            biased;
+            waited = self.source.meter.wait() => waited?,
+            () = patience.end() => return Ok(Some(self.sign_of_life())),
+        }
         let page = self.source.follower.next(&patience).await?;
-        self.source.reader.as_ref().map_or(Ok(()), Reader::check)?;
+        self.source.meter.check()?;
+        self.position.clone_from(&page.next);
         if page.changes.is_empty() && !page.reset && page.caught_up == self.caught_up {
-            return Ok(Some(Payload::from(format!("id: {}\n\n", page.next))));
+            return Ok(Some(self.sign_of_life()));
         }
         Ok(Some(self.event_of(&page)))
     }
 
+    fn sign_of_life(&self) -> Payload {
+        Payload::from(format!("id: {}\n\n", self.position))
+    }
+
     fn event_of(&mut self, page: &ChangesPage) -> Payload {
         self.caught_up = page.caught_up;
-        usage::note_changes(&*self.observer, &self.source.bucket, page);
+        self.source.meter.note_changes(page, self.source.with_values);
         counted(&*self.service, render::event(page, self.source.with_values))
     }
 

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 pub use self::events::LongPauses;
 pub use self::watchers::Watchers;
-use super::access::Reader;
+use super::accept;
 use super::answer::{Answer, Payload};
 use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
-use super::{accept, usage};
+use super::page_meter::PageMeter;
 use starling_node::memory::SMALL_BYTES;
 use starling_node::operation::{FollowError, Service};
 
@@ -37,14 +37,14 @@ pub async fn follow(
 ) -> Result<Answer, Failure> {
     let is_stream = accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head();
     let (follow, wait) = options::parse(app, call)?;
-    let (bucket, with_values) = (follow.bucket.clone(), follow.with_values);
-    let reader = Reader::of(app, call, &bucket);
+    app.judge_keys(call, &follow.prefix)?;
+    let (meter, with_values) = (PageMeter::new(app, call, &follow.bucket), follow.with_values);
     let mut follower = app.service.follow(follow)?;
     let mut answer = if is_stream {
         let watcher = app.begin_to_wait(call, body)?;
         // An error before the first page still gets its own status.
         let first = follower.next(&watcher.until(Instant::now())).await?;
-        let source = events::EventSource { follower, watcher, reader, bucket, with_values };
+        let source = events::EventSource { follower, watcher, meter, with_values };
         events::stream(app, call, source, first)
     } else {
         let watcher = (!wait.is_zero()).then(|| app.begin_to_wait(call, body)).transpose()?;
@@ -53,8 +53,8 @@ pub async fn follow(
             watcher.as_ref().map_or_else(|| app.watchers.patience(until), |it| it.until(until));
         let page = follower.next(&patience).await?;
         drop(watcher);
-        reader.map_or(Ok(()), |reader| reader.check())?;
-        usage::note_changes(&*app.observer, &bucket, &page);
+        meter.check()?;
+        meter.note_changes(&page, with_values);
         let mut answer = Answer::new(counted(&*app.service, render::page(&page, with_values)));
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         answer

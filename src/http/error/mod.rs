@@ -3,6 +3,7 @@
 mod page;
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
@@ -14,7 +15,7 @@ pub use starling_api::codes::{ABOUT, About, Code};
 use starling_api::problem::{Problem, ReplicaView};
 use starling_node::operation::{
     Acks, EtagSet, ExactFailure, FindError, InvitationError, ListError, OperationError, Reached,
-    ReplicaReport, TopologyError,
+    ReadFreshness, ReplicaReport, TopologyError,
 };
 use starling_protocol::cluster::TokenError;
 use starling_protocol::document::DocumentError;
@@ -35,6 +36,7 @@ struct Cause {
     code: Code,
     detail: String,
     maybe_applied: bool,
+    retry_after_seconds: Option<u16>,
     acks: Option<Acks>,
     replicas: Option<Vec<ReplicaReport>>,
     /// The unique index that has refused a write.
@@ -60,6 +62,7 @@ impl Failure {
             code,
             detail: detail.into(),
             maybe_applied: false,
+            retry_after_seconds: code.about().retry_after_seconds,
             acks: None,
             replicas: None,
             index: None,
@@ -112,6 +115,18 @@ impl Failure {
     /// Adds a context token.
     pub fn with_context(self, context: &str) -> Self {
         self.with(headers::CONTEXT.clone(), answer::text(context))
+    }
+
+    /// Adds the session token and the staleness of a read.
+    pub fn with_freshness(mut self, read: &ReadFreshness) -> Self {
+        self.0.headers.extend(answer::freshness(read));
+        self
+    }
+
+    /// Sets `Retry-After`, in whole seconds from 1 up.
+    pub fn with_retry_after(mut self, wait: Duration) -> Self {
+        self.0.retry_after_seconds = Some((wait.as_secs_f64().ceil() as u16).max(1));
+        self
     }
 
     /// Adds which replicas answered, and in which epoch.
@@ -175,7 +190,7 @@ impl Failure {
         *headers = cause.headers;
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         headers.insert(headers::ERROR.clone(), HeaderValue::from_static(about.name));
-        if let Some(seconds) = about.retry_after_seconds {
+        if let Some(seconds) = cause.retry_after_seconds {
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
         }
         if let Some(acks) = cause.acks {
@@ -194,8 +209,10 @@ impl Failure {
             code: about.name.into(),
             detail: (&cause.detail).into(),
             maybe_applied: cause.maybe_applied,
-            retry_after: about.retry_after_seconds,
+            retry_after: cause.retry_after_seconds,
             context: header(&headers::CONTEXT).map(Cow::from),
+            session: header(&headers::SESSION).map(Cow::from),
+            staleness: header(&headers::STALENESS).and_then(|ms| ms.parse().ok()),
             index: cause.index.as_ref().map(|index| index.as_str().into()),
             etag: header(&ETAG).map(Cow::from),
         }
@@ -238,6 +255,7 @@ impl From<OperationError> for Failure {
             }
             OperationError::Unavailable(reached)
             | OperationError::Damaged(reached)
+            | OperationError::SessionAhead(reached)
             | OperationError::Exact(
                 ExactFailure::NoMajority(reached)
                 | ExactFailure::Undecided(reached)
@@ -326,6 +344,7 @@ fn code_of(error: &OperationError) -> Code {
         OperationError::DiskFull { .. } => Code::DiskFull,
         OperationError::NotReady(_) => Code::NotReady,
         OperationError::Unavailable(_) | OperationError::Damaged(_) => Code::Unavailable,
+        OperationError::SessionAhead(_) => Code::SessionAhead,
         OperationError::Timeout { .. } => Code::Timeout,
         OperationError::LevelNotReached { .. } => Code::LevelNotReached,
         OperationError::Internal { .. } => Code::Internal,

@@ -42,16 +42,20 @@ pub async fn get(
     };
     let asked =
         RawParameters::collect_beside(head.uri.query(), &head.headers, Kind::Read, &mut own)?;
+    if wait.is_some() && asked.max_staleness_ms(Kind::Read)?.is_some() {
+        let detail = "wait does not go with max_staleness, because a stale read could miss the change; leave one of them out";
+        return Err(Failure::new(Code::InvalidParameter, detail));
+    }
     let wait = parse_wait(wait.as_ref())?;
     let conditions = preconditions::of_read(&head.headers)?;
-    let terms = super::terms(app, call, &asked, (Kind::Read, &path.bucket))?;
+    let terms = super::terms(app, call, &asked, Kind::Read, (&path.bucket, Some(&path.key)))?;
     let version = asked.version().map(str::to_owned);
     let is_version = version.is_some();
     let get = Get { path, version, with_bodies: !call.is_head(), terms };
     if !wait.is_zero() {
         return Box::pin(wait_for_change(app, call, body, (get, wait), &conditions)).await;
     }
-    let got = usage::read(app, get).await?;
+    let got = usage::read(app, call, get).await?;
     respond(app, call, got, is_version, &conditions)
 }
 
@@ -75,7 +79,7 @@ async fn wait_for_change(
     let reader = Reader::of(app, call, &get.path.bucket);
     loop {
         let is_last = patience.is_over();
-        let got = read_in_wait(app, &get, watch.needs_quorum()).await?;
+        let got = read_in_wait(app, call, &get, watch.needs_quorum()).await?;
         let shown = got.set;
         let response = respond(app, call, got, false, conditions);
         let is_news = match &response {
@@ -93,16 +97,21 @@ async fn wait_for_change(
 }
 
 /// Reads at the request's level. If a quorum is needed, that level is used only where there is none.
-async fn read_in_wait(app: &App, get: &Get, needs_quorum: bool) -> Result<GetAnswer, Failure> {
+async fn read_in_wait(
+    app: &App,
+    call: &Call<'_>,
+    get: &Get,
+    needs_quorum: bool,
+) -> Result<GetAnswer, Failure> {
     if needs_quorum && get.terms.level.is_some_and(|level| level != Level::Quorum) {
         let deadline =
             Instant::now() + get.terms.deadline.saturating_duration_since(Instant::now()) / 2;
         let terms = Terms { level: Some(Level::Quorum), deadline, ..get.terms.clone() };
-        if let Ok(got) = usage::read(app, Get { terms, ..get.clone() }).await {
+        if let Ok(got) = usage::read(app, call, Get { terms, ..get.clone() }).await {
             return Ok(got);
         }
     }
-    Ok(usage::read(app, get.clone()).await?)
+    Ok(usage::read(app, call, get.clone()).await?)
 }
 
 /// The response to what a read has found.
@@ -132,6 +141,7 @@ fn respond(
     headers.insert(headers::ACKS.clone(), answer::acks(got.reached.acks));
     headers.insert(headers::EPOCH.clone(), answer::number(got.epoch.get()));
     headers.insert(headers::CONTEXT.clone(), answer::text(&got.context));
+    answer::freshness(&got.freshness).for_each(|(name, value)| drop(headers.insert(name, value)));
     if let Some(ExactRead { revision, is_stale }) = got.exact {
         headers.insert(headers::REVISION.clone(), HeaderValue::from(revision));
         headers.extend(is_stale.then(answer::possibly_stale));
@@ -144,7 +154,8 @@ fn respond(
 
 /// The error for a key without a value.
 pub fn not_found(deleted: bool, got: GetAnswer) -> Failure {
-    let mut failure = Failure::not_found(deleted).with_context(&got.context);
+    let mut failure =
+        Failure::not_found(deleted).with_context(&got.context).with_freshness(&got.freshness);
     if got.exact.is_some_and(|read| read.is_stale) {
         let (name, value) = answer::possibly_stale();
         failure = failure.with(name, value);

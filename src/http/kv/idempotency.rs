@@ -1,7 +1,7 @@
 //! `Idempotency-Key`: names a write, so that sending it again has no second effect.
 
 use http::{HeaderMap, HeaderName, Method};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::error::{Code, Failure};
 use starling_protocol::causality::{Content, Intent};
@@ -27,12 +27,16 @@ pub fn intent(
     key.map(|key| named(("Idempotency-Key", key), method, (content, lifespan))).transpose()
 }
 
-/// What an atomic batch with this body was sent as; `None` without a key.
+/// What an atomic batch with these parts of its body was sent as; `None` without a key.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
-pub fn intent_of_batch(headers: &HeaderMap, body: &[u8]) -> Result<Option<Intent>, Failure> {
-    let of = |key| Ok(Intent { key: hashed("Idempotency-Key", key)?, request: xxh3_64(body) });
+pub fn intent_of_batch(headers: &HeaderMap, parts: &[&[u8]]) -> Result<Option<Intent>, Failure> {
+    let of = |key| {
+        let mut request = Xxh3::new();
+        parts.iter().for_each(|part| request.update(part));
+        Ok(Intent { key: hashed("Idempotency-Key", key)?, request: request.digest() })
+    };
     key_in(headers)?.map(of).transpose()
 }
 

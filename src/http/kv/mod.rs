@@ -8,11 +8,13 @@ mod siblings;
 mod touch;
 mod write;
 
+use std::sync::Arc;
+
 use crate::app::{App, Call};
-use crate::error::Failure;
+use crate::error::{Code, Failure};
 use crate::parameters::{Kind, RawParameters};
-use starling_node::operation::Terms;
-use starling_types::{Bucket, Level};
+use starling_node::operation::{Freshness, Service, Session, Terms, TokenFailure};
+use starling_types::{Bucket, Key, Level};
 
 pub use edit::{edit, explain_edit, make_edit};
 pub use get::{get, not_found, said, unmodified};
@@ -21,20 +23,43 @@ pub use siblings::{describe, put_into, type_of};
 pub use touch::touch;
 pub use write::{delete, put, seen, value};
 
-/// Reads level, timeout and the like, and notes the level for the metrics.
+/// Reads level, timeout and the like, and notes the level for the metrics. A list has no key.
 pub fn terms(
     app: &App,
     call: &mut Call<'_>,
     asked: &RawParameters<'_>,
-    (kind, bucket): (Kind, &Bucket),
+    kind: Kind,
+    (bucket, key): (&Bucket, Option<&Key>),
 ) -> Result<Terms, Failure> {
     let terms = asked.terms(kind, || app.replica_count(bucket))?;
-    call.level = terms.level.map_or("default", level_label);
+    let max_staleness_ms = asked.max_staleness_ms(kind)?;
+    let session =
+        asked.session().map(|token| session(&*app.service, token, bucket, key)).transpose()?;
+    call.level = terms
+        .level
+        .map_or(if max_staleness_ms.is_some() { "bounded" } else { "default" }, level_label);
     Ok(Terms {
         level: terms.level,
         sloppy: terms.sloppy,
         deadline: call.started + terms.timeout,
         request_id: call.request_id.clone(),
+        freshness: Freshness { session, max_staleness_ms },
+    })
+}
+
+/// Opens a session token.
+///
+/// # Errors
+/// `invalid-session`, `upgrade-unfinished`, `not-ready`.
+pub fn session(
+    service: &dyn Service,
+    token: &str,
+    bucket: &Bucket,
+    key: Option<&Key>,
+) -> Result<Arc<Session>, Failure> {
+    service.open_session(token, bucket, key).map(Arc::new).map_err(|failure| match failure {
+        TokenFailure::NotServing(error) => error.into(),
+        TokenFailure::Invalid(detail) => Failure::new(Code::InvalidSession, detail),
     })
 }
 

@@ -80,7 +80,7 @@ async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<Wri
     // Counts and the audit log take a tombstone for a deletion.
     write.mutation.content = Content::Value(Value::default());
     let begun = BegunWrite::new(app, call, &write);
-    let answer = app.service.atomic(Atomic::of(AtomicOperation::Touch, write)).await;
+    let answer = app.service.atomic(Atomic::of(AtomicOperation::Touch, write.clone())).await;
     let failure = match answer.map(|mut answer| answer.results.pop()) {
         Ok(Some(AtomicResult::Wrote(wrote))) => {
             begun.end(Ok(&wrote));
@@ -94,6 +94,11 @@ async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<Wri
         Ok(_) => OperationError::KeyReused.into(),
     };
     begun.fail(failure.code());
+    if failure.code() == Code::NotFound && write.terms.freshness.session.is_some() {
+        return Err(
+            failure.with_freshness(&before::read(app, &write, Wanted::Heads).await?.freshness)
+        );
+    }
     Err(failure)
 }
 
@@ -109,7 +114,8 @@ async fn touch_document(
         Err(OperationError::PreconditionFailed { set: None, context, reached, epoch }) => {
             let found = before::read(app, &write, Wanted::Heads).await?;
             let was_deleted = found.shown != Shown::Nothing { deleted: false };
-            Err(Failure::not_found(was_deleted).with_context(&context).with_answers(reached, epoch))
+            let failure = Failure::not_found(was_deleted).with_freshness(&found.freshness);
+            Err(failure.with_context(&context).with_answers(reached, epoch))
         }
         wrote => Ok(wrote?),
     }

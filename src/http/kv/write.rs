@@ -85,7 +85,7 @@ pub(super) fn prepare(
 ) -> Result<Write, Failure> {
     let head = call.head;
     let asked = RawParameters::collect(head.uri.query(), &head.headers, Kind::Write)?;
-    let terms = super::terms(app, call, &asked, (Kind::Write, &path.bucket))?;
+    let terms = super::terms(app, call, &asked, Kind::Write, (&path.bucket, Some(&path.key)))?;
     let conditions = preconditions::of_write(&head.headers)?;
     let seen = seen(app, asked.context(), &path)?;
     let (content, lifespan) = (content(&asked)?, asked.lifespan()?);
@@ -198,6 +198,9 @@ pub(super) fn done(wrote: WriteAnswer) -> Answer {
     headers.insert(headers::EPOCH.clone(), answer::number(wrote.epoch.get()));
     if let Some(revision) = wrote.revision {
         headers.insert(headers::REVISION.clone(), HeaderValue::from(revision));
+    }
+    if let Some(token) = &wrote.session {
+        headers.insert(headers::SESSION.clone(), answer::text(token));
     }
     if wrote.is_replay {
         headers.insert(headers::REPLAYED.clone(), HeaderValue::from_static("true"));

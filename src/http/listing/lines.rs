@@ -14,12 +14,12 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep};
 
 use super::{Listing, render};
-use crate::access::Reader;
 use crate::admission::Admission;
 use crate::answer::{Answer, Payload};
-use crate::app::{App, Observer};
+use crate::app::App;
 use crate::error::{ErrorContext, Failure};
-use crate::usage;
+use crate::kv;
+use crate::page_meter::PageMeter;
 use starling_api::keys::EndOfKeys;
 use starling_node::operation::{BoxFuture, ListAnswer, Scope, Service};
 
@@ -32,10 +32,10 @@ const HELD_BYTES: usize = 256 << 10;
 /// The rest of a list.
 struct Lines {
     service: Arc<dyn Service>,
-    observer: Arc<dyn Observer>,
     admission: Arc<Admission>,
-    /// `None`: anybody may have the list.
-    reader: Option<Arc<Reader>>,
+    meter: Arc<PageMeter>,
+    /// The session token of the last page.
+    session: Option<String>,
     /// The last page that was asked for.
     listing: Listing,
     /// How long each page may take.
@@ -60,15 +60,15 @@ enum Next {
 pub(super) async fn stream(
     app: &App,
     (listing, timeout): (Listing, Duration),
-    reader: Option<Reader>,
+    meter: PageMeter,
     first: ListAnswer,
 ) -> Result<Answer, Failure> {
     let held = app.make_room(HELD_BYTES).await?;
     let lines = Lines {
         service: Arc::clone(&app.service),
-        observer: Arc::clone(&app.observer),
         admission: Arc::clone(&app.admission),
-        reader: reader.map(Arc::new),
+        meter: Arc::new(meter),
+        session: None,
         listing,
         timeout,
         pause: app.limits.body_timeout / 3,
@@ -114,10 +114,11 @@ impl Lines {
     fn lines_of(&mut self, page: ListAnswer) -> Payload {
         // The empty page that ends a list was not read from anywhere.
         if !page.keys.is_empty() {
-            usage::note_page(&*self.observer, &self.listing.list.selection.bucket, &page);
+            self.meter.note_page(&page);
         }
         let lines = render::lines(&page, self.listing.list.with_values);
         self.listing.list.cursor = page.next;
+        self.session = page.freshness.session.map(String::from).or(self.session.take());
         drop(page.shares);
         if self.listing.list.cursor.is_some() {
             self.next = Next::Read(self.read());
@@ -145,17 +146,25 @@ impl Lines {
         let told =
             ErrorContext { request_id: &self.listing.list.terms.request_id, is_write: false };
         let next = self.listing.list.cursor.clone().filter(|_| failure.is_some());
-        let end = EndOfKeys { next, error: failure.map(|failure| failure.problem(told)) };
+        let end = EndOfKeys {
+            next,
+            session: self.session.clone(),
+            error: failure.map(|failure| failure.problem(told)),
+        };
         let end = serde_json::to_string(&end).expect("it has string keys only");
         Payload::from(end + "\n")
     }
 
     fn read(&self) -> BoxFuture<'static, Result<ListAnswer, Failure>> {
         let (service, admission) = (Arc::clone(&self.service), Arc::clone(&self.admission));
-        let (mut listing, reader) = (self.listing.clone(), self.reader.clone());
-        let timeout = self.timeout;
+        let (mut listing, meter) = (self.listing.clone(), Arc::clone(&self.meter));
+        let (timeout, session) = (self.timeout, self.session.clone());
         Box::pin(self.scope.clone().run(async move {
-            reader.map_or(Ok(()), |reader| reader.check())?;
+            meter.wait().await?;
+            let open = |token: String| {
+                kv::session(&*service, &token, &listing.list.selection.bucket, None)
+            };
+            listing.list.terms.freshness.session = session.map(open).transpose()?;
             let deadline = Instant::now() + timeout;
             listing.list.terms.deadline = deadline;
             let _permit = loop {

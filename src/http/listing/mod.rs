@@ -9,13 +9,13 @@ use http::header::CONTENT_TYPE;
 
 use self::options::{ListOptions, Options, QueryOptions};
 use super::accept;
-use super::access::Reader;
 use super::answer::{self, Answer};
 use super::app::{App, Call};
-use super::error::Failure;
+use super::error::{Code, Failure};
+use super::page_meter::PageMeter;
 use super::parameters::{self, Kind};
-use super::{kv, target, usage};
-use starling_node::operation::{IndexQuery, List, ListAnswer, Service};
+use super::{kv, target};
+use starling_node::operation::{FindError, IndexQuery, List, ListAnswer, Service};
 
 /// What a list can be sent as.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("application", "x-ndjson")];
@@ -29,10 +29,15 @@ struct Listing {
 
 impl Listing {
     async fn read(self, service: &dyn Service) -> Result<ListAnswer, Failure> {
-        match self.query {
-            Some(query) => Ok(service.find(self.list, query).await?),
-            None => Ok(service.list(self.list).await?),
-        }
+        let Some(query) = self.query else { return Ok(service.list(self.list).await?) };
+        let sees_all_keys = self.list.selection.prefix.is_empty();
+        service.find(self.list, query).await.map_err(|error| match error {
+FindError::Failed(index, ..) if !sees_all_keys => {
+let detail = format!("the unique index {index} has failed; a query with a token for all keys names the duplicates");
+Failure::new(Code::IndexFailed, detail)
+}
+error => error.into(),
+})
     }
 }
 
@@ -48,7 +53,8 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let (query, kind) = (head.uri.query(), Kind::List);
     let level = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
     let ListOptions { selection, limit, with_values, cursor } = options.parse(bucket)?;
-    let terms = kv::terms(app, call, &level, (kind, &selection.bucket))?;
+    app.judge_keys(call, &selection.prefix)?;
+    let terms = kv::terms(app, call, &level, kind, (&selection.bucket, None))?;
     respond(
         app,
         call,
@@ -70,9 +76,12 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let mut own = |name: &str, is_header, text| options.take(name, is_header, text);
     let (query, kind) = (head.uri.query(), Kind::List);
     let timeout = parameters::RawParameters::collect_beside(query, &head.headers, kind, &mut own)?;
-    let (ListOptions { selection, limit, with_values, cursor }, query) =
+    let (ListOptions { mut selection, limit, with_values, cursor }, query) =
         options.parse(bucket, index)?;
-    let terms = kv::terms(app, call, &timeout, (kind, &selection.bucket))?;
+    if let Some(prefix) = app.isolated(call).and_then(|grant| grant.tenancy().prefix.clone()) {
+        selection.prefix = prefix.into();
+    }
+    let terms = kv::terms(app, call, &timeout, kind, (&selection.bucket, None))?;
     respond(
         app,
         call,
@@ -84,19 +93,19 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 /// Responds with the first page, or with all pages as lines.
 async fn respond(app: &App, call: &Call<'_>, listing: Listing) -> Result<Answer, Failure> {
     let first = listing.clone().read(&*app.service).await?;
-    let (bucket, stale) =
-        (&listing.list.selection.bucket, first.is_stale.then(answer::possibly_stale));
+    let meter = PageMeter::new(app, call, &listing.list.selection.bucket);
+    let freshness =
+        answer::freshness(&first.freshness).chain(first.is_stale.then(answer::possibly_stale));
     let mut answer = if accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head()
     {
         let timeout = listing.list.terms.deadline.saturating_duration_since(call.started);
-        let reader = Reader::of(app, call, bucket);
-        lines::stream(app, (listing, timeout), reader, first).await?
+        lines::stream(app, (listing, timeout), meter, first).await?
     } else {
-        usage::note_page(&*app.observer, bucket, &first);
+        meter.note_page(&first);
         let mut answer = Answer::new(render::page(&first, listing.list.with_values));
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         answer
     };
-    answer.headers_mut().extend(stale);
+    answer.headers_mut().extend(freshness);
     Ok(answer)
 }

@@ -95,9 +95,8 @@ impl<'a> QueryOptions<'a> {
     /// `invalid-parameter` if it came before with another value, or is a consistency level.
     pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
         match name {
-            "consistency" | "r" | "w" | "sloppy" => {
-                Err(query::unknown(name, "a query always reads at quorum"))
-            }
+            "consistency" | "r" | "w" | "sloppy" | "session" | "max_staleness"
+            | "max-staleness" => Err(query::unknown(name, "a query always reads at quorum")),
             "equal" => {
                 let name = if is_header { "Starling-Equal" } else { "equal" };
                 give(&mut self.equal, name, Cow::Borrowed(text)).map(|()| true)

@@ -33,6 +33,17 @@ pub fn tokens() -> Paths {
             "schema": {"type": "string", "pattern": "^[0-9a-f]{16}$"}
         }));
     }
+    let mut patch = operation(
+        "cluster",
+        "patchToken",
+        "Change the limits of all tokens with this token's name",
+        parameters.clone(),
+        with_errors(
+            reply("The token", "Token"),
+            &[400, 404, 405, 408, 409, 413, 415, 429, 500, 503],
+        ),
+    );
+    patch["requestBody"] = json_body("TokenPatch");
     let revoked = json!({"204": {"description": "Every node that is up refuses it"}});
     let revoke = operation(
         "cluster",
@@ -43,7 +54,10 @@ pub fn tokens() -> Paths {
     );
     let mut all = super::reading(list);
     all.insert("post".into(), create);
-    vec![("/v1/tokens".into(), all.into()), ("/v1/tokens/{id}".into(), json!({"delete": revoke}))]
+    vec![
+        ("/v1/tokens".into(), all.into()),
+        ("/v1/tokens/{id}".into(), json!({"delete": revoke, "patch": patch})),
+    ]
 }
 
 /// How callers prove who they are.

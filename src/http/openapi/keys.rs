@@ -30,6 +30,8 @@ fn batch() -> Value {
             "TimeoutHeader",
             "Sloppy",
             "SloppyHeader",
+            "MaxStaleness",
+            "MaxStalenessHeader",
             "IdempotencyKey",
             "RequestId",
         ]),
@@ -57,6 +59,9 @@ fn key_path(id: &str, key: &str) -> Value {
         "TimeoutHeader",
         "Sloppy",
         "SloppyHeader",
+        "MaxStaleness",
+        "MaxStalenessHeader",
+        "Session",
         "Version",
         "IfMatch",
         "IfNoneMatch",
@@ -104,6 +109,7 @@ fn write_parameters(key: &str) -> Value {
         "IfUnmodifiedSince",
         "IdempotencyKey",
         "Sender",
+        "Session",
         "RequestId",
     ])
 }

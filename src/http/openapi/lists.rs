@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::parts::{parameters, schema, with_errors};
+use super::parts::{headers, parameters, schema, with_errors};
 use super::{Paths, operation, reading};
 
 /// `/v1/keys/{bucket}` and `/v1/index/{bucket}/{name}`.
@@ -20,6 +20,9 @@ fn list() -> Value {
         "ConsistencyHeader",
         "R",
         "RHeader",
+        "MaxStaleness",
+        "MaxStalenessHeader",
+        "Session",
         "Timeout",
         "TimeoutHeader",
         "RequestId",
@@ -70,7 +73,7 @@ fn pages_of(keys: &str) -> Value {
     json!({"200": {
         "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, a Key a \
             line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}"),
-        "headers": {"Starling-Request-Id": {"$ref": "#/components/headers/Starling-Request-Id"}},
+        "headers": headers(&["Starling-Request-Id", "Starling-Session", "Starling-Staleness"]),
         "content": {
             "application/json": {"schema": schema("Keys")},
             "application/x-ndjson": {"schema": schema("Key")}

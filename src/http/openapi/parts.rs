@@ -20,7 +20,7 @@ pub fn schema(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
-fn headers(names: &[&str]) -> Value {
+pub fn headers(names: &[&str]) -> Value {
     let reference =
         |name: &&str| ((*name).to_owned(), json!({"$ref": format!("#/components/headers/{name}")}));
     names.iter().map(reference).collect::<Map<_, _>>().into()
@@ -81,7 +81,13 @@ const PROTECTION: [&str; 4] =
     ["Cache-Control", "Vary", "X-Content-Type-Options", "Content-Security-Policy"];
 
 fn kv_headers(more: &[&str]) -> Value {
-    let common = ["Starling-Context", "Starling-Acks", "Starling-Epoch", "Starling-Request-Id"];
+    let common = [
+        "Starling-Context",
+        "Starling-Session",
+        "Starling-Acks",
+        "Starling-Epoch",
+        "Starling-Request-Id",
+    ];
     headers(&[&common[..], &PROTECTION, more].concat())
 }
 
@@ -94,6 +100,7 @@ pub fn kv_read() -> Value {
         "Starling-Expires",
         "Starling-Revision",
         "Starling-Stale",
+        "Starling-Staleness",
         "Starling-Meta-name",
         "ETag",
         "Last-Modified",
@@ -107,7 +114,7 @@ pub fn kv_read() -> Value {
         },
         "300": {
             "description": "Siblings, at least one of them live. HEAD: without length and type",
-            "headers": kv_headers(&["Starling-Siblings", "ETag", "Last-Modified"]),
+            "headers": kv_headers(&["Starling-Siblings", "Starling-Staleness", "ETag", "Last-Modified"]),
             "content": {
                 "application/json": {"schema": schema("Siblings")},
                 "multipart/mixed": {"schema": {
@@ -120,7 +127,7 @@ pub fn kv_read() -> Value {
         },
         "304": {
             "description": "The client has this already: If-None-Match names it",
-            "headers": kv_headers(&["Starling-Siblings", "ETag"])
+            "headers": kv_headers(&["Starling-Siblings", "Starling-Staleness", "ETag"])
         }
     })
 }
@@ -159,7 +166,14 @@ pub fn error_responses() -> Value {
 fn error_headers(status: u16) -> Vec<&'static str> {
     let mut names = vec!["Starling-Error", "Starling-Request-Id"];
     names.extend(match status {
-        404 => &["Starling-Context", "Starling-Deleted", "Starling-Acks", "Starling-Epoch"][..],
+        404 => &[
+            "Starling-Context",
+            "Starling-Session",
+            "Starling-Staleness",
+            "Starling-Deleted",
+            "Starling-Acks",
+            "Starling-Epoch",
+        ][..],
         401 => &["WWW-Authenticate"],
         405 => &["Allow"],
         409 => &["Starling-Context"],
@@ -182,6 +196,8 @@ fn both(name: &str, header: &str, description: &str, schema: Value) -> [Value; 2
 pub fn shared_parameters() -> Value {
     let count = json!({"type": "integer", "minimum": 1, "maximum": 255});
     let timeout = json!({"type": "string", "pattern": format!("^{PATTERN}$"), "default": "5s"});
+    let duration = json!({"type": "string", "pattern": format!("^{PATTERN}$")});
+    let staleness = "1ms to 1h, in place of a level: the read sees every quorum write that is older. Lists take it only in exact buckets";
     let level = "How many replicas answer. Default: the bucket's, else quorum";
     let asked = [
         (
@@ -200,6 +216,7 @@ pub fn shared_parameters() -> Value {
         ("R", both("r", "Starling-R", "1 to n; wins over consistency", count.clone())),
         ("W", both("w", "Starling-W", "1 to n; wins over consistency", count)),
         ("Timeout", both("timeout", "Starling-Timeout", "At most 60 s", timeout)),
+        ("MaxStaleness", both("max_staleness", "Starling-Max-Staleness", staleness, duration)),
         (
             "Sloppy",
             both(
@@ -310,7 +327,7 @@ fn single_parameters() -> Map<String, Value> {
     all.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn request_headers() -> [(&'static str, Value); 9] {
+fn request_headers() -> [(&'static str, Value); 10] {
     let header = |name: &str, description: &str| {
         let schema = json!({"type": "string"});
         json!({"name": name, "in": "header", "description": description, "schema": schema})
@@ -338,6 +355,13 @@ fn request_headers() -> [(&'static str, Value); 9] {
                 "Starling-Sender",
                 "A random name of 1 to 255 visible characters. In a document bucket, the Idempotency-Key of this write takes \
                  the place of the sender's last one. Use it for one write at a time, and take a new name after a retry",
+            ),
+        ),
+        (
+            "Session",
+            header(
+                "Starling-Session",
+                "new, or the token from the last response for this key. Lists take it only in exact buckets",
             ),
         ),
         ("ContentEncoding", header("Content-Encoding", "Stored and returned verbatim")),
@@ -385,6 +409,8 @@ pub fn shared_headers() -> Value {
             "Starling-Stale",
             "possible: one member of an exact bucket was read without asking the others",
         ),
+        ("Starling-Session", "The token for the session's next request"),
+        ("Starling-Staleness", "With max_staleness: the proven age in ms; 0 after a quorum read"),
         ("Starling-Request-Id", "The request's, or a new one"),
         ("Starling-Error", "The code of the error"),
         ("Starling-Meta-name", "As stored; any name"),

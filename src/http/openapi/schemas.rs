@@ -25,7 +25,7 @@ use starling_api::repair::{RepairBegun, RepairView};
 use starling_api::siblings::Siblings;
 use starling_api::status::Acknowledged;
 use starling_api::tasks::TasksView;
-use starling_api::tokens::{MadeToken, TokenRequest, TokensView};
+use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokensView};
 use starling_api::top::TopView;
 
 /// Adds the schemas of these types to a generator's.
@@ -40,7 +40,7 @@ pub fn schemas() -> Value {
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();
     define!(requests:
         Batch<'_>, BatchOperation<'_>, BucketChange, BucketPatch, ChangeRequest, NewInvitation, RecoverRequest, Redemption,
-        ClusterPatch, EditBody, LogChange, TokenRequest,
+        ClusterPatch, EditBody, LogChange, TokenPatch, TokenRequest,
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:

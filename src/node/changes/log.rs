@@ -7,7 +7,9 @@ use bytes::Bytes;
 use super::lists::Asking;
 use super::round::RoundPlan;
 use crate::memory::Share;
-use crate::operation::{ExactChanges, FollowError, KeyChange, List, ListedKey, Selection, Terms};
+use crate::operation::{
+    ExactChanges, FollowError, Freshness, KeyChange, List, ListedKey, Selection, Terms,
+};
 use starling_protocol::causality::Shown;
 use starling_protocol::changes::FeedOrigin;
 use starling_types::{Level, Order, RequestId};
@@ -93,6 +95,7 @@ impl Asking<'_> {
             sloppy: Some(false),
             deadline: self.terms.deadline,
             request_id: request_id.unwrap_or_else(|| self.changes.new_request_id()),
+            freshness: Freshness::default(),
         };
         List { selection, limit, with_values, cursor: None, terms }
     }

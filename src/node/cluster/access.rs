@@ -13,7 +13,7 @@ use super::Register;
 use super::register::ProposeError;
 use crate::below::Below;
 use crate::layout::{CurrentLayout, Peer};
-use crate::operation::{MadeToken, NewToken, TopologyError};
+use crate::operation::{LimitsPatch, MadeToken, NewToken, TopologyError};
 use crate::peers::Peers;
 use crate::peers::calls::Outgoing;
 use crate::runtime::Runtime;
@@ -23,7 +23,7 @@ use starling_protocol::bearer::{AdminToken, BearerToken};
 use starling_protocol::cluster::{
     ChangeError, ClusterState, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
 };
-use starling_types::{ACCESS_SINCE, NodeId, TokenId};
+use starling_types::{ACCESS_SINCE, LIMITS_SINCE, NodeId, TokenId};
 
 /// How long a node that is up may take to adopt a change. One that died is known to be down by then.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
@@ -112,6 +112,9 @@ impl Access {
 
     /// Makes a token. It works on every node that is up.
     pub async fn create_token(self: &Arc<Self>, new: NewToken) -> Result<MadeToken, TopologyError> {
+        if new.limits.sets_any() || new.grant.tenancy().is_isolated {
+            self.require_tenancies()?;
+        }
         let random = &self.runtime.random;
         let token = BearerToken::new(TokenId::new(random.u64()), random.bytes());
         let entry = TokenEntry {
@@ -126,15 +129,49 @@ impl Access {
             let level = features.level();
             features.change_tokens(|tokens| match tokens.get(token.id()) {
                 // An earlier attempt was decided after all.
-                Some(known) if **known == entry => Ok(()),
-                _ => tokens.add(token.id(), entry.clone(), level).map_err(ChangeError::from),
+                Some(known) if known.hash == entry.hash => Ok(()),
+                _ => {
+                    tokens.add(token.id(), entry.clone(), level)?;
+                    Ok(tokens.change_limits(token.id(), |limits| new.limits.applied_to(limits))?)
+                }
             })
         });
         // Where it does not work yet, it will in a moment. Without the secret it would be lost.
         if let Err(error) = added.await?.refuse() {
             tracing::warn!(%error, "a new token does not work on all nodes yet");
         }
-        Ok(MadeToken { token, entry: Arc::new(entry) })
+        let entry = self.entry_of(token.id()).unwrap_or_else(|| Arc::new(entry));
+        Ok(MadeToken { token, entry })
+    }
+
+    /// Changes the limits of all tokens with a token's name.
+    pub async fn limit_token(
+        self: &Arc<Self>,
+        id: TokenId,
+        patch: LimitsPatch,
+    ) -> Result<Arc<TokenEntry>, TopologyError> {
+        self.require_tenancies()?;
+        let changed = self.decide("tokens can have limits", |features| {
+            Ok(features.change_tokens(|tokens| {
+                tokens.change_limits(id, |limits| patch.applied_to(limits))
+            })?)
+        });
+        changed.await?.refuse()?;
+        Ok(self.entry_of(id).ok_or(TokenError::Unknown(id))?)
+    }
+
+    fn entry_of(&self, id: TokenId) -> Option<Arc<TokenEntry>> {
+        self.tokens()?.get(id).cloned()
+    }
+
+    /// A node of an earlier release would ignore a tenancy, and give the token all keys.
+    fn require_tenancies(&self) -> Result<(), TopologyError> {
+        match self.layout.serving()?.state.features.level() >= LIMITS_SINCE {
+            true => Ok(()),
+            false => Err(TopologyError::LevelTooLow(
+                "a token can have limits, a prefix or isolation".into(),
+            )),
+        }
     }
 
     /// Revokes a token: every node that is up refuses it from then on. A node whose own token it was makes a new one.

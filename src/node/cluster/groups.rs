@@ -12,7 +12,7 @@ use super::{GroupFounder, Register};
 use crate::below::Below;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
-use crate::operation::{Terms, TopologyError};
+use crate::operation::{Freshness, Terms, TopologyError};
 use crate::peers::Peers;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, Stand};
@@ -239,8 +239,13 @@ impl Groups {
     /// Fails unless the group of an exact bucket confirms that no key has a value.
     async fn refuse_keys(&self, bucket: &Bucket) -> Result<(), TopologyError> {
         let request_id = RequestId::from_random(self.runtime.random.u128());
-        let terms =
-            Terms { level: None, sloppy: None, deadline: Instant::now() + ASK_TIMEOUT, request_id };
+        let terms = Terms {
+            level: None,
+            sloppy: None,
+            deadline: Instant::now() + ASK_TIMEOUT,
+            request_id,
+            freshness: Freshness::default(),
+        };
         match self.exact.count_keys(bucket, &terms).await {
             Ok(0) => Ok(()),
             Ok(_) => Err(TopologyError::NotEmpty(format!(

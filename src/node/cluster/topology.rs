@@ -13,7 +13,8 @@ use crate::cluster::register::ProposeError;
 use crate::cluster::transitions::Unfit;
 use crate::layout::Layout;
 use crate::operation::{
-    BucketPatch, ChangeRequest, ClusterPatch, OperationError, RecoverRequest, TopologyError,
+    BucketPatch, ChangeRequest, ClusterPatch, LimitsPatch, OperationError, RecoverRequest,
+    TopologyError,
 };
 use crate::view::view_of;
 use crate::view::{BucketView, PlanView};
@@ -21,12 +22,12 @@ use starling_peer::messages::Candidate;
 use starling_protocol::causality::Resolve;
 use starling_protocol::cluster::{
     BucketProperties, Change, ChangeError, ClusterState, Features, IndexChange, Joiner, edited,
-    with_changes, with_declared, with_indexes, with_ttl,
+    with_changes, with_declared, with_indexes, with_limits, with_ttl,
 };
 use starling_protocol::exact::{GroupOrders, MOST_FIRST_REVISION};
 use starling_types::{
     Bucket, CHANGES_SINCE, DOCUMENTS_SINCE, DROPS_SINCE, ERAS_SINCE, EXPIRY_SINCE, INDEXES_SINCE,
-    Level, NodeId, ReplicationFactor, Ttl,
+    LIMITS_SINCE, Level, NodeId, ReplicationFactor, Ttl,
 };
 
 /// How long a candidate has to say who it is.
@@ -92,6 +93,8 @@ impl Topology {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
         let declared = patch.as_ref().map_or(Some(None), |patch| patch.declared);
+        let limits =
+            LimitsPatch::of_field(patch.as_ref().map_or(Some(None), |patch| patch.limits.clone()));
         check_features(&layout.state, patch.as_ref(), indexes)?;
         let changes =
             patch.as_ref().map_or(Some(None), |patch| patch.changes).map(|it| it == Some(true));
@@ -121,6 +124,12 @@ impl Topology {
             let is_declared =
                 declared.map_or(state.features.is_declared(&bucket), |it| it == Some(true));
             let next = with_changes(state, with_ttl(state, &change, &bucket, ttl), &bucket, is_on);
+            let next = with_limits(
+                state,
+                next,
+                &bucket,
+                limits.applied_to(state.features.limits(&bucket)),
+            );
             with_indexes(state, with_declared(state, next, &bucket, is_declared), &bucket, indexes)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
@@ -134,6 +143,7 @@ impl Topology {
         if (changes.is_some() && patch.is_some())
             || state.features.is_declared_only()
             || state.features.indexes(&bucket) != layout.state.features.indexes(&bucket)
+            || state.features.limits(&bucket) != layout.state.features.limits(&bucket)
             || is_exact.is_some_and(|is_exact| is_exact || was_exact)
             || has_documents
                 .is_some_and(|is_on| is_on || layout.state.features.has_documents(&bucket))
@@ -404,6 +414,11 @@ fn check_features(
         (patch.declared == Some(Some(true)), DROPS_SINCE, "a bucket can be declared"),
         (patch.has_documents() == Some(true), DOCUMENTS_SINCE, "a bucket can hold documents"),
         (indexes.named.values().any(Option::is_some), INDEXES_SINCE, "a bucket can have indexes"),
+        (
+            patch.limits.iter().flatten().any(LimitsPatch::sets_any),
+            LIMITS_SINCE,
+            "a bucket can have limits",
+        ),
     ] {
         if is_asked && state.features.level() < since {
             return Err(TopologyError::LevelTooLow(what.into()));
@@ -447,6 +462,7 @@ fn keeps_own(patch: &BucketPatch) -> bool {
         documents: _,
         declared: _,
         indexes: _,
+        limits: _,
         min_revision: _,
     } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()

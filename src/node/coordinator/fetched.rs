@@ -5,7 +5,8 @@ use bytes::Bytes;
 use crate::peers::calls::PeerFailure;
 use starling_peer::messages::{Answer, Carried, Part, Request};
 use starling_protocol::causality::{
-    BodyLengths, Entry, Liveness, Record, Summary, Survivors, decode_summary, encode_summary,
+    BodyLengths, Context, Entry, Liveness, Record, Summary, Survivors, decode_summary,
+    encode_summary,
 };
 use starling_protocol::quorum::{Mergeable, Want};
 use starling_types::{KeyPath, PurgeNumber, VnodeId};
@@ -75,6 +76,10 @@ impl Mergeable for ReadRecord {
     fn is_pushed(&self) -> bool {
         !self.record.is_husk()
     }
+
+    fn covers(&self, demand: &Context) -> bool {
+        self.record.context().covers(demand)
+    }
 }
 
 impl Fetched for ReadRecord {
@@ -122,6 +127,10 @@ impl Mergeable for ReadOutline {
 
     fn is_pushed(&self) -> bool {
         !self.record.is_husk()
+    }
+
+    fn covers(&self, demand: &Context) -> bool {
+        self.record.context().covers(demand)
     }
 }
 

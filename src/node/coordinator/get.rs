@@ -4,14 +4,16 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::coordinator::fetched::{Fetched, ReadOutline, ReadRecord};
+use crate::coordinator::freshness::{SessionRetries, StalenessPlan};
 use crate::coordinator::read::{Found, Reading};
 use crate::coordinator::{Coordinator, beyond_n};
 use crate::layout::Layout;
 use crate::memory::{Growing, PATIENCE, SMALL_BYTES};
 use crate::operation::{Get, GetAnswer};
+use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::{
     ContextToken, Liveness, Record, Shown, Value, Version, token_cover_for_get,
@@ -22,17 +24,40 @@ use starling_protocol::quorum::{Places, RepairMode};
 use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
+/// A GET, and the way it keeps its `max_staleness`.
+struct PlannedGet<'a> {
+    get: &'a Get,
+    staleness: StalenessPlan,
+}
+
+impl PlannedGet<'_> {
+    const fn is_proven(&self) -> bool {
+        matches!(self.staleness, StalenessPlan::Proven { .. })
+    }
+
+    /// A read by a proof leaves half of the time to the quorum read that may have to follow.
+    fn call_terms(&self, layout: &Layout) -> CallTerms {
+        let mut terms = self.get.terms.of_calls(layout.stamp);
+        if self.is_proven() {
+            terms.deadline -= terms.deadline.saturating_duration_since(Instant::now()) / 2;
+        }
+        terms
+    }
+}
+
 impl Coordinator {
     /// Reads a key for a client.
     pub async fn get(&self, get: &Get) -> Result<GetAnswer, OperationError> {
         let _serving = self.runtime.clients.serve_timed();
-        self.get_with(get, Growing::default()).await
+        self.get_with(self.plan(get), Growing::default()).await
     }
 
     /// Reads keys for one request of a client. The answers have the order of the reads.
     pub async fn get_all(&self, gets: &[Get]) -> Vec<Result<GetAnswer, OperationError>> {
-        let (layout, first) = match (self.layout.serving(), gets.first()) {
-            (Ok(layout), Some(first)) => (layout, first),
+        let plans: Vec<PlannedGet<'_>> = gets.iter().map(|get| self.plan(get)).collect();
+        let shortest = plans.iter().find(|it| it.is_proven()).or(plans.first());
+        let (terms, layout) = match (self.layout.serving(), shortest) {
+            (Ok(layout), Some(shortest)) => (shortest.call_terms(&layout), layout),
             (Ok(_), None) => return Vec::new(),
             (Err(error), _) => return vec![Err(error); gets.len()],
         };
@@ -41,11 +66,11 @@ impl Coordinator {
         let level = assumes_agreement.then_some(Level::One);
         let mut readings: Vec<Reading<'_, ReadRecord>> = Vec::with_capacity(gets.len());
         let prepare = |get| self.reading_for(&layout, get, level).map(|it| readings.push(it));
-        let prepared: Vec<Result<(), OperationError>> = gets.iter().map(prepare).collect();
-        self.read(&first.terms.of_calls(layout.stamp), &mut readings).await;
+        let prepared: Vec<Result<(), OperationError>> = plans.iter().map(prepare).collect();
+        self.read(&terms, &mut readings).await;
         let (mut answers, mut again) = (Vec::with_capacity(gets.len()), Vec::new());
         let (mut readings, mut small_bytes) = (readings.iter_mut(), 0);
-        for (get, prepared) in gets.iter().zip(prepared) {
+        for (mut planned, prepared) in plans.into_iter().zip(prepared) {
             let mut share = Growing::default();
             let answer = prepared.and_then(|()| {
                 let reading = readings.next().expect("it was prepared");
@@ -56,11 +81,21 @@ impl Coordinator {
                 }
                 let bytes = found.finished.merged.value_bytes();
                 small_bytes += if bytes <= SMALL_BYTES { bytes } else { 0 };
-                self.answer(&layout, get, found, &mut share)
+                self.answer(&layout, &planned, found, &mut share)
             });
-            if answer.is_err() && (share.is_lacking() || self.may_start_over(&layout, get)) {
+            let deadline = planned.get.terms.deadline;
+            // The session may be ahead only for a moment, and a proof may have halved the time of all reads.
+            let may_pass = |error: &OperationError| {
+                matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. })
+                    && Instant::now() < deadline
+            };
+            if let Err(error) = &answer
+                && (share.is_lacking()
+                    || self.starts_over(&layout, &mut planned, error)
+                    || may_pass(error))
+            {
                 let index = answers.len();
-                again.push(async move { (index, Box::pin(self.get_with(get, share)).await) });
+                again.push(async move { (index, Box::pin(self.get_with(planned, share)).await) });
             }
             answers.push(answer);
         }
@@ -75,8 +110,17 @@ impl Coordinator {
         answers
     }
 
-    /// Reads a key again as long as memory is lacking or the epoch passes.
-    async fn get_with(&self, get: &Get, mut share: Growing) -> Result<GetAnswer, OperationError> {
+    fn plan<'a>(&self, get: &'a Get) -> PlannedGet<'a> {
+        PlannedGet { get, staleness: self.plan_staleness(get) }
+    }
+
+    /// Reads a key again as long as memory is lacking, the epoch passes, or the session is ahead.
+    async fn get_with(
+        &self,
+        mut planned: PlannedGet<'_>,
+        mut share: Growing,
+    ) -> Result<GetAnswer, OperationError> {
+        let (get, mut retries) = (planned.get, SessionRetries::default());
         loop {
             if share.is_lacking() {
                 let until = (Instant::now() + PATIENCE).min(get.terms.deadline);
@@ -85,50 +129,66 @@ impl Coordinator {
                 }
             }
             let layout = self.layout.serving()?;
-            let answer = self.get_at(&layout, get, &mut share).await;
-            if answer.is_ok() || !(share.is_lacking() || self.may_start_over(&layout, get)) {
-                return answer;
-            }
+            let pause = match self.get_at(&layout, &planned, &mut share).await {
+                Err(error)
+                    if share.is_lacking() || self.starts_over(&layout, &mut planned, &error) =>
+                {
+                    continue;
+                }
+                Err(ahead @ OperationError::SessionAhead(_)) => {
+                    retries.next_pause(get.terms.deadline).ok_or(ahead)?
+                }
+                answer => return answer,
+            };
+            share = Growing::default();
+            Box::pin(sleep(pause)).await;
         }
     }
 
-    /// An operation completes in one epoch. If that epoch has passed, the operation starts over.
-    fn may_start_over(&self, layout: &Layout, get: &Get) -> bool {
-        self.layout.is_past(&layout.stamp) && Instant::now() < get.terms.deadline
+    /// Whether a read that has failed begins again at once: without its proof, or in the next epoch.
+    fn starts_over(
+        &self,
+        layout: &Layout,
+        planned: &mut PlannedGet<'_>,
+        error: &OperationError,
+    ) -> bool {
+        self.give_up_proof(planned.get, &mut planned.staleness, error)
+            || (self.layout.is_past(&layout.stamp) && Instant::now() < planned.get.terms.deadline)
     }
 
     async fn get_at(
         &self,
         layout: &Layout,
-        get: &Get,
+        planned: &PlannedGet<'_>,
         share: &mut Growing,
     ) -> Result<GetAnswer, OperationError> {
+        let get = planned.get;
         if !get.with_bodies
             && !layout.state.features.has_documents(&get.path.bucket)
-            && let Some(answer) = Box::pin(self.get_without_bodies(layout, get)).await?
+            && let Some(answer) = Box::pin(self.get_without_bodies(layout, planned)).await?
         {
             return Ok(answer);
         }
-        let mut reading = self.reading_for(layout, get, None)?;
-        let found = self.read_one(&get.terms.of_calls(layout.stamp), &mut reading, share).await?;
-        self.answer(layout, get, found, share)
+        let mut reading = self.reading_for(layout, planned, None)?;
+        let found = self.read_one(&planned.call_terms(layout), &mut reading, share).await?;
+        self.answer(layout, planned, found, share)
     }
 
     /// Reads without moving values between nodes. `None` if replicas need a repair, which takes whole records.
     async fn get_without_bodies(
         &self,
         layout: &Layout,
-        get: &Get,
+        planned: &PlannedGet<'_>,
     ) -> Result<Option<GetAnswer>, OperationError> {
         let (terms, mut reading) =
-            (get.terms.of_calls(layout.stamp), self.reading_for(layout, get, None)?);
+            (planned.call_terms(layout), self.reading_for(layout, planned, None)?);
         let Found { finished, reached, time_ms, needs_repair, .. } =
             self.read_one::<ReadOutline>(&terms, &mut reading, &mut Growing::default()).await?;
         if needs_repair {
             return Ok(None);
         }
         let ReadOutline { record, lengths } = finished.merged;
-        let mut answer = self.show(layout, get, (&record, time_ms), reached)?;
+        let mut answer = self.show(layout, planned, (&record, time_ms), reached)?;
         if let Shown::One(version) = &answer.shown {
             answer.left_out_bytes = lengths.of(version.dot());
         }
@@ -139,7 +199,7 @@ impl Coordinator {
     fn reading_for<'a, D: Fetched<Subject = KeyPath>>(
         &self,
         layout: &Layout,
-        get: &'a Get,
+        PlannedGet { get, staleness }: &PlannedGet<'a>,
         instead: Option<Level>,
     ) -> Result<Reading<'a, D>, OperationError> {
         let bucket = self.layout.bucket_settings(layout, &get.path.bucket);
@@ -152,28 +212,36 @@ impl Coordinator {
             )));
         }
         let mut set = layout.replica_set(&get.path);
-        if get.terms.sloppy.unwrap_or(bucket.sloppy) {
+        let bounded = self.level_within_bound(staleness);
+        if bounded.is_some() {
+            layout.require_sessions()?;
+        } else if get.terms.sloppy.unwrap_or(bucket.sloppy) {
             set = layout.with_stand_ins(&set);
         }
-        let level = instead.or(get.terms.level).unwrap_or(bucket.r);
+        let level = instead.or(bounded).or(get.terms.level).unwrap_or(bucket.r);
         level.for_read(set.n()).map_err(|error| beyond_n(&error, get.terms.level, 'r'))?;
         let repair = match self.repair_mode(&set) {
             RepairMode::Blocking if !D::REPAIRS => RepairMode::Async,
             mode => mode,
         };
         let groups = self.read_groups(&set, level);
-        self.reading(&get.path, Cow::Owned(set), groups, repair, Places::default())
+        let mut reading =
+            self.reading(&get.path, Cow::Owned(set), groups, repair, Places::default());
+        if let (Ok(reading), false) = (&mut reading, get.terms.freshness.is_plain()) {
+            reading.demand(self.demand_of_get(get, staleness));
+        }
+        reading
     }
 
     fn answer(
         &self,
         layout: &Layout,
-        get: &Get,
+        planned: &PlannedGet<'_>,
         found: Found<ReadRecord>,
         share: &mut Growing,
     ) -> Result<GetAnswer, OperationError> {
         let Found { finished, reached, time_ms, .. } = found;
-        let mut answer = self.show(layout, get, (&finished.merged.record, time_ms), reached)?;
+        let mut answer = self.show(layout, planned, (&finished.merged.record, time_ms), reached)?;
         answer.share = share.take_share().map(Arc::new);
         Ok(answer)
     }
@@ -182,10 +250,11 @@ impl Coordinator {
     fn show(
         &self,
         layout: &Layout,
-        get: &Get,
+        PlannedGet { get, staleness }: &PlannedGet<'_>,
         (record, time_ms): (&Record, u64),
         reached: Reached,
     ) -> Result<GetAnswer, OperationError> {
+        let freshness = self.conclude(layout, get, staleness, (record, time_ms));
         let view =
             RecordView::of(record, self.layout.read_policy(layout, &get.path.bucket), time_ms);
         let (record, set) = (&*view.current, view.set());
@@ -193,15 +262,17 @@ impl Coordinator {
         let epoch = layout.state.epoch;
         let siblings = view.shown.sibling_count();
         let room = self.runtime.instruments.token_room();
+        let beside = |shown: &Shown| {
+            room.beside(header_bytes(shown)).beside_session(freshness.session.as_deref())
+        };
         let named = match &get.version {
             None => {
-                let cover = view.cover(room.beside(header_bytes(&view.shown)));
+                let cover = view.cover(beside(&view.shown));
                 Some((view.shown, cover, view.expires_ms, record.modified(time_ms)))
             }
             Some(name) => named_version(record, name).and_then(|version| {
                 let shown = Shown::One(version.clone());
-                let room = room.beside(header_bytes(&shown));
-                let cover = token_cover_for_version(record, version.dot(), room)?;
+                let cover = token_cover_for_version(record, version.dot(), beside(&shown))?;
                 let modified = version.head().modified(time_ms);
                 Some((shown, cover, version.expires_ms(), Some(modified)))
             }),
@@ -228,6 +299,7 @@ impl Coordinator {
             epoch,
             share: None,
             exact: None,
+            freshness,
         })
     }
 }

@@ -6,6 +6,7 @@
 mod changed;
 pub(crate) mod fetched;
 mod find;
+mod freshness;
 mod get;
 mod list;
 mod read;
@@ -28,8 +29,10 @@ use crate::reach::Reach;
 use crate::replica::{HintStore, Replica};
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
+use crate::runtime::recent_reads::RecentReads;
 use starling_config::ReadRepair;
 use starling_peer::Condition;
+use starling_protocol::causality::Context;
 use starling_protocol::operation::{Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport};
 use starling_protocol::quorum::{Group, RepairMode, ReplicaIndex};
 use starling_types::{Level, LevelError};
@@ -93,6 +96,7 @@ pub struct Coordinator {
     hedging: HedgeBudget,
     queues: KeyQueues<WriteRound>,
     reach: Reach,
+    recent_reads: RecentReads<Context>,
 }
 
 impl Coordinator {
@@ -108,6 +112,7 @@ impl Coordinator {
             hedging: HedgeBudget::default(),
             queues: KeyQueues::default(),
             reach: Reach::new(below),
+            recent_reads: RecentReads::default(),
         }
     }
 

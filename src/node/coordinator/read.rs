@@ -10,11 +10,13 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::coordinator::fetched::Fetched;
+use crate::coordinator::freshness::Demand;
 use crate::coordinator::{Coordinator, FAIL_OVER_AFTER, Reports, refuse_unavailable, required_of};
 use crate::layout::ReplicaSet;
 use crate::memory::Growing;
 use crate::peers::calls::{CallTerms, PeerFailure};
 use crate::reach::{Answered, Calls};
+use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal};
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
 use starling_protocol::quorum::{
@@ -41,6 +43,8 @@ pub(super) struct Reading<'a, D: Fetched> {
     is_overtaken: bool,
     /// A replica has only a damaged copy.
     is_damaged: bool,
+    /// See [`Demand::may_be_purged`].
+    may_be_purged: bool,
     /// See [`Found::replaced`].
     replaced: SmallVec<[ReplicaIndex; 2]>,
     outcome: Option<Result<Found<D>, OperationError>>,
@@ -122,6 +126,7 @@ impl Coordinator {
             begun_ms: 0,
             is_overtaken: false,
             is_damaged: false,
+            may_be_purged: false,
             replaced: SmallVec::new(),
             outcome: None,
         })
@@ -181,6 +186,21 @@ impl Coordinator {
 }
 
 impl<D: Fetched> Reading<'_, D> {
+    /// Has the read fail with [`OperationError::SessionAhead`] unless its result covers a demand.
+    pub fn demand(&mut self, demand: Option<Demand>) {
+        if let Some(Demand { dots, may_be_purged }) = demand {
+            self.core.demand(dots);
+            self.may_be_purged = may_be_purged;
+        }
+    }
+
+    /// A fallback can't tell whether its replica has purged a version.
+    fn lacks_its_demand(&self) -> bool {
+        let has_heard_all =
+            || self.core.has_heard_all() && !self.set.has_stand_ins() && self.replaced.is_empty();
+        self.core.is_uncovered() && !(self.may_be_purged && has_heard_all())
+    }
+
     /// How the read has ended. To be taken once, after [`Coordinator::read`].
     pub fn take_outcome(&mut self) -> Result<Found<D>, OperationError> {
         self.outcome.take().expect("the driver gives each reading an outcome")
@@ -381,6 +401,13 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
     fn finish(&mut self, index: usize) {
         let runtime = &self.coordinator.runtime;
         let reading = &self.readings[index];
+        let is_planted = || {
+            runtime.instruments.has(PlantedBug::MajorityEndsSession)
+                && reading.core.got() > reading.set.n() / 2
+        };
+        if reading.lacks_its_demand() && !is_planted() {
+            return self.fail(index);
+        }
         // By this node's clock or by that of a replica, a value has expired since the read began.
         let has_expired =
             |merged: &D| merged.expires_between(reading.begun_ms, runtime.shared_ms());
@@ -411,7 +438,9 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         let reached = reading.reports.reached(&reading.set, reading.core.got(), reading.required);
         let (maybe_applied, context) = (false, None);
         // Calls also end at the deadline, so a failure then is a timeout.
-        let error = if Instant::now() >= self.terms.deadline {
+        let error = if reading.lacks_its_demand() {
+            OperationError::SessionAhead(reached)
+        } else if Instant::now() >= self.terms.deadline {
             OperationError::Timeout { reached, maybe_applied, context }
         } else if reading.is_damaged {
             OperationError::Damaged(reached)

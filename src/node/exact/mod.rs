@@ -41,6 +41,7 @@ use crate::layout::{CurrentLayout, Layout, Peer, ReplicaSet};
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
+use crate::runtime::recent_reads::RecentReads;
 use starling_protocol::cluster::groups::partition_of_exact;
 use starling_protocol::exact::{CopyOffer, DiskTag, MemberId, WantedMembers, WantedVoter};
 use starling_protocol::operation::Acks;
@@ -66,6 +67,8 @@ pub struct Exact {
     writing_bytes: AtomicUsize,
     members: Mutex<BTreeMap<GroupId, Arc<RunningMember>>>,
     routes: Mutex<BTreeMap<GroupId, GroupRoute>>,
+    /// The revisions that leaders have shown to reads with `max_staleness`.
+    recent_reads: RecentReads<u64>,
 }
 
 impl Exact {
@@ -84,6 +87,7 @@ impl Exact {
             writing_bytes: AtomicUsize::new(0),
             members: Mutex::default(),
             routes: Mutex::default(),
+            recent_reads: RecentReads::default(),
         })
     }
 

@@ -1,5 +1,7 @@
 //! Clients' requests in exact buckets: from the node's API to transactions and queries, and back.
 
+mod freshness;
+
 use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +18,8 @@ use crate::layout::{Layout, Peer};
 use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, FindError,
-    FoundPage, Get, GetAnswer, List, ListAnswer, ListError, ListedKey, Terms, Write, WriteKind,
+    FoundPage, Get, GetAnswer, List, ListAnswer, ListError, ListedKey, ReadFreshness, Terms, Write,
+    WriteKind,
 };
 use crate::runtime::instruments::PlantedBug;
 use crate::view::{
@@ -55,12 +58,13 @@ struct BucketCall<'a> {
     bucket: &'a Bucket,
     group: GroupId,
     terms: &'a Terms,
-    /// It is a read at the level `one`.
+    /// One member may serve it: it is a read at the level `one`, or with `max_staleness`.
     is_stale: bool,
     /// The members that have taken part, as the leader has counted them. Below feature level 3 it does not tell.
     acks: Option<Acks>,
     /// The memory of the values that it has read.
     share: Option<Share>,
+    freshness: ReadFreshness,
 }
 
 impl Exact {
@@ -84,7 +88,11 @@ impl Exact {
             .ok_or_else(|| ExactFailure::NotExact(bucket.clone()))?
             .id;
         let is_one = |level| level == Level::One || level == Level::Count(NonZeroU8::MIN);
-        let is_stale = is_read && terms.level.is_some_and(is_one);
+        let is_bounded = terms.freshness.max_staleness_ms.is_some();
+        if is_bounded {
+            layout.require_sessions()?;
+        }
+        let is_stale = is_read && (is_bounded || terms.level.is_some_and(is_one));
         if terms.sloppy == Some(true)
             || !(is_stale || terms.level.is_none_or(|it| it == Level::Quorum))
         {
@@ -101,6 +109,7 @@ impl Exact {
             is_stale,
             acks: None,
             share: None,
+            freshness: ReadFreshness::default(),
         })
     }
 
@@ -157,6 +166,11 @@ impl Exact {
             (end, false)
         } else {
             let outcome = call.transact(operations, intent).await?;
+            if let TransactionEnd::Done(states) | TransactionEnd::Counted(states, _) = &outcome.end
+            {
+                let revisions = states.iter().map(|state| state.head.revision);
+                call.note_seen(revisions.fold(call.seen_revision(), u64::max), None);
+            }
             (outcome.end, outcome.is_replay)
         };
         call.results(&keys, end, is_replay)
@@ -193,7 +207,14 @@ impl Exact {
         let shares = call.share.take().into_iter().collect();
         let live = page.keys.into_iter().filter(|(_, state)| !call.has_expired(state));
         let keys = live.map(|(key, state)| call.listed(key, state, list.with_values)).collect();
-        Ok(ListAnswer { keys, is_sorted: true, is_stale: call.is_stale, next, shares })
+        Ok(ListAnswer {
+            keys,
+            is_sorted: true,
+            is_stale: call.is_stale,
+            next,
+            shares,
+            freshness: call.freshness,
+        })
     }
 
     /// The first keys in a range of an index, all at one moment.
@@ -490,7 +511,6 @@ impl BucketCall<'_> {
         })
     }
 
-    /// Reads keys. If their values find no memory, it drops them, waits, and reads again.
     async fn query(
         &mut self,
         keys: QueriedKeys,
@@ -499,6 +519,14 @@ impl BucketCall<'_> {
     ) -> Result<ExactPage, OperationError> {
         let query =
             ExactQuery { keys, limit: u32::try_from(limit).unwrap_or(u32::MAX), with_bodies };
+        match self.terms.freshness.is_plain() {
+            true => self.read_page(query).await,
+            false => Box::pin(self.query_fresh(query)).await,
+        }
+    }
+
+    /// Reads keys. If their values find no memory, it drops them, waits, and reads again.
+    async fn read_page(&mut self, query: ExactQuery) -> Result<ExactPage, OperationError> {
         let ask = if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) };
         let (mut share, room) = (Growing::default(), &self.exact.runtime.memory.clients);
         loop {
@@ -564,6 +592,7 @@ impl BucketCall<'_> {
             epoch: self.layout.state.epoch,
             share,
             exact: Some(ExactRead { revision: head.revision, is_stale: self.is_stale }),
+            freshness: self.freshness.clone(),
         }
     }
 
@@ -593,6 +622,7 @@ impl BucketCall<'_> {
             expires_ms: expiry(head),
             revision: Some(head.revision),
             counters: Counters::new(),
+            session: self.freshness.session.clone().map(String::from),
         })
     }
 

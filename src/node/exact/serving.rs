@@ -196,6 +196,20 @@ impl Exact {
             }
         };
         let mut page = member.checked(number, page)?;
+        let shown = match (&query.keys, &page.keys[..]) {
+            (QueriedKeys::Changed(..) | QueriedKeys::Indexed(_), _) => None,
+            _ if self.runtime.instruments.has(PlantedBug::RevisionTakenBeforeRead) => {
+                Some(revision)
+            }
+            (QueriedKeys::One(_), [(_, state)]) if state.head.revision > 0 => {
+                Some(state.head.revision)
+            }
+            // A missing key does not tell when it was deleted, and the member's view may be behind its disk.
+            _ => Some(member.checked(number, Box::pin(copy.head()).await)??.revision),
+        };
+        if let Some(shown) = shown {
+            (page.revision, page.read_to) = (revision, revision.max(shown));
+        }
         if !query.with_bodies {
             let values = page.keys.iter_mut().filter_map(|(_, state)| state.value.as_mut());
             values.for_each(|value| value.body = Bytes::new());

@@ -15,6 +15,7 @@ use starling_protocol::exact::{
     LogPayload, LogPosition, LogWrite, MOST_READ_BYTES, MemberId, MemberLog, RowName, StateHead,
     StateMachine, StateRow,
 };
+use starling_protocol::index::positions_after;
 use starling_storage::schema::CopyKeys;
 use starling_storage::{
     Batch, CommitError, KeyRange, ReadError, ScanLimit, Snapshot, Space, Store, frame,
@@ -217,16 +218,9 @@ impl StateCopy<'_> {
                 return Ok(page_of(Vec::new(), IndexPageEnd::Building));
             }
         }
-        let (rows, most) = (
-            self.keys.index_entries(range.id, &range.positions),
-            ScanLimit { entries: limit, ..PAGE },
-        );
-        let page = snapshot.walk(Space::Exact, rows, range.order, most).await?;
-        let (mut keys, mut bytes) = (Vec::with_capacity(page.entries.len()), 0);
-        for (_, stored) in &page.entries {
-            let StateRow::IndexEntry(key) = decode(stored)? else {
-                return Err(ExactStoreError::Damaged);
-            };
+        let entries = self.index_entries(&*snapshot, range, limit + 1).await?;
+        let (mut keys, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+        for (_, key) in entries.iter().take(limit).cloned() {
             let Some(StateRow::Value(head, value)) =
                 self.row_in(&*snapshot, RowName::Value(key.clone())).await?
             else {
@@ -238,9 +232,39 @@ impl StateCopy<'_> {
                 break;
             }
         }
-        let has_more = page.next.is_some() || keys.len() < page.entries.len();
-        let last = page.entries[..keys.len()].last().filter(|_| has_more);
-        Ok(page_of(keys, IndexPageEnd::Read(last.map(|(row, _)| CopyKeys::position_of_entry(row)))))
+        let last = entries[..keys.len()].last().filter(|_| keys.len() < entries.len());
+        Ok(page_of(keys, IndexPageEnd::Read(last.map(|(position, _)| position.clone()))))
+    }
+
+    /// The first positions of a range whose keys have its prefix, with those keys.
+    async fn index_entries(
+        self,
+        snapshot: &dyn Snapshot,
+        range: &IndexRange,
+        count: usize,
+    ) -> Result<Vec<(Bytes, Key)>, ExactStoreError> {
+        let (mut entries, mut positions) = (Vec::new(), range.positions.clone());
+        let most =
+            if range.key_prefix.is_empty() { ScanLimit { entries: count, ..PAGE } } else { PAGE };
+        loop {
+            let rows = self.keys.index_entries(range.id, &positions);
+            let page = snapshot.walk(Space::Exact, rows, range.order, most).await?;
+            for (row, stored) in &page.entries {
+                let StateRow::IndexEntry(key) = decode(stored)? else {
+                    return Err(ExactStoreError::Damaged);
+                };
+                if key.as_bytes().starts_with(&range.key_prefix) && entries.len() < count {
+                    entries.push((CopyKeys::position_of_entry(row), key));
+                }
+            }
+            let Some((last, _)) =
+                page.entries.last().filter(|_| page.next.is_some() && entries.len() < count)
+            else {
+                return Ok(entries);
+            };
+            positions =
+                positions_after(&positions, &CopyKeys::position_of_entry(last), range.order);
+        }
     }
 
     /// The first values of a range, all at one moment, and whether there are more.

@@ -12,12 +12,12 @@ use crate::runtime::watched::Watched;
 use crate::runtime::{Phase, Runtime};
 use starling_config::{BucketSettings, Secret};
 use starling_peer::messages::Refusal;
-use starling_protocol::causality::{REMEMBERED_MS, Resolve, TokenKey};
+use starling_protocol::causality::{REMEMBERED_MS, Resolve, SessionSeal, TokenKey};
 use starling_protocol::cluster::{BucketProperties, ChangeError, StateStamp};
 use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
-use starling_types::{Bucket, KeyPath, Level, ReplicationFactor, Ttl, VnodeId};
+use starling_types::{Bucket, KeyPath, Level, ReplicationFactor, SESSIONS_SINCE, Ttl, VnodeId};
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
 const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -31,9 +31,20 @@ pub struct CurrentLayout {
     /// The stamp of the layout's state, for tasks that wait for another one.
     pub present: Watched<Option<StateStamp>>,
     token_key: OnceLock<TokenKey>,
+    session_seal: OnceLock<SessionSeal>,
 }
 
 impl Layout {
+    /// Refuses a session or `max_staleness` while some node may not know them.
+    pub fn require_sessions(&self) -> Result<(), OperationError> {
+        match self.state.features.level() >= SESSIONS_SINCE {
+            true => Ok(()),
+            false => Err(OperationError::LevelTooLow(
+                "a request can have a session or max_staleness".into(),
+            )),
+        }
+    }
+
     /// Refuses a request for a bucket that is being dropped.
     pub fn refuse_dropping(&self, bucket: &Bucket) -> Result<(), OperationError> {
         match self.state.features.is_dropping(bucket) {
@@ -59,6 +70,7 @@ impl CurrentLayout {
             ttls: ArcSwap::default(),
             present: Watched::new(None),
             token_key: OnceLock::new(),
+            session_seal: OnceLock::new(),
         }
     }
 
@@ -187,6 +199,17 @@ impl CurrentLayout {
         let secrets = &self.runtime.settings.cluster_secrets;
         let keys = || secrets.iter().map(key).reduce(TokenKey::or);
         self.token_key.get_or_init(|| keys().unwrap_or_else(|| key(&None)))
+    }
+
+    /// Seals and opens the session tokens of this layout's cluster.
+    pub fn session_seal(&self, layout: &Layout) -> &SessionSeal {
+        self.session_seal
+            .get_or_init(|| SessionSeal::new(self.token_key_of(layout), layout.state.cluster))
+    }
+
+    /// Whether any bucket has limits. Every request asks.
+    pub fn has_limits(&self) -> bool {
+        self.layout.load().as_ref().is_some_and(|it| it.state.features.has_limits())
     }
 
     /// Refuses any state but the one that this node works with.

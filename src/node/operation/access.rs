@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::LimitsPatch;
 use starling_protocol::bearer::BearerToken;
 pub use starling_protocol::cluster::{Grant, GrantError, TokenEntry, TokenError};
 use starling_types::{CallerName, ClientCertificate, TokenId};
@@ -88,6 +89,8 @@ pub struct NewToken {
     pub expires_ms: Option<u64>,
     /// The name in the client's certificate that stands for it.
     pub certificate: Option<CallerName>,
+    /// Changes the limits that its name has.
+    pub limits: LimitsPatch,
 }
 
 /// A token that was made. Nobody can find out its secret again.

@@ -1,6 +1,6 @@
 //! Listing the keys of a bucket.
 
-use super::{EtagSet, OperationError, Terms};
+use super::{EtagSet, OperationError, ReadFreshness, Terms};
 use crate::memory::Share;
 use starling_protocol::causality::{BodyLengths, Shown};
 pub use starling_protocol::listing::{CursorError, Selection};
@@ -53,6 +53,8 @@ pub struct ListAnswer {
     pub next: Option<String>,
     /// The memory reserved for the values while they are held.
     pub shares: Vec<Share>,
+    /// Only an exact bucket sets this.
+    pub freshness: ReadFreshness,
 }
 
 /// Why keys were not listed.

@@ -209,7 +209,7 @@ impl Packing {
             | Request::Merge { .. }
             | Request::Write(_)
             | Request::Mint(_)
-            | Request::MintDocument(_) => Some(Self::Batch),
+            | Request::MintExtended(_) => Some(Self::Batch),
             _ => None,
         }
     }

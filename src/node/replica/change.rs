@@ -28,6 +28,7 @@ use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::index::BATCH_ROW_BYTES;
 use crate::replica::locks::KeyGuard;
 use crate::replica::reading::Unreadable;
+use crate::replica::sizes::{SizeChange, stored_bytes};
 use crate::replica::staged::{Act, Staged};
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::PlantedBug;
@@ -44,6 +45,7 @@ pub(super) struct Queued {
     pub(super) place: Place,
     pub(super) change: ImprintChange,
     pub(super) ends_quarantine: bool,
+    pub(super) size: SizeChange,
 }
 
 /// The latest record of a key that comes more than once in a batch, and where its change is queued.
@@ -201,7 +203,10 @@ impl Replica {
         let stripped = matches!(next, Next::Strip)
             .then(|| Expiries::of(&*stored.record, self.runtime.shared_ms()));
         let indexed = self.layout.has_indexes(&place.path.bucket).then(|| stored.record.clone());
+        let before = stored_bytes(&place.path.key, &stored.record);
         let mut staged = self.stage(place, stored, next, terms)?;
+        staged.size =
+            SizeChange { before, after: stored_bytes(&place.path.key, &staged.changed.record) };
         refuse_if_full(&self.disk, terms, &staged)?;
         if let Some(before) = indexed.filter(|_| !matches!(staged.act, Act::Nothing)) {
             staged.index_rows = self.changed_rows(place, &before, &staged.changed.record);
@@ -290,9 +295,15 @@ impl Replica {
             Some(Some((earlier, ..))) => {
                 at = *earlier;
                 changes[at].change.after = change.after;
+                changes[at].size.after = staged.size.after;
                 changes[at].ends_quarantine |= staged.ends_quarantine;
             }
-            _ => changes.push(Queued { place, change, ends_quarantine: staged.ends_quarantine }),
+            _ => changes.push(Queued {
+                place,
+                change,
+                ends_quarantine: staged.ends_quarantine,
+                size: staged.size,
+            }),
         }
         if let Some(repeated) = repeated {
             *repeated = Some((at, staged.changed.record.clone(), staged.changed.after));
@@ -335,7 +346,7 @@ impl Replica {
         Ok(Committing(Some((Arc::clone(&self.runtime), Box::pin(ending)))))
     }
 
-    /// Updates trees and quarantine after a batch, failed or not. Needs the locks of its keys.
+    /// Updates trees, sizes and quarantine after a batch, failed or not. Needs the locks of its keys.
     pub(super) async fn finish(
         self: &Arc<Self>,
         changes: &[Queued],
@@ -343,7 +354,8 @@ impl Replica {
         outcome: &Result<(), CommitError>,
     ) {
         let Err(error) = outcome else {
-            for Queued { place, change, ends_quarantine } in changes {
+            for Queued { place, change, ends_quarantine, size } in changes {
+                self.sizes.change(place, *size);
                 self.trees.change_tree(place, *change);
                 if *ends_quarantine {
                     self.quarantine.forget_key(place);
@@ -358,6 +370,7 @@ impl Replica {
             if is_minted && !is_kept {
                 self.retire(place.vnode, Retirement::FailedBatch);
             }
+            self.sizes.forget(place.vnode);
             Box::pin(self.settle(place, *change)).await;
         }
     }

@@ -7,6 +7,7 @@ use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
 use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::locks::KeyGuard;
 use crate::replica::quarantine::Quarantine;
+use crate::replica::sizes::SizeChange;
 use starling_peer::messages::Refusal;
 use starling_storage::{Batch, Space, Syncing};
 use std::sync::Arc;
@@ -37,7 +38,13 @@ impl Replica {
         change.add_to(&mut batch, place, self.layout.shape(), self.runtime.time());
         batch.put(Space::Quarantine, place.key().clone(), Quarantine::entry());
         let outcome = self.disk.queue(batch, Syncing::Always).await;
-        let queued = Queued { place: place.clone(), change, ends_quarantine: false };
+        let queued = Queued {
+            place: place.clone(),
+            change,
+            ends_quarantine: false,
+            size: SizeChange::default(),
+        };
+        self.sizes.forget(place.vnode);
         self.finish(&[queued], false, &outcome).await;
         outcome.map_err(|error| failed(error.to_string()))?;
         self.runtime.metrics.quarantined_keys(self.quarantine.count());

@@ -127,6 +127,7 @@ impl Disposal {
             }
         }
         if has_emptied {
+            self.replica.sizes.forget(vnode);
             self.replica.indexes.sweep_after(batch);
         }
         if has_damaged {
@@ -214,6 +215,7 @@ impl Disposal {
         }
         self.replica.quarantine.forget(vnode);
         self.replica.trees.forget(vnode);
+        self.replica.sizes.forget(vnode);
     }
 
     /// Whether any record of a vnode is stored here.

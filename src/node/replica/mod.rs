@@ -20,6 +20,7 @@ mod past_roots;
 pub mod quarantine;
 pub mod reading;
 pub mod sending;
+pub mod sizes;
 mod staged;
 pub mod trees;
 pub mod turns;
@@ -45,6 +46,7 @@ use crate::replica::locks::{KeyGuard, KeyLocks};
 use crate::replica::past_roots::PastRoots;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::sending::Sending;
+use crate::replica::sizes::Sizes;
 use crate::replica::trees::Trees;
 use crate::replica::turns::Turns;
 use crate::replica::uncompared::Uncompared;
@@ -73,6 +75,8 @@ pub struct Replica {
     pub feeds: Feeds,
     /// The indexes that buckets declare.
     pub indexes: Indexes,
+    /// The sizes of buckets with quotas.
+    pub sizes: Sizes,
     key_waiters: KeyWaiters,
     pub holds: holds::Holds,
     pub sending: Sending,
@@ -101,6 +105,7 @@ impl Replica {
             hints: Hints::load(runtime, layout, disk).await?,
             feeds: Feeds::load(runtime, disk).await?,
             indexes: Indexes::load(disk).await?,
+            sizes: Sizes::default(),
             key_waiters: KeyWaiters::default(),
             holds: holds::Holds::default(),
             sending: Sending::default(),

@@ -10,6 +10,7 @@ use crate::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
 use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::locks::KeyGuard;
 use crate::replica::merge::Received;
+use crate::replica::sizes::SizeChange;
 use crate::replica::vnodes::{Minter, PurgeStanding};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
@@ -31,6 +32,7 @@ pub(super) struct Staged {
     pub ends_quarantine: bool,
     /// The changes in the indexes that the bucket declares.
     pub index_rows: Batch,
+    pub size: SizeChange,
 }
 
 impl Staged {
@@ -39,7 +41,13 @@ impl Staged {
         let Stored { record, imprint, health, .. } = stored;
         let changed =
             Changed { before: imprint, after: imprint, health, record, carried: None, wrote: None };
-        Self { changed, act: Act::Nothing, ends_quarantine: false, index_rows: Batch::default() }
+        Self {
+            changed,
+            act: Act::Nothing,
+            ends_quarantine: false,
+            index_rows: Batch::default(),
+            size: SizeChange::default(),
+        }
     }
 
     /// Whether a value is written. Deletions write none.

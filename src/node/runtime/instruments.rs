@@ -198,6 +198,30 @@ pub enum PlantedBug {
     OneReplicaQueried,
     /// A query needs no majority of the next replicas during the switch.
     OldSetQueried,
+    /// A session is served once a majority has responded, whatever that majority has.
+    MajorityEndsSession,
+    /// A session is served once all replicas have responded, however young its token is.
+    AllReplicasEndSession,
+    /// A session waits for versions that were purged.
+    PurgedVersionsAwaited,
+    /// A session token names only the newest version.
+    NewestDotNamed,
+    /// A node does not adopt the time of a session.
+    SessionTimeIgnored,
+    /// A write does not read what its session has seen.
+    WriteIgnoresSession,
+    /// A proof is dated when its read ends.
+    ProofDatedAtItsEnd,
+    /// A read of one replica makes a proof.
+    ProofByOneReplica,
+    /// A read that a proof allows renews that proof.
+    HitRenewsProof,
+    /// Any replica serves while there is a proof.
+    ProofWithoutDots,
+    /// A member names the revision that it had before its read.
+    RevisionTakenBeforeRead,
+    /// A follower serves a read with `max_staleness` without a proof.
+    FollowerTrusted,
 }
 
 impl PlantedBug {
@@ -253,6 +277,19 @@ impl PlantedBug {
 
     /// The bugs that runs with an index meet. Tests of whole nodes aim at the other bugs of indexes.
     pub const OF_INDEXES: [Self; 2] = [Self::UnbuiltCounts, Self::OneReplicaQueried];
+
+    /// The bugs that runs with sessions meet. Tests of whole nodes aim at the other bugs of sessions.
+    pub const OF_SESSIONS: [Self; 6] = [
+        Self::MajorityEndsSession,
+        Self::AllReplicasEndSession,
+        Self::WriteIgnoresSession,
+        Self::ProofByOneReplica,
+        Self::HitRenewsProof,
+        Self::ProofWithoutDots,
+    ];
+
+    /// The bugs that sessions in an exact bucket meet.
+    pub const OF_EXACT_SESSIONS: [Self; 2] = [Self::RevisionTakenBeforeRead, Self::FollowerTrusted];
 
     /// All others.
     pub const ALL: [Self; 35] = [

@@ -9,6 +9,7 @@ pub mod opened;
 pub mod pace;
 pub mod process;
 mod pulse;
+pub mod recent_reads;
 pub mod runner;
 pub mod seams;
 pub mod tally;

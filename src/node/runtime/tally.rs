@@ -106,6 +106,10 @@ impl Tally {
             "put" | "edit" | "delete" | "batch" => true,
             _ => return,
         };
+        // A tenant at its limit says nothing about the node.
+        if outcome == Code::RateLimited.name() {
+            return;
+        }
         let total = if is_write { &self.writes } else { &self.reads };
         total.fetch_add(1, Ordering::Relaxed);
         let is_refused = outcome == Code::Overloaded.name();

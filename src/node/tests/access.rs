@@ -54,7 +54,13 @@ fn guarded(size: usize) -> World {
 
 fn new_token(name: &str) -> NewToken {
     let name = CallerName::new(name).expect("valid");
-    NewToken { certificate: Some(name.clone()), name, grant: Grant::all(), expires_ms: None }
+    NewToken {
+        limits: <_>::default(),
+        certificate: Some(name.clone()),
+        name,
+        grant: Grant::all(),
+        expires_ms: None,
+    }
 }
 
 async fn make(world: &World, through: usize, new: NewToken) -> BearerToken {

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 
 use super::clocks::TestClock;
 use super::late_handler::LateHandler;
-use crate::operation::{ChangeRequest, Get, GetAnswer, Service, Terms, TopologyError, Write};
+use crate::operation::{
+    ChangeRequest, Freshness, Get, GetAnswer, Service, Terms, TopologyError, Write,
+};
 use crate::view::PlanView;
 use crate::{Instruments, Node, PlantedBug, Process, Randomness, Seams, StartError};
 use starling_config::{InitialNode, Overrides, Settings};
@@ -454,6 +456,15 @@ impl World {
     }
 }
 
+/// Runs a test on three nodes, without the bug and with it. The test returns whether the rule has held.
+pub(super) async fn needs_rule(bug: PlantedBug, holds: impl AsyncFn(World) -> bool) {
+    for bug in [None, Some(bug)] {
+        let world = World { bug, ..World::new(3) }.started().await;
+        world.settle().await;
+        assert_eq!(holds(world).await, bug.is_none(), "{bug:?}");
+    }
+}
+
 /// The values that an answer shows, sorted; `-` for a tombstone beside a value.
 pub(super) fn values_of(answer: &GetAnswer) -> Vec<String> {
     let versions = match &answer.shown {
@@ -479,6 +490,7 @@ pub(super) fn terms(level: Option<Level>) -> Terms {
         sloppy: None,
         deadline: Instant::now() + Duration::from_secs(5),
         request_id: RequestId::from_random(1),
+        freshness: Freshness::default(),
     }
 }
 

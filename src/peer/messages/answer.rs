@@ -122,10 +122,12 @@ pub enum Answer {
     /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have given out, or
     /// `None` if the node has not confirmed. Since version 14.
     Dropped(Option<u64>),
-    /// Takes the place of [`Answer::Minted`] for an edit that has incremented numbers. Since version 14.
-    Counted(Box<Minted>, starling_protocol::document::Counters),
+    /// Takes the place of [`Answer::Minted`] if there are incremented numbers, or a session token. Since version 14.
+    MintedExtended(Box<Minted>, starling_protocol::document::Counters, Option<String>),
     /// To [`Request::Index`](super::Request::Index). Since version 14.
     Index(Box<super::IndexAnswer>),
+    /// To [`Request::Sizes`](super::Request::Sizes): the bytes of each bucket, or `None` if some vnode is not measured. Since version 14.
+    Sizes(Vec<Option<u64>>),
 }
 
 /// A node's keys in some leaves of a vnode.

@@ -41,6 +41,7 @@ impl Request {
             | Self::Write(_)
             | Self::Inspect { .. }
             | Self::Census(_)
+            | Self::Sizes(..)
             | Self::Witness(_)
             | Self::Dropped
             | Self::Index(_)
@@ -64,7 +65,7 @@ impl Request {
             | Self::Progress
             | Self::Upgrade(_)
             | Self::Mint(_)
-            | Self::MintDocument(_)
+            | Self::MintExtended(_)
             | Self::Batch(_)
             | Self::List(_)
             | Self::Changes(_)

@@ -104,9 +104,9 @@ pub struct ExactPage {
     pub keys: Vec<(Key, KeyState)>,
     /// Whether the query has further keys.
     pub has_more: bool,
-    /// For changes: the revision up to which the list was read.
+    /// The page shows no later revision than this. For changes: the revision up to which the list was read.
     pub read_to: u64,
-    /// For changes: the bucket's revision before the list was read.
+    /// A revision that the member had applied before it read. Release 0.3.0 sets both revisions only for changes.
     pub revision: u64,
     /// For changes: the list lacks no deletion behind this revision.
     pub complete_after: u64,

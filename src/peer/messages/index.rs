@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::VnodeSet;
-use starling_protocol::index::{BuildState, IndexId, RowPage};
+use starling_protocol::index::{BuildState, IndexId, RowPage, key_at};
 use starling_types::{Bucket, Key, KeyRange, Order};
 
 /// A question about indexes.
@@ -25,6 +25,16 @@ pub struct IndexRange {
     pub positions: KeyRange,
     /// The end at which the page begins.
     pub order: Order,
+    /// Rows of keys without this prefix are skipped.
+    pub key_prefix: Bytes,
+}
+
+impl IndexRange {
+    /// Whether the key at a position of an ordinary bucket has the prefix.
+    pub fn has_key_at(&self, position: &Bytes) -> bool {
+        self.key_prefix.is_empty()
+            || key_at(position).is_some_and(|key| key.as_bytes().starts_with(&self.key_prefix))
+    }
 }
 
 /// The response to an [`IndexAsk`].

@@ -9,7 +9,7 @@ impl Request {
         match self {
             Self::Read { .. } => ("read", Lane::Data),
             Self::Merge { .. } => ("merge", Lane::Data),
-            Self::Write(_) | Self::Mint(_) | Self::MintDocument(_) => ("write", Lane::Data),
+            Self::Write(_) | Self::Mint(_) | Self::MintExtended(_) => ("write", Lane::Data),
             Self::Inspect { .. } => ("inspect", Lane::Data),
             Self::Page { .. } => ("page", Lane::Background),
             Self::Hint { .. } => ("hint", Lane::Data),
@@ -45,6 +45,7 @@ impl Request {
             Self::List(_) => ("list", Lane::Data),
             Self::Changes(ask) => (ask.name(), Lane::Data),
             Self::Index(_) => ("index", Lane::Data),
+            Self::Sizes(..) => ("sizes", Lane::Data),
             Self::Holdings { .. } => ("holdings", Lane::Data),
             Self::Turn { .. } => ("turn", Lane::Data),
             Self::Status => ("status", Lane::Control),

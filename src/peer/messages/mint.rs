@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ForwardedWrite, WriteFailure};
-use starling_protocol::causality::Intent;
+use starling_protocol::causality::{Intent, Session};
 use starling_protocol::document::{Sender, WriteKind};
 use starling_protocol::operation::WriteAnswer;
 use starling_types::Lifespan;
@@ -33,13 +33,15 @@ pub struct Minted {
     pub expires_ms: Option<u64>,
 }
 
-/// A [`Mint`] in a document bucket. Since version 14.
+/// A [`Mint`] in a document bucket, or with a session. Since version 14.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct DocumentMint {
+pub struct ExtendedMint {
     /// The write.
     pub mint: Mint,
     /// Says whether its value is a whole document or an edit.
     pub kind: WriteKind,
     /// Its `Starling-Sender`.
     pub sender: Option<Sender>,
+    /// Its `Starling-Session`.
+    pub session: Option<Session>,
 }

@@ -131,7 +131,11 @@ impl Versioned for Request {
             | Self::Status => 12,
             Self::Greet(_) | Self::PurgeNumbers | Self::Survey(_) => 13,
             Self::Exact(request) => request.ask.since(),
-            Self::Witness(_) | Self::Dropped | Self::MintDocument(_) | Self::Index(_) => 14,
+            Self::Witness(_)
+            | Self::Dropped
+            | Self::MintExtended(_)
+            | Self::Index(_)
+            | Self::Sizes(..) => 14,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -192,7 +196,11 @@ impl Versioned for Reply {
             Ok(Answer::Changes(_)) => 13,
             Ok(Answer::Exact(answer)) => answer.since(),
             Ok(
-                Answer::Witness(_) | Answer::Dropped(_) | Answer::Counted(..) | Answer::Index(_),
+                Answer::Witness(_)
+                | Answer::Dropped(_)
+                | Answer::MintedExtended(..)
+                | Answer::Index(_)
+                | Answer::Sizes(_),
             ) => 14,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,

@@ -67,6 +67,9 @@ pub const MAX_NEW_TOKEN_CHARS: usize = HEAD_BYTES - OTHER_HEADERS_BYTES;
 /// before, can go on from there through some forty new actors before its own history is cut.
 const USUAL_CHARS: usize = MAX_NEW_TOKEN_CHARS - 512;
 
+/// The length of a session's header without its token.
+const SESSION_HEADER_BYTES: usize = "Starling-Session: \r\n".len();
+
 /// How long a token may be in any case, even if the user's headers leave no room.
 const LEAST_CHARS: usize = 1024;
 
@@ -92,6 +95,16 @@ impl TokenRoom {
     pub fn beside(self, users_bytes: usize) -> Self {
         let left = MAX_NEW_TOKEN_CHARS.saturating_sub(users_bytes).max(LEAST_CHARS);
         Self { usual: self.usual.min(context_bytes(left)), ..self }
+    }
+
+    /// The room that is left beside a session token.
+    #[must_use]
+    pub fn beside_session(self, token: Option<&str>) -> Self {
+        let Some(token) = token else { return self };
+        let less = |bytes: usize| {
+            bytes.saturating_sub((SESSION_HEADER_BYTES + token.len()).div_ceil(4) * 3)
+        };
+        Self { usual: less(self.usual), most: less(self.most) }
     }
 
     /// A smaller room, for tests: contexts of up to `usual` bytes are named whole. With 0, tokens

@@ -69,6 +69,7 @@ impl ClusterState {
             .chain(exact)
             .chain(&self.features.documents)
             .chain(self.features.indexes.keys())
+            .chain(self.features.limits.keys())
             .chain(&self.features.declared)
     }
 

@@ -60,6 +60,11 @@ impl Drops {
         (self.forgotten.number <= number).then(|| later.map(|(bucket, _)| bucket).collect())
     }
 
+    /// Whether a bucket is known to have been dropped after the drop with this number.
+    pub fn has_dropped_since(&self, bucket: &Bucket, number: u64) -> bool {
+        self.names.get(bucket).is_some_and(|name| name.number > number)
+    }
+
     /// A revision that no dropped bucket of this name has exceeded.
     pub(super) fn last_revision(&self, bucket: &Bucket) -> u64 {
         let known = self.names.get(bucket).map_or(0, |name| name.revision);

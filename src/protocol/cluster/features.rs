@@ -10,13 +10,14 @@ use super::declared::{DECLARED, DECLARED_ONLY};
 use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
 use super::indexes::INDEXES;
-use super::tokens::{TOKENS, Tokens};
+use super::limits::LIMITS;
+use super::tokens::Tokens;
 use super::{Change, ChangeError, ClusterState};
 use crate::changes::FeedId;
 use crate::exact::{ExactGroup, GroupOrders};
 use crate::index::DeclaredIndex;
 use crate::tagged::Tagged;
-use starling_types::{ACCESS_SINCE, Bucket, ERAS_SINCE, FeatureLevel, Separator, Ttl};
+use starling_types::{ACCESS_SINCE, Bucket, ERAS_SINCE, FeatureLevel, Limits, Separator, Ttl};
 
 /// The number of the field with the feature level.
 const LEVEL: u32 = 1;
@@ -59,6 +60,7 @@ pub struct Features {
     orders: BTreeMap<Bucket, GroupOrders>,
     pub(super) documents: BTreeSet<Bucket>,
     pub(super) indexes: BTreeMap<Bucket, Arc<[DeclaredIndex]>>,
+    pub(super) limits: BTreeMap<Bucket, Limits>,
     pub(super) tokens: Arc<Tokens>,
     pub(super) drops: Drops,
     pub(super) declared: BTreeSet<Bucket>,
@@ -75,7 +77,8 @@ impl From<Tagged> for Features {
             orders: fields.get(GROUP_ORDERS).unwrap_or_default(),
             documents: fields.get(DOCUMENTS).unwrap_or_default(),
             indexes: fields.get(INDEXES).unwrap_or_default(),
-            tokens: fields.get(TOKENS).unwrap_or_default(),
+            limits: fields.get(LIMITS).unwrap_or_default(),
+            tokens: Arc::new(Tokens::in_fields(&fields)),
             drops: fields.get(DROPS).unwrap_or_default(),
             declared: fields.get(DECLARED).unwrap_or_default(),
             is_declared_only: fields.get(DECLARED_ONLY).unwrap_or_default(),
@@ -258,6 +261,7 @@ impl Features {
         self.set_ttl(bucket, None);
         self.set_feed(bucket, None);
         self.set_indexes(bucket, Vec::new());
+        self.set_limits(bucket, Limits::default());
         self.declare(bucket, false);
     }
 }

@@ -17,6 +17,7 @@ pub mod groups;
 mod indexes;
 mod invitations;
 mod leftovers;
+mod limits;
 mod losses;
 mod moves;
 pub mod register;
@@ -33,10 +34,11 @@ pub use features::{Features, edited, raised, with_ttl};
 pub use feeds::with_changes;
 pub use indexes::{IndexChange, with_indexes};
 pub use invitations::{INVITED_FOR_MS, InvitationError, Invited};
+pub use limits::with_limits;
 pub use losses::refuse_loss;
 pub use moves::Moves;
 pub use state::{
     ClusterNode, ClusterState, Former, Role, Standing, StateStamp, Transition, TransitionId,
     TransitionPhase,
 };
-pub use tokens::{Grant, GrantError, Holder, TokenEntry, TokenError, Tokens, with_admins};
+pub use tokens::{Grant, GrantError, Holder, Tenancy, TokenEntry, TokenError, Tokens, with_admins};

@@ -2,6 +2,7 @@
 //!
 //! Each node has a token of its own with all rights, in a file on its machine. It comes with the node, and goes with it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,13 +11,17 @@ use serde::{Deserialize, Serialize};
 use super::features::Features;
 use super::{ChangeError, ClusterState};
 use crate::bearer::{AdminToken, BearerToken, TokenHash};
+use crate::tagged::Tagged;
 use starling_types::{
-    ACCESS_SINCE, Bucket, BucketPattern, CallerName, FeatureLevel, NodeId, RENEWAL_SINCE, Right,
-    Rights, TokenId,
+    ACCESS_SINCE, Bucket, BucketPattern, CallerName, FeatureLevel, Limit, Limits, NodeId,
+    RENEWAL_SINCE, Right, Rights, TokenId,
 };
 
 /// The number of the field with them.
-pub(super) const TOKENS: u32 = 5;
+const TOKENS: u32 = 5;
+
+/// The number of the field with their tenancies.
+const TENANCIES: u32 = 43;
 
 /// How many there can be: every node has all of them in memory, and each change of the cluster state sends them.
 const MAX_TOKENS: usize = 1_000;
@@ -30,12 +35,22 @@ const MOST_OF_ONE_NAME: usize = 2;
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Who a token belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Holder {
     /// Whoever it was made for.
     Named(CallerName),
     /// Whoever administers this node's machine.
     Node(NodeId),
+}
+
+impl Holder {
+    /// The name of its tokens.
+    pub fn name(&self) -> Cow<'_, str> {
+        match self {
+            Self::Named(name) => name.as_str().into(),
+            Self::Node(node) => format!("admin-token of {node}").into(),
+        }
+    }
 }
 
 /// What a caller may do.
@@ -45,6 +60,20 @@ pub struct Grant {
     rights: Rights,
     /// In which buckets.
     buckets: Vec<BucketPattern>,
+    /// It has its own field of the cluster state, because the bytes of a released field never change.
+    #[serde(skip)]
+    tenancy: Tenancy,
+}
+
+/// The options that keep a token's holder apart from other tenants. Since feature level 3.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenancy {
+    /// All tokens of one name have the same limits.
+    pub limits: Limits,
+    /// The rights hold only for keys that begin with this.
+    pub prefix: Option<String>,
+    /// The names and figures of other buckets are hidden. Always true with a prefix.
+    pub is_isolated: bool,
 }
 
 /// One caller.
@@ -114,10 +143,20 @@ pub enum GrantError {
         Grant::MAX_BUCKETS
     )]
     TooManyBuckets,
+    /// An administrator could make itself another token.
+    #[error("admin sees everything: leave out prefix and isolated, or leave admin out")]
+    IsolatedAdmin,
+    /// An empty prefix is likely a variable that was not set, and would allow all keys.
+    #[error("a prefix has 1 to {} bytes; leave it out to allow all keys", Grant::MAX_PREFIX_BYTES)]
+    Prefix,
+    /// Records don't know their writer.
+    #[error("only a bucket can have the limit stored_bytes; set it on the token's buckets")]
+    Quota,
 }
 
 impl Grant {
     const MAX_BUCKETS: usize = 100;
+    const MAX_PREFIX_BYTES: usize = 256;
 
     /// Checks that they go together.
     ///
@@ -133,12 +172,36 @@ impl Grant {
         if buckets.len() > Self::MAX_BUCKETS {
             return Err(GrantError::TooManyBuckets);
         }
-        Ok(Self { rights, buckets })
+        Ok(Self { rights, buckets, tenancy: Tenancy::default() })
+    }
+
+    /// Confines it to the keys with a prefix, or only hides other buckets from it.
+    ///
+    /// # Errors
+    /// [`GrantError`].
+    pub fn isolated(mut self, prefix: Option<String>) -> Result<Self, GrantError> {
+        if self.has(Right::Admin) {
+            return Err(GrantError::IsolatedAdmin);
+        }
+        if prefix.as_ref().is_some_and(|it| !(1..=Self::MAX_PREFIX_BYTES).contains(&it.len())) {
+            return Err(GrantError::Prefix);
+        }
+        (self.tenancy.prefix, self.tenancy.is_isolated) = (prefix, true);
+        Ok(self)
+    }
+
+    /// Its limits, its prefix, and whether it is isolated.
+    pub const fn tenancy(&self) -> &Tenancy {
+        &self.tenancy
     }
 
     /// Everything.
     pub fn all() -> Self {
-        Self { rights: Rights::all(), buckets: vec![BucketPattern::all()] }
+        Self {
+            rights: Rights::all(),
+            buckets: vec![BucketPattern::all()],
+            tenancy: Tenancy::default(),
+        }
     }
 
     /// Whether it allows this kind of work at all.
@@ -190,10 +253,7 @@ impl TokenEntry {
 
     /// What people call it.
     pub fn name(&self) -> String {
-        match &self.holder {
-            Holder::Named(name) => name.to_string(),
-            Holder::Node(node) => format!("admin-token of {node}"),
-        }
+        self.holder.name().into_owned()
     }
 }
 
@@ -218,6 +278,42 @@ impl From<Tokens> for BTreeMap<TokenId, Arc<TokenEntry>> {
 }
 
 impl Tokens {
+    /// Reads the tokens from the fields of a cluster state.
+    pub(super) fn in_fields(fields: &Tagged) -> Self {
+        let mut tokens: Self = fields.get(TOKENS).unwrap_or_default();
+        for (id, tenancy) in fields.get::<Vec<(TokenId, Tenancy)>>(TENANCIES).unwrap_or_default() {
+            if let Some(entry) = tokens.entries.get_mut(&id) {
+                Arc::make_mut(entry).grant.tenancy = tenancy;
+            }
+        }
+        tokens
+    }
+
+    fn tenancies(&self) -> Vec<(TokenId, &Tenancy)> {
+        let all = self.iter().map(|(id, entry)| (id, &entry.grant.tenancy));
+        all.filter(|(_, tenancy)| **tenancy != Tenancy::default()).collect()
+    }
+
+    /// Changes the limits of a token, and of the other tokens with its name.
+    ///
+    /// # Errors
+    /// [`TokenError::Unknown`], and [`GrantError::Quota`].
+    pub fn change_limits(
+        &mut self,
+        id: TokenId,
+        change: impl FnOnce(Limits) -> Limits,
+    ) -> Result<(), TokenError> {
+        let named = Arc::clone(self.get(id).ok_or(TokenError::Unknown(id))?);
+        let limits = change(named.grant.tenancy.limits);
+        if limits.get(Limit::StoredBytes).is_some() {
+            return Err(GrantError::Quota.into());
+        }
+        for entry in self.entries.values_mut().filter(|entry| entry.holder == named.holder) {
+            Arc::make_mut(entry).grant.tenancy.limits = limits;
+        }
+        Ok(())
+    }
+
     /// The entry with this id.
     pub fn get(&self, id: TokenId) -> Option<&Arc<TokenEntry>> {
         self.entries.get(&id)
@@ -254,9 +350,12 @@ impl Tokens {
     pub fn add(
         &mut self,
         id: TokenId,
-        entry: TokenEntry,
+        mut entry: TokenEntry,
         level: FeatureLevel,
     ) -> Result<(), TokenError> {
+        if let Some(earlier) = self.entries.values().find(|other| other.holder == entry.holder) {
+            entry.grant.tenancy.limits = earlier.grant.tenancy.limits;
+        }
         let now_ms = entry.created_ms;
         let is_in_the_way = |other: &TokenEntry| {
             let certificate = other.certificate.as_ref();
@@ -363,6 +462,10 @@ impl Features {
         change(&mut tokens)?;
         if tokens != *self.tokens {
             self.set(TOKENS, &tokens);
+            // The field does not exist below feature level 3.
+            if tokens.tenancies() != self.tokens.tenancies() {
+                self.set(TENANCIES, &tokens.tenancies());
+            }
             self.tokens = Arc::new(tokens);
         }
         Ok(())

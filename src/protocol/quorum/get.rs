@@ -15,7 +15,7 @@
 use smallvec::SmallVec;
 
 use super::{Group, Places, ReplicaIndex, majority};
-use crate::causality::Summary;
+use crate::causality::{Context, Summary};
 
 /// The state of a key on a replica, as reads merge it: a record, or its heads.
 pub trait Mergeable {
@@ -32,6 +32,10 @@ pub trait Mergeable {
     fn is_full(&self) -> bool {
         true
     }
+    /// Whether it has seen these writes. Only reads of one key have a demand.
+    fn covers(&self, _demand: &Context) -> bool {
+        true
+    }
 }
 
 impl Mergeable for Summary {
@@ -46,6 +50,10 @@ impl Mergeable for Summary {
 
     fn is_pushed(&self) -> bool {
         false
+    }
+
+    fn covers(&self, demand: &Context) -> bool {
+        self.context().covers(demand)
     }
 }
 
@@ -139,6 +147,7 @@ enum Heard {
 #[derive(Debug)]
 pub struct Get<D> {
     plan: GetPlan,
+    demand: Option<Box<Context>>,
     heard: SmallVec<[Heard; 5]>,
     merged: Option<D>,
     merged_digest: u64,
@@ -153,7 +162,42 @@ impl<D: Mergeable> Get<D> {
     /// A read that has not begun.
     pub fn new(plan: GetPlan) -> Self {
         let (heard, merged, settled) = (SmallVec::new(), None, None);
-        Self { plan, heard, merged, merged_digest: 0, settled, was_sent: false, done: true }
+        Self {
+            plan,
+            demand: None,
+            heard,
+            merged,
+            merged_digest: 0,
+            settled,
+            was_sent: false,
+            done: true,
+        }
+    }
+
+    /// Has the read ask further replicas until the merge covers these dots. It also finishes when no replica is left, so the
+    /// caller has to check [`Get::is_uncovered`].
+    pub fn demand(&mut self, dots: Context) {
+        self.demand = Some(Box::new(dots));
+    }
+
+    /// Whether the read has its level, and lacks some of its demand.
+    pub fn is_uncovered(&self) -> bool {
+        let (Some(demand), Some(merged)) = (&self.demand, &self.merged) else { return false };
+        (self.settled.is_some() || self.has_level()) && !merged.covers(demand)
+    }
+
+    /// Whether every replica of the sets that are read has responded.
+    pub fn has_heard_all(&self) -> bool {
+        self.got_of(self.members()) == self.members().count()
+    }
+
+    fn has_level(&self) -> bool {
+        self.plan.groups.iter().all(|group| self.got_of(group.members) >= group.required)
+    }
+
+    /// The replicas of all sets that are read.
+    fn members(&self) -> Places {
+        self.plan.groups.iter().map(|group| group.members).fold(Places::default(), Places::and)
     }
 
     /// Begins the read, or begins it again. The commands ask as many of the first candidates as the levels need.
@@ -228,9 +272,9 @@ impl<D: Mergeable> Get<D> {
         }
         // While no record has arrived, the slow replica may be the one that was asked for it, so
         // this one is asked for a record too.
-        let read = self.plan.groups.iter().map(|group| group.members);
-        let read = read.fold(Places::default(), Places::and);
-        self.ask_spare(read, self.merged.as_ref().is_some_and(D::is_full)).into_iter().collect()
+        self.ask_spare(self.members(), self.merged.as_ref().is_some_and(D::is_full))
+            .into_iter()
+            .collect()
     }
 
     /// The answers that count so far, of the first set.
@@ -289,11 +333,19 @@ impl<D: Mergeable> Get<D> {
                 }
             }
         }
-        if self.plan.groups.iter().any(|group| self.got_of(group.members) < group.required) {
+        if !self.has_level() {
             return commands;
         }
         let unmerged = self.unmerged();
         if unmerged.is_empty() {
+            if self.is_uncovered() {
+                if self.outstanding(self.members()) == 0 {
+                    commands.extend(self.ask_spare(self.members(), false));
+                }
+                if self.outstanding(self.members()) > 0 {
+                    return commands;
+                }
+            }
             self.settled = self.merged.is_some().then(|| self.got());
             return commands;
         }

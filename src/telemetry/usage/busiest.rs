@@ -1,12 +1,16 @@
 //! Counts the most used of any number of names, in bounded memory.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::AddAssign;
 
 /// How many names are counted at once.
 pub(super) const MOST_NAMES: usize = 512;
 
-/// How much a bucket or a key was used.
+/// How many names stay in a full table for their bytes alone.
+const KEPT_FOR_BYTES: usize = 100;
+
+/// How much a bucket, a key or a token was used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Reads, and pages of lists.
@@ -23,6 +27,10 @@ impl Traffic {
     fn requests(&self) -> u64 {
         self.reads + self.writes
     }
+
+    fn bytes(&self) -> u64 {
+        self.read_bytes + self.written_bytes
+    }
 }
 
 impl AddAssign for Traffic {
@@ -34,8 +42,8 @@ impl AddAssign for Traffic {
     }
 }
 
-/// Names by their hashes. When the table is full, its less used half is dropped. So counts are never too high, and
-/// names that are used often are counted exactly.
+/// Names by their hashes. When the table is full, its less used half is dropped, except the names with the most bytes.
+/// So counts are never too high, and names that are used often are counted exactly.
 #[derive(Debug)]
 pub(super) struct Busiest<Name>(HashMap<u64, (Name, Traffic), foldhash::fast::RandomState>);
 
@@ -48,14 +56,21 @@ impl<Name> Default for Busiest<Name> {
 impl<Name: Clone + Ord> Busiest<Name> {
     pub(super) fn add(&mut self, hash: u64, name: impl FnOnce() -> Name, traffic: Traffic) {
         if self.0.len() >= MOST_NAMES && !self.0.contains_key(&hash) {
-            let mut counts: Vec<u64> = self.0.values().map(|(_, it)| it.requests()).collect();
-            let median = *counts.select_nth_unstable(MOST_NAMES / 2).1;
-            self.0.retain(|_, (_, it)| it.requests() > median);
+            self.shrink();
         }
         self.0.entry(hash).or_insert_with(|| (name(), Traffic::default())).1 += traffic;
     }
 
-    /// The most used names of several tables together, the busiest first.
+    #[cold]
+    fn shrink(&mut self) {
+        let (mut requests, mut bytes): (Vec<u64>, Vec<u64>) =
+            self.0.values().map(|(_, it)| (it.requests(), it.bytes())).unzip();
+        let median = *requests.select_nth_unstable(MOST_NAMES / 2).1;
+        let few_bytes = *bytes.select_nth_unstable(MOST_NAMES - KEPT_FOR_BYTES - 1).1;
+        self.0.retain(|_, (_, it)| it.requests() > median || it.bytes() > few_bytes);
+    }
+
+    /// The names of several tables together that are among the first `most` by requests or by bytes. Sorted by requests.
     pub(super) fn top<'a>(
         tables: impl Iterator<Item = &'a Self>,
         most: usize,
@@ -68,7 +83,11 @@ impl<Name: Clone + Ord> Busiest<Name> {
             sums.entry(*hash).or_insert((name, Traffic::default())).1 += *traffic;
         }
         let mut sums: Vec<(&Name, Traffic)> = sums.into_values().collect();
-        sums.sort_unstable_by_key(|(name, traffic)| (std::cmp::Reverse(traffic.requests()), *name));
-        sums.into_iter().take(most).map(|(name, traffic)| (name.clone(), traffic)).collect()
+        sums.sort_unstable_by_key(|(name, traffic)| (Reverse(traffic.requests()), *name));
+        let mut places: Vec<usize> = (0..sums.len()).collect();
+        places.sort_by_key(|at| Reverse(sums[*at].1.bytes()));
+        let listed: BTreeSet<usize> =
+            (0..sums.len()).take(most).chain(places.into_iter().take(most)).collect();
+        listed.into_iter().map(|at| (Name::clone(sums[at].0), sums[at].1)).collect()
     }
 }

@@ -38,7 +38,7 @@ const MANY_SIBLINGS: usize = 10;
 /// For how long it is listed after the last request for it. The alert waits for longer than this.
 const SIBLINGS_LISTED_FOR: Duration = Duration::from_secs(300);
 
-/// How many buckets and keys each list has.
+/// How many names each list has by requests, and how many by bytes.
 const MOST_LISTED: usize = 100;
 
 /// What a client did with a key.
@@ -70,6 +70,8 @@ pub struct KeyUse<'a> {
     pub bytes: u64,
     /// How many siblings the key has, if the request found that out.
     pub siblings: Option<usize>,
+    /// The name of the caller's token, if it has one.
+    pub token: Option<&'a str>,
 }
 
 /// The busiest buckets and keys of the last minute.
@@ -81,6 +83,8 @@ pub struct Top {
     pub buckets: Vec<(Bucket, Traffic)>,
     /// The busiest first.
     pub keys: Vec<(KeyPath, Traffic)>,
+    /// The names of tokens, the busiest first.
+    pub tokens: Vec<(String, Traffic)>,
     /// Keys with many siblings, and how many they have. The most first.
     pub siblings: Vec<(KeyPath, usize)>,
 }
@@ -118,6 +122,7 @@ struct UsagePeriod {
     begins: Duration,
     buckets: Busiest<Bucket>,
     keys: Busiest<KeyPath>,
+    tokens: Busiest<String>,
 }
 
 #[derive(Debug)]
@@ -157,6 +162,9 @@ impl Usage {
         tables.add_to_totals(used, now);
         let period = tables.present_period(now);
         period.buckets.add(of_bucket, || bucket.clone(), traffic);
+        if let Some(token) = used.token {
+            period.tokens.add(self.hasher.hash_one(token), || token.to_owned(), traffic);
+        }
         let Some((key, hash)) = keyed else { return };
         // A key may be a slice of a large request, which a clone would keep in memory.
         let copied = || KeyPath {
@@ -184,6 +192,7 @@ impl Usage {
             covers: (now - first_period(now)).max(Duration::from_secs(1)),
             buckets: Busiest::top(tables.periods.iter().map(|period| &period.buckets), MOST_LISTED),
             keys: Busiest::top(tables.periods.iter().map(|period| &period.keys), MOST_LISTED),
+            tokens: Busiest::top(tables.periods.iter().map(|period| &period.tokens), MOST_LISTED),
             siblings,
         }
     }

@@ -6,7 +6,14 @@ fn use_key(usage: &Usage, (bucket, key): (&str, &str), siblings: usize) {
     let (bucket, key) =
         (Bucket::new(bucket).expect("valid"), Key::new(key.to_owned()).expect("valid"));
     let (kind, siblings) = (UseKind::Write, Some(siblings));
-    usage.count(&KeyUse { kind, bucket: &bucket, key: Some(&key), bytes: 10, siblings });
+    usage.count(&KeyUse {
+        kind,
+        bucket: &bucket,
+        key: Some(&key),
+        bytes: 10,
+        siblings,
+        token: None,
+    });
 }
 
 fn requests(usage: &Usage) -> BTreeMap<String, f64> {
@@ -56,4 +63,21 @@ async fn a_key_is_listed_while_it_has_many_siblings() {
     assert_eq!(usage.top().siblings[0].1, MANY_SIBLINGS);
     advance(SIBLINGS_LISTED_FOR).await;
     assert!(usage.top().siblings.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_large_request_is_listed_among_many_small_ones() {
+    let usage = Usage::default();
+    let (bucket, key) =
+        (Bucket::new("films").expect("valid"), Key::new("k".to_owned()).expect("valid"));
+    let (kind, bytes, token) = (UseKind::Read, 1 << 20, Some("cinema"));
+    usage.count(&KeyUse { kind, bucket: &bucket, key: Some(&key), bytes, siblings: None, token });
+    for i in 0..10 * busiest::MOST_NAMES {
+        (0..2 + i % 5).for_each(|_| use_key(&usage, (&format!("b{i}"), "k"), 1));
+    }
+    let Top { buckets, keys, tokens, .. } = usage.top();
+    let traffic = Traffic { reads: 1, read_bytes: bytes, ..Traffic::default() };
+    assert_eq!(buckets[MOST_LISTED..], [(bucket.clone(), traffic)]);
+    assert_eq!(keys[MOST_LISTED..], [(KeyPath { bucket, key }, traffic)]);
+    assert_eq!(tokens, [("cinema".to_owned(), traffic)]);
 }

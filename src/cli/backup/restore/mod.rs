@@ -56,7 +56,7 @@ pub(crate) struct RestoreArgs {
     /// Restore only the keys that have no value now
     #[arg(long)]
     only_missing: bool,
-    /// Leave the properties and indexes of buckets as they are. --only-missing and --prefix do that too
+    /// Leave the properties, indexes and limits of buckets as they are. --only-missing and --prefix do that too
     #[arg(long)]
     keep_properties: bool,
     /// Replace present values without a question or a warning
@@ -226,8 +226,18 @@ impl Restoring<'_> {
             });
         };
         indexes.drop_unique(client, destination).await?;
-        self.write_keys(job, counts, workspace, bar).await?;
-        indexes.declare(client, destination).await
+        if let Some(limits) = &job.properties.limits {
+            limits.lift(client, destination).await?;
+        }
+        let written = self.write_keys(job, counts, workspace, bar).await;
+        // A failed restore must not leave the bucket without limits, if a node still responds.
+        let is_away = written.as_ref().is_err_and(|error| error.is::<Unanswered>());
+        let limited = match &job.properties.limits {
+            Some(limits) if !is_away => limits.set(client, destination).await,
+            _ => Ok(()),
+        };
+        written?;
+        limited.and(indexes.declare(client, destination).await)
     }
 
     async fn write_keys(

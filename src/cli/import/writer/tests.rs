@@ -102,3 +102,15 @@ async fn nodes_without_batches_get_a_request_a_key() {
     asked.sort();
     assert_eq!(asked, [("/v1/kv/b/a".into(), "1".into()), ("/v1/kv/b/b".into(), "2".into())]);
 }
+
+#[tokio::test]
+async fn a_rate_limit_does_not_use_up_the_tries() {
+    let (client, _) = node(|number, _| {
+        let limited =
+            json!({"status": 429, "code": RATE_LIMITED, "detail": "no", "maybe_applied": false});
+        let result = if number <= WAITS.len() { limited } else { done() };
+        (StatusCode::OK, json!({"failed": 0, "results": [result]}))
+    })
+    .await;
+    write(client, &[r#"{"key":"a","text":""}"#]).await.expect("written");
+}

@@ -61,7 +61,7 @@ impl Coordinator {
     ) -> Result<FoundPage, FindError> {
         let _serving = self.runtime.clients.serve();
         let finding = Finding { coordinator: self, layout, list, index, range };
-        let rows = finding.read_rows().await?;
+        let rows = finding.read_own_rows().await?;
         let (matches, count) = finding.read_within_memory(&rows.positions).await?;
         let last = if count < rows.positions.len() {
             Some(rows.positions[count - 1].clone())

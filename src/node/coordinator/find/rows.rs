@@ -13,7 +13,7 @@ use crate::operation::FindError;
 use crate::peers::calls::PeerFailure;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, IndexAnswer, IndexAsk, Request, VnodeSet};
-use starling_protocol::index::RowPage;
+use starling_protocol::index::{RowPage, positions_after};
 use starling_protocol::operation::{OperationError, ReplicaOutcome};
 use starling_protocol::quorum::{Group, ReplicaIndex};
 use starling_types::{Level, NodeId};
@@ -73,8 +73,24 @@ impl Responses {
 }
 
 impl Finding<'_> {
+    /// Reads rows until the page can end at a key with the range's prefix. A cursor shows the key and the term at which its
+    /// page has ended.
+    pub(super) async fn read_own_rows(&self) -> Result<RowPage, FindError> {
+        let mut range = self.range.clone();
+        loop {
+            let rows = Finding { range: &range, ..*self }.read_rows().await?;
+            match rows.last.as_ref().filter(|last| !range.has_key_at(last)) {
+                None => return Ok(rows),
+                Some(last) if rows.positions.is_empty() => {
+                    range.positions = positions_after(&range.positions, last, range.order)
+                }
+                Some(_) => return Ok(RowPage { last: rows.positions.last().cloned(), ..rows }),
+            }
+        }
+    }
+
     /// The first positions of the range. They include each position that a majority of its key's replicas has.
-    pub(super) async fn read_rows(&self) -> Result<RowPage, FindError> {
+    async fn read_rows(&self) -> Result<RowPage, FindError> {
         let up = self.layout.peers.iter().filter(|peer| self.layout.is_up(peer));
         let mut calls: FuturesUnordered<_> = up.map(|peer| self.ask_for_rows(peer)).collect();
         let (mut responses, mut pages, mut open) =

@@ -194,7 +194,7 @@ impl Coordinator {
         };
         let next = paging.at.clone().map(seal);
         let Paging { keys, is_sorted, shares, .. } = paging;
-        Ok(ListAnswer { keys, is_sorted, is_stale: false, next, shares })
+        Ok(ListAnswer { keys, is_sorted, is_stale: false, next, shares, freshness: <_>::default() })
     }
 
     /// Whether nodes are in the cluster that don't know of lists.

@@ -15,7 +15,9 @@ use crate::reach::Calls;
 use crate::replica::edit::{Next, Stored};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
-use starling_protocol::causality::{Context, Liveness, New, Record, Summary, token_cover_for_get};
+use starling_protocol::causality::{
+    Context, Liveness, New, Record, Summary, TokenRoom, token_cover_for_get,
+};
 use starling_protocol::document::{
     Counters, DocumentDraft, DocumentError, DocumentWrite, DocumentWriter, Replay, WriteKind,
     context_holds,
@@ -62,8 +64,10 @@ impl WriteGroup {
         let groups = coordinator.read_groups(set, writing.level);
         let (asked, told) = (Cow::Borrowed(set), Places::default());
         let mut reading = coordinator.reading(path, asked, groups, RepairMode::Off, told)?;
+        reading.demand(self.demand_of(writing));
         let mut share = Growing::default();
-        let found = coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;
+        let terms = if writing.has_demand() { self.read_terms() } else { self.terms.clone() };
+        let found = coordinator.read_one::<ReadRecord>(&terms, &mut reading, &mut share).await;
         let merged = found.map_err(OperationError::of_a_write)?.finished.merged;
         drop(reading);
         if let (Some(own), Some((path, record))) = (set.local, merged.repair(path))
@@ -182,10 +186,15 @@ impl WriteEdit<'_> {
 
 impl NewVersion {
     /// The context for the token of a write of a document.
-    pub(super) fn document_cover(&self, outcome: &DocumentOutcome, group: &WriteGroup) -> Context {
+    pub(super) fn document_cover(
+        &self,
+        outcome: &DocumentOutcome,
+        group: &WriteGroup,
+        room: TokenRoom,
+    ) -> Context {
         let runtime = &group.coordinator.runtime;
         let is_live = self.record.at(runtime.shared_ms()).has_live_value();
-        let mut cover = token_cover_for_get(&self.record, runtime.instruments.token_room());
+        let mut cover = token_cover_for_get(&self.record, room);
         if !outcome.is_current {
             cover.remove(self.dot);
         } else if !is_live {

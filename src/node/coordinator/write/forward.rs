@@ -17,7 +17,7 @@ use crate::peers::calls::PeerFailure;
 use crate::reach::{Answered, Calls};
 use crate::runtime::instruments::{MintedWrite, PlantedBug};
 use starling_peer::messages::{
-    Answer, Carried, DocumentMint, ForwardedWrite, Mint, Minted, Refusal, Request,
+    Answer, Carried, ExtendedMint, ForwardedWrite, Mint, Minted, Refusal, Request,
 };
 use starling_protocol::causality::{ContextToken, New, Record, token_cover_after_write};
 use starling_protocol::document::Counters;
@@ -132,11 +132,12 @@ impl WriteGroup {
         let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
         let (intent, lifespan) = (writing.write.intent, writing.write.lifespan);
         let mint = Mint { write, intent, lifespan, deadline_ms };
-        if !writing.is_document {
+        let session = writing.write.terms.freshness.session.as_deref().cloned();
+        if !writing.is_document && session.is_none() {
             return Request::Mint(Box::new(mint));
         }
         let (kind, sender) = (writing.write.kind, writing.write.sender);
-        Request::MintDocument(Box::new(DocumentMint { mint, kind, sender }))
+        Request::MintExtended(Box::new(ExtendedMint { mint, kind, sender, session }))
     }
 
     fn take_forwarded(&mut self, index: usize, answer: Answered) {
@@ -144,8 +145,10 @@ impl WriteGroup {
         let writing = &mut self.writes[index];
         let outcome = match answer {
             Ok(Answer::Written(outcome)) => *outcome,
-            Ok(Answer::Minted(minted)) => outcome_of(*minted, Counters::new()),
-            Ok(Answer::Counted(minted, counters)) => outcome_of(*minted, counters),
+            Ok(Answer::Minted(minted)) => outcome_of(*minted, Counters::new(), None),
+            Ok(Answer::MintedExtended(minted, counters, session)) => {
+                outcome_of(*minted, counters, session)
+            }
             Err(PeerFailure::Refused(Refusal::Unlearnt)) if !writing.search.was_taught => {
                 writing.search.was_taught = true;
                 return writing.setback = Some(Setback::Again);
@@ -206,8 +209,9 @@ impl WriteGroup {
         let place = Place::new(set.vnode, path.clone());
         let (at, deadline) = (&self.terms.at, self.terms.deadline);
         let kept = coordinator.hint_store.keep(at, &place, None, carried, deadline).await;
-        let cover =
-            token_cover_after_write(&record, &seen, &[], dot, runtime.instruments.token_room());
+        let session = self.session_after(writing, &record);
+        let room = runtime.instruments.token_room().beside_session(session.as_deref());
+        let cover = token_cover_after_write(&record, &seen, &[], dot, room);
         let context =
             ContextToken::seal(&cover, path, coordinator.layout.token_key_of(&self.layout));
         let reached = Reports::new(set).reached(set, 0, 1);
@@ -223,6 +227,7 @@ impl WriteGroup {
                 expires_ms: Some(expires_ms).filter(|expires_ms| *expires_ms > 0),
                 revision: None,
                 counters: Counters::new(),
+                session,
             }),
             Err(Refusal::StoreFailed) => {
                 let (maybe_applied, context) = (true, Some(context));
@@ -270,8 +275,9 @@ impl Writing {
 fn outcome_of(
     Minted { outcome, is_replay, expires_ms }: Minted,
     counters: Counters,
+    session: Option<String>,
 ) -> WriteOutcome {
-    outcome.map(|answer| WriteAnswer { is_replay, expires_ms, counters, ..answer })
+    outcome.map(|answer| WriteAnswer { is_replay, expires_ms, counters, session, ..answer })
 }
 
 /// The error for a write that no replica has begun.
@@ -287,12 +293,13 @@ fn unminted(writing: &Writing) -> OperationError {
     }
 }
 
-/// Whether this node may keep a write that no replica has begun. A write with conditions, or one that keeps an expiry,
+/// Whether this node may keep a write that no replica has begun. A write with conditions or a demand, or one that keeps an expiry,
 /// needs a read, which no replica can serve.
 fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
     *level == Level::Any
         && set.local.is_none()
         && write.mutation.conditions.is_empty()
+        && write.terms.freshness.of_key().is_none()
         && write.lifespan != Lifespan::Kept
 }
 

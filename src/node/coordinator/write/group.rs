@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use crate::coordinator::freshness::{Demand, SessionRetries};
 use crate::coordinator::write::queue::Ticket;
 use crate::coordinator::write::round::{JoinedRequest, WriteRound};
 use crate::coordinator::{Coordinator, Reports, beyond_n, required_of};
@@ -15,9 +16,9 @@ use crate::peers::calls::CallTerms;
 use crate::replica::turns::OwnTurn;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::WriteFailure;
-use starling_protocol::causality::{Receipt, Summary};
+use starling_protocol::causality::{Receipt, Record, Session, Summary};
 use starling_protocol::operation::{OperationError, Reached, WriteAnswer};
-use starling_protocol::quorum::{Places, ReplicaIndex};
+use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
 use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
 
 /// The feature level from which on writes meet, and have an `Idempotency-Key`.
@@ -65,6 +66,7 @@ pub(super) struct Writing {
     pub joined: Option<Box<JoinedRequest>>,
     /// How many rounds it has left without being minted.
     pub left_rounds: u8,
+    pub session_retries: SessionRetries,
 }
 
 /// The search for a replica that mints a write.
@@ -158,6 +160,10 @@ impl WriteGroup {
         if !self.writes_meet() || coordinator.runtime.instruments.has(PlantedBug::KeyForgotten) {
             write.intent = None;
         }
+        if coordinator.runtime.instruments.has(PlantedBug::WriteIgnoresSession) {
+            write.terms.freshness.session =
+                write.terms.freshness.session.map(|_| Arc::new(Session::New));
+        }
         if layout.state.features.level() < EXPIRY_SINCE {
             if matches!(write.lifespan, Lifespan::Limited(_)) {
                 return Err(OperationError::LevelTooLow("values can have a ttl".into()));
@@ -179,6 +185,7 @@ impl WriteGroup {
             setback: None,
             joined: None,
             left_rounds: 0,
+            session_retries: SessionRetries::default(),
         });
         Ok(level)
     }
@@ -219,6 +226,19 @@ impl WriteGroup {
             && self.writes_meet()
     }
 
+    pub fn demand_of(&self, writing: &Writing) -> Option<Demand> {
+        self.coordinator.demand_of(&writing.path().bucket, &writing.write.terms.freshness)
+    }
+
+    /// The next token of a write's session. It also names the versions that only the read before the write has found.
+    pub fn session_after(&self, writing: &Writing, record: &Record) -> Option<String> {
+        writing.write.terms.freshness.session.as_ref()?;
+        let mut known = Summary::from(record);
+        writing.read.iter().for_each(|read| known.merge_in(read));
+        let now_ms = self.coordinator.runtime.shared_ms();
+        Some(self.coordinator.session_token(&self.layout, writing.path(), &known, now_ms))
+    }
+
     /// Only a write that is alone may wait. Two groups that waited could each hold a turn that the other one needs.
     pub fn may_wait(&self) -> bool {
         self.writes.len() == 1
@@ -228,6 +248,11 @@ impl WriteGroup {
 impl Writing {
     pub fn path(&self) -> &KeyPath {
         &self.write.mutation.path
+    }
+
+    /// Whether it has to find the versions that its session has seen.
+    pub fn has_demand(&self) -> bool {
+        self.write.terms.freshness.of_key().is_some()
     }
 
     /// How many replicas of the present set the level needs.

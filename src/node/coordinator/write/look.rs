@@ -28,6 +28,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long a request to end a turn may take. The turn ends by itself a little later.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The most time that is kept for the way back of a refusal.
+const REFUSAL_TIME: Duration = Duration::from_millis(100);
+
 /// Calls for turns, by write and replica.
 type TurnCalls = Calls<(usize, ReplicaIndex)>;
 
@@ -37,6 +40,16 @@ impl WriteGroup {
         let now = Instant::now();
         let deadline = now + self.terms.deadline.saturating_duration_since(now) / 2;
         CallTerms { deadline, ..self.terms.clone() }
+    }
+
+    /// The terms of a read before the mint. A read with a demand ends early, so that its refusal reaches the node that has
+    /// forwarded the write. Otherwise the client would hear that the write may have been applied.
+    pub(super) fn read_terms(&self) -> CallTerms {
+        let mut terms = if self.may_wait() { self.terms.clone() } else { self.half_time() };
+        if self.writes.iter().any(Writing::has_demand) {
+            terms.deadline -= (self.time_left() / 10).min(REFUSAL_TIME);
+        }
+        terms
     }
 
     /// Gets each write its turn. A write whose turn has not come within half of its time goes on without one.
@@ -145,12 +158,14 @@ impl WriteGroup {
     /// Reads the heads of each key at the write's own level, if the write has no context or depends on what is there.
     ///
     /// This node's record counts without being read here: the mint reads it under the key's lock. The replica that gave
-    /// the turn has told what it holds. Often these two are enough.
+    /// the turn has told what it holds. Often these two are enough. A write with a demand counts neither, because the read has to see
+    /// every record to tell whether the demand is covered.
     pub(super) async fn read_before(&mut self) {
         for writing in &mut self.writes {
             if writing.own_record != OwnRecord::Distrusted {
-                let counts =
-                    needs_read(writing) && self.coordinator.replica.is_whole(writing.set.vnode);
+                let counts = needs_read(writing)
+                    && !writing.has_demand()
+                    && self.coordinator.replica.is_whole(writing.set.vnode);
                 writing.own_record =
                     if counts { OwnRecord::Counted } else { OwnRecord::NotCounted };
             }
@@ -167,7 +182,7 @@ impl WriteGroup {
             }
         }
         if !readings.is_empty() {
-            let terms = if self.may_wait() { self.terms.clone() } else { self.half_time() };
+            let terms = self.read_terms();
             Box::pin(self.coordinator.read(&terms, &mut readings)).await;
             let open = outcomes.iter_mut().filter(|(_, outcome)| outcome.is_none());
             open.zip(&mut readings)
@@ -188,7 +203,9 @@ impl WriteGroup {
         if let (Some(own), OwnRecord::Counted) = (writing.set.local, writing.own_record) {
             told.insert(own);
         }
-        if let (WriteTurn::Given(giver), Some(_)) = (&writing.turn, &writing.read) {
+        if let (WriteTurn::Given(giver), Some(_)) = (&writing.turn, &writing.read)
+            && !writing.has_demand()
+        {
             told.insert(*giver);
         }
         let groups = self.coordinator.read_groups(&writing.set, writing.level);
@@ -197,7 +214,10 @@ impl WriteGroup {
             return None;
         }
         let set = writing.counted_set(&self.layout);
-        Some(self.coordinator.reading(writing.path(), set, groups, RepairMode::Off, told))
+        let mut reading =
+            self.coordinator.reading(writing.path(), set, groups, RepairMode::Off, told);
+        reading.iter_mut().for_each(|reading| reading.demand(self.demand_of(writing)));
+        Some(reading)
     }
 
     fn take_read(&mut self, index: usize, outcome: Result<Found<Summary>, OperationError>) {
@@ -219,8 +239,10 @@ impl WriteGroup {
     }
 }
 
-pub(super) fn needs_read(Writing { write, is_document, .. }: &Writing) -> bool {
-    *is_document
+pub(super) fn needs_read(writing: &Writing) -> bool {
+    let write = &writing.write;
+    writing.is_document
+        || writing.has_demand()
         || write.mutation.seen == Seen::OwnRead
         || !write.mutation.conditions.is_empty()
         || write.intent.is_some()

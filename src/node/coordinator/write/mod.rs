@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::group::WriteOutcome;
 use self::group::{Setback, WriteGroup, Writing, begun, unbegun};
@@ -217,7 +217,7 @@ impl WriteGroup {
                 Setback::MustWait => self.with(vec![writing]).start(),
                 Setback::Again => again.push(writing),
                 Setback::NoMinter => drop(tasks.spawn(self.with(vec![writing]).keep_as_hint())),
-                Setback::Failed(error) => writing.answer(Err(unbegun(*error))),
+                Setback::Failed(error) => self.fail_or_retry(writing, *error),
             }
         }
         if !again.is_empty() {
@@ -226,6 +226,21 @@ impl WriteGroup {
         if !later.is_empty() {
             tasks.spawn(self.with(later).start_in_next_epoch());
         }
+    }
+
+    /// A write whose session is ahead starts again after a pause. It has given up its turn, so it holds up no other write.
+    fn fail_or_retry(&self, mut writing: Writing, error: OperationError) {
+        let is_ahead = matches!(error, OperationError::SessionAhead(_)) && writing.is_minted_here();
+        let Some(pause) =
+            writing.session_retries.next_pause(self.terms.deadline).filter(|_| is_ahead)
+        else {
+            return writing.answer(Err(unbegun(error)));
+        };
+        let group = self.with(vec![writing]);
+        self.coordinator.runtime.tasks.spawn(async move {
+            sleep(pause).await;
+            group.start();
+        });
     }
 
     async fn start_in_next_epoch(mut self) {

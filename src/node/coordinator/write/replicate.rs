@@ -345,7 +345,8 @@ impl<'a> Sends<'a> {
         let WriteEnd { write, is_reached, is_late } = end;
         let (set, Copies { put, required, reports, .. }) =
             (&writes[write].set, &self.copies[write]);
-        let context = self.context(writing, version);
+        let session = self.group.session_after(writing, &version.record);
+        let context = self.context(writing, version, session.as_deref());
         if !is_reached {
             let reached = reports.reached(set, put.got(), *required);
             // In a document bucket, a context is a condition, and would not replace the attempt.
@@ -372,11 +373,12 @@ impl<'a> Sends<'a> {
             expires_ms: record.expires_ms(policy),
             revision: None,
             counters: document.map(|it| it.counters.clone()).unwrap_or_default(),
+            session,
         })
     }
 
     /// The token for the writer. It covers what the writer has seen with this write, and nothing else.
-    fn context(&self, writing: &Writing, version: &NewVersion) -> String {
+    fn context(&self, writing: &Writing, version: &NewVersion, session: Option<&str>) -> String {
         let WriteGroup { coordinator, layout, .. } = &*self.group;
         let instruments = &coordinator.runtime.instruments;
         let nothing = Context::empty();
@@ -388,9 +390,9 @@ impl<'a> Sends<'a> {
             Seen::Token(context) => (context, &version.replaced[..]),
             Seen::OwnRead | Seen::Nothing => (&nothing, &version.replaced[..]),
         };
-        let room = instruments.token_room();
+        let room = instruments.token_room().beside_session(session);
         let cover = match &version.document {
-            Some(outcome) => version.document_cover(outcome, self.group),
+            Some(outcome) => version.document_cover(outcome, self.group, room),
             None => token_cover_after_write(&version.record, seen, replaced, version.dot, room),
         };
         ContextToken::seal(&cover, writing.path(), coordinator.layout.token_key_of(layout))

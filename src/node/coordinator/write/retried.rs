@@ -71,7 +71,8 @@ impl WriteGroup {
     ) -> WriteAnswer {
         let (current, runtime) = (&self.coordinator.layout, &self.coordinator.runtime);
         let record = &*found.finished.merged.record.at(runtime.shared_ms());
-        let room = runtime.instruments.token_room();
+        let session = self.session_after(writing, &found.finished.merged.record);
+        let room = runtime.instruments.token_room().beside_session(session.as_deref());
         let cover = token_cover_after_write(record, &Context::empty(), &[], receipt.dot, room);
         let policy = current.bucket_settings(&self.layout, &writing.path().bucket).resolve;
         WriteAnswer {
@@ -85,6 +86,7 @@ impl WriteGroup {
             expires_ms: record.version(receipt.dot).and_then(Version::expires_ms),
             revision: None,
             counters: Counters::new(),
+            session,
         }
     }
 
@@ -103,6 +105,7 @@ impl WriteGroup {
             let (asked, told) = (Cow::Borrowed(set), Places::default());
             let mut reading =
                 coordinator.reading(writing.path(), asked, groups.clone(), repair, told)?;
+            reading.demand(self.demand_of(writing));
             let found =
                 coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;
             let until = (Instant::now() + PATIENCE).min(self.terms.deadline);

@@ -106,6 +106,7 @@ impl WriteGroup {
         // A refused condition would tell its client of a write that may still fail.
         if writing.left_rounds >= MOST_LEFT_ROUNDS
             || is_large
+            || writing.has_demand()
             || !mutation.conditions.is_empty()
             || (writing.is_document && !is_plain_edit)
             || writing.own_record == OwnRecord::Distrusted
@@ -131,7 +132,7 @@ impl WriteGroup {
         }
     }
 
-    fn time_left(&self) -> Duration {
+    pub(super) fn time_left(&self) -> Duration {
         self.terms.deadline.saturating_duration_since(Instant::now())
     }
 

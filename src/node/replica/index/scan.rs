@@ -68,12 +68,13 @@ impl Replica {
             let most = ScanLimit { entries: entries.min(LOOKED_AT.entries), ..LOOKED_AT };
             let scanned = self.scan_index(rows.clone(), range.order, most).await;
             let scanned = scanned.map_err(|_| Refusal::StoreFailed)?;
-            let Some(page) = parse_page(&scanned, expired_ms, limit) else {
+            let Some(page) = parse_page(&scanned, range, expired_ms, limit) else {
                 self.indexes.note_damage();
                 return Err(Refusal::StoreFailed);
             };
             if page.last.is_none()
-                || page.positions.len() == limit
+                || (page.positions.len() == limit
+                    && page.last.iter().all(|last| range.has_key_at(last)))
                 || scanned.entries.len() < entries
             {
                 return Ok(page);
@@ -97,12 +98,19 @@ impl Replica {
 }
 
 /// `None` if a row is damaged.
-fn parse_page(scanned: &Page, expired_ms: u64, limit: usize) -> Option<RowPage> {
+fn parse_page(
+    scanned: &Page,
+    range: &IndexRange,
+    expired_ms: u64,
+    limit: usize,
+) -> Option<RowPage> {
     let position_of =
         |row: &Bytes| IndexRows::parse(row).map(|it| it.0).filter(|it| key_at(it).is_some());
     let parse = |(row, value): &(Bytes, Bytes)| {
         let expires_ms: u64 = frame::decode(value, FORMAT).ok()?;
-        Some((position_of(row)?, expires_ms == 0 || expires_ms > expired_ms))
+        let position = position_of(row)?;
+        let counts = (expires_ms == 0 || expires_ms > expired_ms) && range.has_key_at(&position);
+        Some((position, counts))
     };
     let rows = scanned.entries.iter().map(parse).collect::<Option<_>>()?;
     let next = match &scanned.next {

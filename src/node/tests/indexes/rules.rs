@@ -3,17 +3,9 @@
 use super::*;
 use crate::PlantedBug;
 use crate::layout::Place;
+use crate::tests::world::needs_rule;
 use starling_protocol::cluster::TransitionPhase;
 use starling_storage::{Batch, Store, Syncing};
-
-/// Runs a test without the bug and with it. The test returns whether the rule has held.
-async fn needs_rule(bug: PlantedBug, holds: impl AsyncFn(World) -> bool) {
-    for bug in [None, Some(bug)] {
-        let mut world = World::new(3);
-        world.bug = bug;
-        assert_eq!(holds(started(world).await).await, bug.is_none(), "{bug:?}");
-    }
-}
 
 pub(super) async fn fill_disks(world: &World, nodes: &[usize]) {
     let floor = world.member(1).node.runtime.settings.storage.min_free_bytes;

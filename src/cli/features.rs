@@ -1,0 +1,46 @@
+//! Explains that a cluster is too old for a feature. Its nodes only complain of an unknown field or path.
+
+use anyhow::bail;
+
+use crate::client::Client;
+use crate::exit::Unanswered;
+use starling_types::{FeatureLevel, INDEXES_SINCE, LIMITS_SINCE};
+
+/// A feature of release 0.4.0.
+pub(crate) struct NewFeature {
+    name: &'static str,
+    since: FeatureLevel,
+}
+
+pub(crate) static INDEXES: NewFeature = NewFeature { name: "indexes", since: INDEXES_SINCE };
+pub(crate) static LIMITS: NewFeature = NewFeature { name: "limits", since: LIMITS_SINCE };
+pub(crate) static ISOLATION: NewFeature =
+    NewFeature { name: "isolated tokens", since: LIMITS_SINCE };
+
+impl NewFeature {
+    /// Fails if the cluster is known to be too old.
+    pub(crate) async fn require(&self, client: &Client) -> anyhow::Result<()> {
+        match client.get_json("/v1/cluster").await {
+            Ok(cluster) if cluster["feature_level"].as_u64() < Some(self.since.get().into()) => {
+                bail!(
+                    "this cluster can't have {} yet. Upgrade all nodes to release 0.4.0 or later, and finish the upgrade; \
+                     `starling cluster status` shows how far it is",
+                    self.name
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces the error of a request that uses the feature, if the cluster is too old.
+    pub(crate) async fn explain<T>(
+        &self,
+        client: &Client,
+        result: anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        if result.as_ref().is_err_and(|error| !error.is::<Unanswered>()) {
+            self.require(client).await?;
+        }
+        result
+    }
+}

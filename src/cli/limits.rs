@@ -1,0 +1,120 @@
+//! The limits of tokens and buckets: as arguments, as text, and when a command meets one.
+
+use std::num::NonZeroU64;
+use std::sync::Once;
+use std::time::Duration;
+
+use anyhow::Context as _;
+
+use crate::output::tell;
+use starling_api::limits::{LimitValues, LimitsPatch};
+use starling_types::Limit;
+
+/// The code of a request that has met a rate limit.
+pub(super) const RATE_LIMITED: &str = "rate-limited";
+
+/// A node saves up one second of a rate, so a longer pause would waste some of it.
+const PAUSE: Duration = Duration::from_millis(500);
+
+const UNITS: [(&str, u64); 5] =
+    [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
+
+/// One `--limit`. `None` removes the limit.
+pub(super) type LimitArg = (Limit, Option<NonZeroU64>);
+
+/// The units that a limit takes, the largest first.
+fn units(limit: Limit) -> &'static [(&'static str, u64)] {
+    match limit {
+        Limit::BytesPerSecond | Limit::StoredBytes => &UNITS,
+        Limit::RequestsPerSecond | Limit::RequestsAtOnce => &[],
+    }
+}
+
+pub(super) fn parse(text: &str) -> anyhow::Result<LimitArg> {
+    let (name, value) =
+        text.split_once('=').context("write NAME=VALUE, such as requests_per_second=1000")?;
+    let limit: Limit = name.parse()?;
+    if value == "none" {
+        return Ok((limit, None));
+    }
+    let with_unit =
+        units(limit).iter().find_map(|(unit, factor)| Some((value.strip_suffix(*unit)?, *factor)));
+    let (digits, factor) = with_unit.unwrap_or((value, 1));
+    let number = digits.parse::<u64>().ok().and_then(|it| NonZeroU64::new(it.checked_mul(factor)?));
+    let size =
+        if units(limit).is_empty() { "" } else { " a size such as 10MiB (KiB, MiB, GiB, TiB)," };
+    let number =
+        number.with_context(|| format!("{limit} is a whole number from 1 up,{size} or none"))?;
+    Ok((limit, Some(number)))
+}
+
+pub(super) fn parse_for_token(text: &str) -> anyhow::Result<LimitArg> {
+    let (limit, value) = parse(text)?;
+    anyhow::ensure!(
+        limit != Limit::StoredBytes,
+        "only buckets have {limit}: use `starling bucket set`"
+    );
+    Ok((limit, value))
+}
+
+/// Returns `None` without arguments, because older nodes refuse the field.
+pub(super) fn patch(arguments: &[LimitArg]) -> Option<LimitsPatch> {
+    (!arguments.is_empty()).then(|| LimitsPatch(arguments.iter().copied().collect()))
+}
+
+/// Writes each limit as `--limit` takes it. Returns `None` without limits.
+pub(super) fn describe(limits: &LimitValues) -> Option<String> {
+    let one = |(name, value): (&String, &u64)| {
+        let known = name.parse::<Limit>().map(units).unwrap_or_default();
+        let fitting = known.iter().find(|(_, factor)| value.is_multiple_of(*factor));
+        let (unit, factor) = fitting.copied().unwrap_or(("", 1));
+        format!("{name}={}{unit}", value / factor)
+    };
+    (!limits.is_empty()).then(|| limits.0.iter().map(one).collect::<Vec<_>>().join(","))
+}
+
+/// Pauses after a rate limit. Such a refusal never counts as a failed try: one large page can use up minutes of a rate.
+pub(super) async fn wait(retry_after: Option<&str>) {
+    static TOLD: Once = Once::new();
+    TOLD.call_once(|| {
+        tell!("starling: a limit of the token or the bucket slows this command down");
+    });
+    // The limit may be raised meanwhile, so a long wait is cut short.
+    let seconds = retry_after.and_then(|text| text.parse::<u64>().ok());
+    tokio::time::sleep(seconds.map_or(PAUSE, |it| Duration::from_secs(it.clamp(1, 5)))).await;
+}
+
+/// The text to append to an error with this code.
+pub(super) fn advice(code: &str) -> &'static str {
+    match code {
+        "quota-exceeded" => {
+            "; `starling bucket set BUCKET --limit stored_bytes=SIZE` raises the quota"
+        }
+        _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_shown_as_they_are_typed() {
+        for text in ["stored_bytes=3GiB", "bytes_per_second=1025B", "requests_per_second=1024"] {
+            let (limit, value) = parse(text).expect("valid");
+            let limits = LimitValues([(limit.to_string(), value.expect("a value").get())].into());
+            assert_eq!(describe(&limits).as_deref(), Some(text));
+        }
+        assert_eq!(parse("stored_bytes=none").ok(), Some((Limit::StoredBytes, None)));
+    }
+
+    #[test]
+    fn wrong_limits_are_rejected() {
+        for value in ["", "0", "0MiB", "-1", "1.5GiB", "10MB", "99999999TiB"] {
+            assert!(parse(&format!("stored_bytes={value}")).is_err(), "{value}");
+        }
+        for text in ["requests_at_once", "speed=1", "requests_at_once=1KiB", "stored_bytes=1"] {
+            assert!(parse_for_token(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Counts and paces the pages of one list, query or reader of changes. A stream outlives its request, so rights and limits are
+//! looked up again for each page.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::access::Reader;
+use crate::app::{App, Call, Observer};
+use crate::error::Failure;
+use crate::tenants::{Limiter, RequestCost};
+use crate::usage::{token_name, value_bytes};
+use starling_node::operation::{Caller, ChangesPage, KeyChange, KeyUse, ListAnswer, UseKind};
+use starling_types::Bucket;
+
+/// A waiting stream looks this often whether its limit was raised.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub struct PageMeter {
+    limiter: Limiter,
+    observer: Arc<dyn Observer>,
+    /// `None`: anybody may read.
+    reader: Option<Reader>,
+    /// As of the request's beginning.
+    caller: Option<Caller>,
+    bucket: Bucket,
+    /// The request was charged when it was admitted, which pays for its first key.
+    is_first: AtomicBool,
+}
+
+impl PageMeter {
+    pub fn new(app: &App, call: &Call<'_>, bucket: &Bucket) -> Self {
+        Self {
+            limiter: app.limiter.clone(),
+            observer: Arc::clone(&app.observer),
+            reader: Reader::of(app, call, bucket),
+            caller: call.caller.clone(),
+            bucket: bucket.clone(),
+            is_first: AtomicBool::new(true),
+        }
+    }
+
+    /// The present caller. Fails if it may no longer read.
+    pub fn check(&self) -> Result<Option<Caller>, Failure> {
+        self.reader.as_ref().map(Reader::caller).transpose()
+    }
+
+    /// Waits until the rates of the token and the bucket allow another page.
+    pub async fn wait(&self) -> Result<(), Failure> {
+        while let Some(delay) = self.limiter.delay(self.check()?.as_ref(), &self.bucket) {
+            sleep(delay.min(LOOK_EVERY) + Duration::from_millis(1)).await;
+        }
+        Ok(())
+    }
+
+    pub fn note_page(&self, page: &ListAnswer) {
+        self.note(page.keys.len(), page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum());
+    }
+
+    /// Reports a page of changes as one of a list, unless it is empty.
+    pub fn note_changes(&self, page: &ChangesPage, with_values: bool) {
+        let bytes = page.changes.iter().map(|change| match &**change {
+            KeyChange::Written(listed) if with_values => value_bytes(&listed.shown),
+            _ => 0,
+        });
+        if !page.changes.is_empty() {
+            self.note(page.changes.len(), bytes.sum());
+        }
+    }
+
+    fn note(&self, keys: usize, bytes: u64) {
+        let (bucket, token) = (&self.bucket, token_name(self.caller.as_ref()));
+        let requests =
+            keys.saturating_sub(self.is_first.swap(false, Ordering::Relaxed).into()) as u64;
+        self.limiter.charge(
+            self.check().ok().flatten().as_ref(),
+            bucket,
+            RequestCost { requests, bytes },
+        );
+        let (kind, token) = (UseKind::List, token.as_deref());
+        self.observer.key_used(&KeyUse { kind, bucket, key: None, token, bytes, siblings: None });
+    }
+}

@@ -1,0 +1,112 @@
+//! The use that one token or bucket makes of this node, measured against its limits.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use starling_types::{Limit, Limits};
+
+const RATES: [Limit; 2] = [Limit::RequestsPerSecond, Limit::BytesPerSecond];
+
+/// The amounts that count towards the two rates.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestCost {
+    pub requests: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct TenantAccount {
+    limits: Limits,
+    /// For each of [`RATES`]. It may be negative: otherwise a value above the rate could never pass.
+    balances: [f64; 2],
+    refilled: Instant,
+    pub open_requests: u64,
+}
+
+impl TenantAccount {
+    pub fn new(now: Instant) -> Self {
+        Self {
+            limits: Limits::default(),
+            balances: [f64::INFINITY; 2],
+            refilled: now,
+            open_requests: 0,
+        }
+    }
+
+    /// Lets each balance grow by its rate, up to one second's worth.
+    pub fn refill(&mut self, limits: Limits, now: Instant) {
+        let seconds = now.saturating_duration_since(self.refilled).as_secs_f64();
+        for (balance, limit) in self.balances.iter_mut().zip(RATES) {
+            let grown = |rate: u64| (*balance + seconds * rate as f64).min(rate as f64);
+            *balance = limits.get(limit).map_or(f64::INFINITY, grown);
+        }
+        (self.limits, self.refilled) = (limits, now);
+    }
+
+    pub fn charge(&mut self, cost: RequestCost) {
+        self.balances[0] -= cost.requests as f64;
+        self.balances[1] -= cost.bytes as f64;
+    }
+
+    /// The rate whose balance takes longest to become positive, and that time. `None` if both are positive.
+    pub fn debt(&self) -> Option<(Limit, Duration)> {
+        let spent = RATES.into_iter().zip(self.balances).filter(|(_, balance)| *balance <= 0.0);
+        let time = |(limit, balance): (Limit, f64)| {
+            Some((limit, Duration::from_secs_f64(balance.abs() / self.limits.get(limit)? as f64)))
+        };
+        spent.filter_map(time).max_by_key(|(_, time)| *time)
+    }
+
+    pub fn has_no_place(&self) -> bool {
+        self.limits.get(Limit::RequestsAtOnce).is_some_and(|most| self.open_requests >= most)
+    }
+
+    /// Whether a new account would be the same.
+    pub fn is_idle(&mut self, now: Instant) -> bool {
+        self.refill(self.limits, now);
+        let is_full =
+            |(limit, balance)| self.limits.get(limit).is_none_or(|rate| balance >= rate as f64);
+        self.open_requests == 0 && RATES.into_iter().zip(self.balances).all(is_full)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn only(limit: Limit, value: u64) -> Limits {
+        let mut limits = Limits::default();
+        limits.set(limit, value.try_into().ok());
+        limits
+    }
+
+    #[test]
+    fn a_flood_gets_the_rate_and_one_seconds_worth_however_long_it_has_paused() {
+        let (limits, start) = (only(Limit::RequestsPerSecond, 100), Instant::now());
+        let (mut account, mut admitted) = (TenantAccount::new(start), 0);
+        account.refill(limits, start);
+        for ms in 60_000..70_000 {
+            account.refill(limits, start + Duration::from_millis(ms));
+            while account.debt().is_none() {
+                account.charge(RequestCost { requests: 1, bytes: 1 << 30 });
+                admitted += 1;
+            }
+        }
+        assert_eq!(admitted, 1_100);
+    }
+
+    #[test]
+    fn a_value_above_the_rate_passes_and_a_higher_limit_shortens_its_debt() {
+        let (limit, now) = (Limit::BytesPerSecond, Instant::now());
+        let mut account = TenantAccount::new(now);
+        account.refill(only(limit, 10), now);
+        assert_eq!(account.debt(), None);
+        account.charge(RequestCost { requests: 1, bytes: 1_010 });
+        assert_eq!(account.debt(), Some((limit, Duration::from_secs(100))));
+        account.refill(only(limit, 1_000), now);
+        assert_eq!(account.debt(), Some((limit, Duration::from_secs(1))));
+        assert!(!account.is_idle(now + Duration::from_secs(1)));
+        assert!(account.is_idle(now + Duration::from_secs(2)));
+    }
+}

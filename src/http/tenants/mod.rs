@@ -1,0 +1,226 @@
+//! Keeps tokens and buckets within their limits (correctness, section 18). Both are called *tenants* here.
+
+mod account;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::Method;
+use tokio::time::{Instant, sleep};
+
+pub use self::account::RequestCost;
+use self::account::TenantAccount;
+use crate::access::bucket_of;
+use crate::answer::Payload;
+use crate::app::{Call, Observer};
+use crate::error::{Code, Failure};
+use crate::router::Group;
+use starling_node::operation::{Caller, Service};
+use starling_protocol::cluster::Holder;
+use starling_types::{AuthMode, Bucket, Limit, Limits};
+
+/// A client that retries at once costs almost as much as one that is served. So its refusal waits this long.
+const HOLD_BACK: Duration = Duration::from_millis(250);
+
+/// Idle accounts are removed each time that so many more have been opened.
+const PRUNE_EVERY: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Tenant {
+    /// All tokens of one name.
+    Token(Holder),
+    Bucket(Bucket),
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Token(holder) => write!(f, "token {}", holder.name()),
+            Self::Bucket(bucket) => write!(f, "bucket {bucket}"),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct TenantAccounts(BTreeMap<Tenant, TenantAccount>);
+
+impl TenantAccounts {
+    /// A tenant's account as of now.
+    fn of(&mut self, tenant: &Tenant, limits: Limits) -> &mut TenantAccount {
+        let now = Instant::now();
+        if self.0.len().is_multiple_of(PRUNE_EVERY) && !self.0.contains_key(tenant) {
+            self.0.retain(|_, account| !account.is_idle(now));
+        }
+        let account = self.0.entry(tenant.clone()).or_insert_with(|| TenantAccount::new(now));
+        account.refill(limits, now);
+        account
+    }
+}
+
+/// One of a tenant's `requests_at_once`, until it is dropped.
+#[derive(Debug)]
+pub struct TenantPlace {
+    accounts: Arc<Mutex<TenantAccounts>>,
+    tenant: Tenant,
+}
+
+impl Drop for TenantPlace {
+    fn drop(&mut self) {
+        if let Some(account) = lock(&self.accounts).0.get_mut(&self.tenant) {
+            account.open_requests -= 1;
+        }
+    }
+}
+
+/// The places that one request holds, and whether a limit has refused it or one of its operations.
+#[derive(Debug, Default)]
+pub struct Metered {
+    places: Vec<TenantPlace>,
+    is_refused: bool,
+    /// The token has paid for the head of a batch. That pays for its first operation too.
+    is_prepaid: bool,
+}
+
+impl Metered {
+    /// Whether any limit concerns the request.
+    pub fn is_limited(&self) -> bool {
+        self.is_refused || !self.places.is_empty()
+    }
+
+    /// Holds a refusal back, or has a response keep the places while it is sent.
+    pub async fn finish(self, body: &mut Payload) {
+        body.keep_places(self.places);
+        if self.is_refused {
+            sleep(HOLD_BACK).await;
+        }
+    }
+}
+
+/// The accounts of all tenants on this node.
+#[derive(Clone)]
+pub struct Limiter {
+    service: Arc<dyn Service>,
+    observer: Arc<dyn Observer>,
+    accounts: Arc<Mutex<TenantAccounts>>,
+}
+
+impl Limiter {
+    pub fn new(service: &Arc<dyn Service>, observer: &Arc<dyn Observer>) -> Self {
+        Self {
+            service: Arc::clone(service),
+            observer: Arc::clone(observer),
+            accounts: Arc::default(),
+        }
+    }
+
+    /// Admits a request by its head, and charges it as one request. The buckets of a batch are not known yet.
+    pub(super) fn admit_request(&self, call: &mut Call<'_>, group: Group) -> Result<(), Failure> {
+        let has_limits = |caller: &Caller| !caller.entry.grant.tenancy().limits.is_empty();
+        call.may_be_limited = group.is_for_data()
+            && (call.caller.as_ref().is_some_and(has_limits) || self.service.has_limited_buckets());
+        if !call.may_be_limited {
+            return Ok(());
+        }
+        let bucket = bucket_of(call);
+        self.admit(call, bucket.as_ref(), RequestCost { requests: 1, bytes: 0 })?;
+        let stores = matches!(call.head.method, Method::PUT | Method::POST);
+        bucket.filter(|_| stores).map_or(Ok(()), |bucket| self.check_quota(&bucket))
+    }
+
+    /// Charges a cost, unless the token or the bucket is at a limit. A request takes one place of each tenant, however many
+    /// of its operations are admitted.
+    pub fn admit(
+        &self,
+        call: &Call<'_>,
+        bucket: Option<&Bucket>,
+        cost: RequestCost,
+    ) -> Result<(), Failure> {
+        let tenants = self.tenants(call.caller.as_ref(), bucket);
+        if tenants.is_empty() {
+            return Ok(());
+        }
+        let (mut metered, mut accounts) = (lock(&call.metered), lock(&self.accounts));
+        let is_new = |metered: &Metered, tenant: &Tenant| {
+            metered.places.iter().all(|it| it.tenant != *tenant)
+        };
+        let is_prepaid = metered.is_prepaid;
+        let has_paid = |tenant: &Tenant| is_prepaid && matches!(tenant, Tenant::Token(_));
+        for (tenant, limits) in tenants.iter().filter(|(tenant, _)| !has_paid(tenant)) {
+            let account = accounts.of(tenant, *limits);
+            let is_crowded = account.has_no_place() && is_new(&metered, tenant);
+            if let Some((limit, wait)) =
+                account.debt().or(is_crowded.then_some((Limit::RequestsAtOnce, Duration::ZERO)))
+            {
+                drop(accounts);
+                metered.is_refused = true;
+                return Err(self.refusal(tenant, *limits, limit).with_retry_after(wait));
+            }
+        }
+        metered.is_prepaid = bucket.is_none();
+        for (tenant, limits) in tenants {
+            let account = accounts.of(&tenant, limits);
+            account.charge(RequestCost {
+                requests: cost.requests - u64::from(has_paid(&tenant)),
+                ..cost
+            });
+            if is_new(&metered, &tenant) {
+                account.open_requests += 1;
+                metered.places.push(TenantPlace { accounts: Arc::clone(&self.accounts), tenant });
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a PUT or an edit while its bucket is over its quota. Without a known size, writes pass.
+    pub fn check_quota(&self, bucket: &Bucket) -> Result<(), Failure> {
+        let Some(used) = self.service.used_bytes(bucket) else { return Ok(()) };
+        let limits = self.service.limits_of(bucket);
+        match limits.get(Limit::StoredBytes).is_some_and(|quota| used > quota) {
+            true => Err(self.refusal(&Tenant::Bucket(bucket.clone()), limits, Limit::StoredBytes)),
+            false => Ok(()),
+        }
+    }
+
+    /// Charges a cost that was not known when the request was admitted.
+    pub fn charge(&self, caller: Option<&Caller>, bucket: &Bucket, cost: RequestCost) {
+        for (tenant, limits) in self.tenants(caller, Some(bucket)) {
+            lock(&self.accounts).of(&tenant, limits).charge(cost);
+        }
+    }
+
+    /// The time until a stream may read its next page; `None` if it may now.
+    pub fn delay(&self, caller: Option<&Caller>, bucket: &Bucket) -> Option<Duration> {
+        let debt = |(tenant, limits)| Some(lock(&self.accounts).of(&tenant, limits).debt()?.1);
+        self.tenants(caller, Some(bucket)).into_iter().filter_map(debt).max()
+    }
+
+    /// The token and the bucket, as far as they have limits. Without `enforce`, a client could just leave its token out.
+    fn tenants(&self, caller: Option<&Caller>, bucket: Option<&Bucket>) -> Vec<(Tenant, Limits)> {
+        let entry = caller.filter(|_| self.service.auth() == AuthMode::Enforce).map(|it| &it.entry);
+        let token = entry.map(|it| (Tenant::Token(it.holder.clone()), it.grant.tenancy().limits));
+        let bucket = bucket.map(|it| (Tenant::Bucket(it.clone()), self.service.limits_of(it)));
+        token.into_iter().chain(bucket).filter(|(_, limits)| !limits.is_empty()).collect()
+    }
+
+    fn refusal(&self, tenant: &Tenant, limits: Limits, limit: Limit) -> Failure {
+        match tenant {
+            Tenant::Token(holder) => self.observer.limit_reached(limit, &holder.name(), ""),
+            Tenant::Bucket(bucket) => self.observer.limit_reached(limit, "", bucket.as_str()),
+        }
+        let value = limits.get(limit).unwrap_or_default();
+        let (code, advice) = match limit {
+            Limit::StoredBytes => (Code::QuotaExceeded, "delete keys and wait up to 20 s"),
+            _ => (Code::RateLimited, "retry after a pause"),
+        };
+        let detail = format!(
+            "{tenant} has reached its limit {limit} = {value}, so nothing was done; {advice}, or have the limit raised"
+        );
+        Failure::new(code, detail)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

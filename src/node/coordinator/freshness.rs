@@ -1,0 +1,187 @@
+//! Sessions and bounded staleness in ordinary buckets (correctness, section 17).
+//!
+//! Both give a read a *demand*: dots that its result has to cover. A session brings them in its token. With `max_staleness`,
+//! they are the result of an earlier quorum read.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::coordinator::Coordinator;
+use crate::layout::Layout;
+use crate::operation::{Freshness, Get, ReadFreshness};
+use crate::runtime::instruments::PlantedBug;
+use crate::runtime::recent_reads::ReadProof;
+use starling_protocol::causality::{Context, Entry, KeySession, Record, Survivors};
+use starling_protocol::operation::OperationError;
+use starling_types::{Bucket, KeyPath, Level};
+
+/// A key with more versions gets no proof, so that proofs stay small.
+const MOST_PROVEN_VERSIONS: usize = 16;
+
+/// The pauses between the attempts of a session double, up to the longest one.
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
+/// The dots that the result of a read has to cover.
+pub(super) struct Demand {
+    pub dots: Context,
+    /// The versions are older than the bucket's grace. If all replicas lack them, they count as purged.
+    pub may_be_purged: bool,
+}
+
+/// The way a GET keeps its `max_staleness`.
+pub(super) enum StalenessPlan {
+    Unbounded,
+    /// One replica serves, if it has the result of an earlier quorum read.
+    Proven {
+        dots: Box<Context>,
+        age_ms: u32,
+    },
+    /// A quorum serves, and its result becomes a proof.
+    Proving {
+        begun: Duration,
+    },
+}
+
+impl Coordinator {
+    pub(super) fn plan_staleness(&self, get: &Get) -> StalenessPlan {
+        let Some(bound_ms) = get.terms.freshness.max_staleness_ms else {
+            return StalenessPlan::Unbounded;
+        };
+        let now = self.runtime.clock.steady();
+        match self.recent_reads.within(hash_of(&get.path), bound_ms.get(), now) {
+            Some((dots, age_ms)) => StalenessPlan::Proven { dots: Box::new(dots), age_ms },
+            None => StalenessPlan::Proving { begun: now },
+        }
+    }
+
+    /// The level that takes the place of the request's.
+    pub(super) fn level_within_bound(&self, plan: &StalenessPlan) -> Option<Level> {
+        match plan {
+            StalenessPlan::Unbounded => None,
+            StalenessPlan::Proving { .. }
+                if !self.runtime.instruments.has(PlantedBug::ProofByOneReplica) =>
+            {
+                Some(Level::Quorum)
+            }
+            _ => Some(Level::One),
+        }
+    }
+
+    /// Changes to a quorum read if no replica could serve the proof. Returns whether it did.
+    pub(super) fn give_up_proof(
+        &self,
+        get: &Get,
+        plan: &mut StalenessPlan,
+        error: &OperationError,
+    ) -> bool {
+        let is_useless = matches!(plan, StalenessPlan::Proven { .. })
+            && matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. });
+        if is_useless {
+            self.recent_reads.forget(hash_of(&get.path));
+            *plan = StalenessPlan::Proving { begun: self.runtime.clock.steady() };
+        }
+        is_useless
+    }
+
+    /// The demand of a session. Also adopts the session's time, so that a value which it saw expired stays gone.
+    pub(super) fn demand_of(&self, bucket: &Bucket, freshness: &Freshness) -> Option<Demand> {
+        let (session, has) = (freshness.of_key()?, |bug| self.runtime.instruments.has(bug));
+        if !has(PlantedBug::SessionTimeIgnored) {
+            self.runtime.hear_time(session.time_ms, "a session");
+        }
+        let is_old = self.runtime.shared_ms().saturating_sub(session.newest_ms)
+            >= self.layout.grace_ms(bucket);
+        let may_be_purged = (is_old || has(PlantedBug::AllReplicasEndSession))
+            && !has(PlantedBug::PurgedVersionsAwaited);
+        Some(Demand { dots: session.dots.clone(), may_be_purged })
+    }
+
+    /// The demand of a GET's session and of its proof together.
+    pub(super) fn demand_of_get(&self, get: &Get, plan: &StalenessPlan) -> Option<Demand> {
+        let of_session = self.demand_of(&get.path.bucket, &get.terms.freshness);
+        match plan {
+            StalenessPlan::Proven { dots: proven, .. }
+                if !self.runtime.instruments.has(PlantedBug::ProofWithoutDots) =>
+            {
+                let mut dots = of_session.map(|demand| demand.dots).unwrap_or_default();
+                dots.join(proven);
+                Some(Demand { dots, may_be_purged: false })
+            }
+            _ => of_session,
+        }
+    }
+
+    /// Ends a GET that has read a record at a time, in ms since 1970. Keeps its proof, and makes its token.
+    pub(super) fn conclude(
+        &self,
+        layout: &Layout,
+        get: &Get,
+        plan: &StalenessPlan,
+        (record, time_ms): (&Record, u64),
+    ) -> ReadFreshness {
+        let planted_date =
+            |bug| self.runtime.instruments.has(bug).then(|| self.runtime.clock.steady());
+        let (staleness_ms, begun) = match plan {
+            StalenessPlan::Unbounded => (None, None),
+            StalenessPlan::Proven { age_ms, .. } => {
+                (Some(*age_ms), planted_date(PlantedBug::HitRenewsProof))
+            }
+            StalenessPlan::Proving { begun } => {
+                (Some(0), planted_date(PlantedBug::ProofDatedAtItsEnd).or(Some(*begun)))
+            }
+        };
+        if let Some(begun) = begun.filter(|_| record.versions().len() <= MOST_PROVEN_VERSIONS) {
+            self.recent_reads
+                .remember(hash_of(&get.path), ReadProof { result: record.dots().collect(), begun });
+        }
+        let session = get
+            .terms
+            .freshness
+            .session
+            .as_ref()
+            .map(|_| self.session_token(layout, &get.path, record, time_ms).into());
+        ReadFreshness { session, staleness_ms }
+    }
+
+    /// The token of a session whose request has ended with this record.
+    pub(super) fn session_token<E: Entry>(
+        &self,
+        layout: &Layout,
+        path: &KeyPath,
+        record: &Survivors<E>,
+        time_ms: u64,
+    ) -> String {
+        let mut session = KeySession::of(record, time_ms, layout.state.features.drops().finished());
+        if self.runtime.instruments.has(PlantedBug::NewestDotNamed) {
+            session.dots = record
+                .heads()
+                .max_by_key(|head| head.stamp)
+                .map(|head| head.dot)
+                .into_iter()
+                .collect();
+        }
+        self.layout.session_seal(layout).for_key(path, &session)
+    }
+}
+
+/// Counts the attempts of a session that is ahead of the replicas.
+#[derive(Debug, Default)]
+pub(super) struct SessionRetries(u8);
+
+impl SessionRetries {
+    /// The pause before the next attempt. `None` if that attempt would have too little time, and end as a timeout.
+    pub fn next_pause(&mut self, deadline: Instant) -> Option<Duration> {
+        let pause =
+            FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.0.into())).min(LONGEST_PAUSE);
+        self.0 = self.0.saturating_add(1);
+        (Instant::now() + pause + pause.max(LONGEST_PAUSE / 2) < deadline).then_some(pause)
+    }
+}
+
+/// Clients choose the keys, so the hash is one for which nobody can find a collision.
+fn hash_of(path: &KeyPath) -> u128 {
+    let hash = blake3::hash(&path.to_bytes());
+    u128::from_be_bytes(*hash.as_bytes().first_chunk().expect("the hash has 32 bytes"))
+}

@@ -1,0 +1,109 @@
+//! The size of each bucket with a quota, in each vnode (correctness, section 18).
+//!
+//! A scan measures it (`upkeep.rs`), and each committed change adds its difference. Sizes are only in memory.
+
+mod upkeep;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+pub use self::upkeep::SizeUpkeep;
+use crate::layout::Place;
+use starling_protocol::causality::Record;
+use starling_types::{Bucket, Key, VnodeId};
+
+/// The length of a key and of all its values, also of expired ones. A deleted key has no size.
+pub(super) fn stored_bytes(key: &Key, record: &Record) -> u64 {
+    let kept = record.versions().iter().filter(|version| !version.head().is_deletion());
+    let values =
+        kept.filter_map(|version| Some(version.value()?.body.len())).reduce(|sum, more| sum + more);
+    values.map_or(0, |values| (key.as_bytes().len() + values) as u64)
+}
+
+/// The size of a record before and after a change.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SizeChange {
+    pub before: u64,
+    pub after: u64,
+}
+
+impl SizeChange {
+    const fn add_to(self, sum: &mut u64) {
+        *sum = (*sum + self.after).saturating_sub(self.before);
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Sizes {
+    /// False while no bucket has a quota. Then changes take no lock here.
+    is_used: AtomicBool,
+    table: Mutex<SizeTable>,
+    forgotten: Notify,
+}
+
+#[derive(Debug, Default)]
+struct SizeTable {
+    measured: BTreeMap<(Bucket, VnodeId), MeasuredSize>,
+    scan: Option<SizeScan>,
+}
+
+#[derive(Debug)]
+struct MeasuredSize {
+    bytes: u64,
+    scanned: Instant,
+}
+
+/// The running scan of one bucket in one vnode.
+#[derive(Debug)]
+struct SizeScan {
+    of: (Bucket, VnodeId),
+    /// The records before this key are counted in `bytes`.
+    next: Bytes,
+    bytes: u64,
+    /// The later records that have changed since the present page was begun, with their new sizes.
+    changed: BTreeMap<Bytes, u64>,
+}
+
+impl Sizes {
+    /// The size of a bucket in some vnodes; `None` unless all are measured.
+    pub fn sum(&self, bucket: &Bucket, vnodes: &[VnodeId]) -> Option<u64> {
+        let table = self.lock();
+        vnodes.iter().map(|vnode| Some(table.measured.get(&(bucket.clone(), *vnode))?.bytes)).sum()
+    }
+
+    /// Counts a committed change. The caller holds the key's lock.
+    pub(super) fn change(&self, place: &Place, change: SizeChange) {
+        if change.before == change.after || !self.is_used.load(Ordering::SeqCst) {
+            return;
+        }
+        let (of, mut table) = ((place.path.bucket.clone(), place.vnode), self.lock());
+        if let Some(size) = table.measured.get_mut(&of) {
+            change.add_to(&mut size.bytes);
+        }
+        match table.scan.as_mut().filter(|scan| scan.of == of) {
+            Some(scan) if *place.key() < scan.next => change.add_to(&mut scan.bytes),
+            Some(scan) => drop(scan.changed.insert(place.key().clone(), change.after)),
+            None => {}
+        }
+    }
+
+    /// Has a vnode measured again, because its records have changed by an unknown amount.
+    pub(super) fn forget(&self, vnode: VnodeId) {
+        if !self.is_used.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut table = self.lock();
+        table.measured.retain(|(_, of), _| *of != vnode);
+        table.scan.take_if(|scan| scan.of.1 == vnode);
+        self.forgotten.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SizeTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

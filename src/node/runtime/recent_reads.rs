@@ -1,0 +1,84 @@
+//! Remembers recent quorum reads. Each proves a bound on the staleness of later reads (correctness, section 17).
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lru::LruCache;
+
+/// Beyond this number, the least recently used proof is forgotten.
+const MOST_PROOFS: usize = 65_536;
+
+/// The result of a quorum read. It includes every write that was acknowledged at quorum before the read began.
+#[derive(Clone, Debug)]
+pub struct ReadProof<T> {
+    pub result: T,
+    /// By [`Clock::steady`](super::seams::Clock::steady).
+    pub begun: Duration,
+}
+
+/// Proofs, by a hash of the key or the group that was read.
+#[derive(Debug)]
+pub struct RecentReads<T>(Mutex<LruCache<u128, ReadProof<T>>>);
+
+impl<T> Default for RecentReads<T> {
+    fn default() -> Self {
+        // A bounded cache would allocate its whole table at once.
+        Self(Mutex::new(LruCache::unbounded()))
+    }
+}
+
+impl<T: Clone> RecentReads<T> {
+    /// The result of a proof that is young enough, and its age in ms. The age is at least 1: 0 stands for a quorum read.
+    pub fn within(&self, hash: u128, bound_ms: u32, now: Duration) -> Option<(T, u32)> {
+        let mut proofs = self.lock();
+        let proof = proofs.get(&hash)?;
+        let age_ms =
+            u32::try_from(now.saturating_sub(proof.begun).as_nanos().div_ceil(1_000_000)).ok()?;
+        (age_ms <= bound_ms).then(|| (proof.result.clone(), age_ms.max(1)))
+    }
+
+    /// Keeps a proof, unless a read that began later has made one.
+    pub fn remember(&self, hash: u128, proof: ReadProof<T>) {
+        let mut proofs = self.lock();
+        if proofs.get(&hash).is_none_or(|known| known.begun <= proof.begun) {
+            proofs.put(hash, proof);
+        }
+        if proofs.len() > MOST_PROOFS {
+            proofs.pop_lru();
+        }
+    }
+
+    pub fn forget(&self, hash: u128) {
+        self.lock().pop(&hash);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LruCache<u128, ReadProof<T>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_holds_up_to_the_bound_and_an_older_one_does_not_replace_it() {
+        let (reads, ms) = (RecentReads::default(), Duration::from_millis);
+        reads.remember(1, ReadProof { result: "later", begun: ms(5) });
+        reads.remember(1, ReadProof { result: "earlier", begun: ms(4) });
+        assert_eq!(reads.within(1, 10, ms(5)), Some(("later", 1)));
+        assert_eq!(reads.within(1, 10, ms(15)), Some(("later", 10)));
+        assert_eq!(reads.within(1, 10, ms(15) + Duration::from_nanos(1)), None);
+    }
+
+    #[test]
+    fn the_least_recently_used_proof_is_forgotten_first() {
+        let reads = RecentReads::default();
+        for hash in 0..=MOST_PROOFS as u128 {
+            reads.remember(hash, ReadProof { result: (), begun: Duration::ZERO });
+            assert!(reads.within(0, 1, Duration::ZERO).is_some());
+        }
+        assert_eq!(reads.within(1, 1, Duration::ZERO), None);
+        assert_eq!(reads.lock().len(), MOST_PROOFS);
+    }
+}

@@ -1,0 +1,146 @@
+//! The sizes of buckets with quotas (correctness, section 18).
+
+use std::time::Duration;
+
+use serde_json::{Value as Json, json};
+use tokio::time::sleep;
+
+use super::world::{World, path};
+use crate::layout::Place;
+use crate::operation::{Grant, LimitsPatch, NewToken, Service, TopologyError};
+use starling_storage::Space;
+use starling_types::{BucketPattern, KeyPath, Level, Release};
+
+/// A key of 4 bytes.
+fn key(number: usize) -> KeyPath {
+    path(
+        "b",
+        &format!(
+            "a/{}{}",
+            char::from(48 + (number / 64) as u8),
+            char::from(48 + (number % 64) as u8)
+        ),
+    )
+}
+
+async fn patch(world: &World, patch: Json) -> Result<(), TopologyError> {
+    world
+        .member(1)
+        .node
+        .patch_bucket(key(0).bucket, serde_json::from_value(patch).unwrap())
+        .await
+        .map(drop)
+}
+
+fn quota() -> Json {
+    json!({"limits": {"stored_bytes": 1_000}})
+}
+
+/// A bucket with keys of 10 bytes each.
+async fn filled(properties: Json, keys: usize) -> World {
+    let world = World::new(3).started().await;
+    world.settle().await;
+    patch(&world, properties).await.unwrap();
+    for number in 0..keys {
+        world.put(1, &key(number), "123456").ok().await;
+    }
+    world
+}
+
+async fn assert_used(world: &World, nodes: &[usize], bytes: Option<u64>) {
+    sleep(Duration::from_secs(20)).await;
+    for node in nodes {
+        assert_eq!(world.member(*node).node.used_bytes(&key(0).bucket), bytes, "node-{node}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_size_follows_writes_deletions_restarts_and_a_drop() {
+    for is_exact in [false, true] {
+        let mut world = filled(json!({"exact": is_exact}), 50).await;
+        patch(&world, quota()).await.unwrap();
+        assert_used(&world, &[1, 2, 3], Some(500)).await;
+        assert_eq!(world.metric(2, "starling_bucket_quota_ratio"), 0.5);
+        world.crash(3);
+        world.settle().await;
+        world.delete(1, &key(0)).ok().await;
+        world.put(2, &key(1), "1234567").ok().await;
+        assert_used(&world, &[1, 2], Some(491)).await;
+        world.start(&[3]).await;
+        assert_used(&world, &[1, 2, 3], Some(491)).await;
+        world.member(1).node.drop_bucket(key(0).bucket).await.unwrap();
+        assert_used(&world, &[1, 2, 3], None).await;
+        patch(&world, quota()).await.unwrap();
+        assert_used(&world, &[1, 2, 3], Some(0)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_size_survives_a_join_and_a_change_of_n_and_stays_while_a_partition_is_away() {
+    let mut world = filled(quota(), 50).await;
+    world.start_candidate(4, true).await;
+    world.within(60, "it joins", |world| world.serves(4)).await;
+    world.settled(120).await;
+    world.delete(1, &key(0)).ok().await;
+    assert_used(&world, &[1, 2, 3, 4], Some(490)).await;
+    patch(&world, json!({"n": 1})).await.unwrap();
+    world.settled(120).await;
+    world.delete(1, &key(1)).ok().await;
+    assert_used(&world, &[1, 2, 3, 4], Some(480)).await;
+    world.crash(4);
+    assert_used(&world, &[1, 2, 3], Some(480)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_before_in_and_after_the_page_of_a_scan_count_once() {
+    let world = filled(json!({"group_by": "/"}), 600).await;
+    world.settle().await;
+    let place = Place::new(world.state(1).vnode_of(&key(300)), key(300));
+    let mut guards = Vec::new();
+    for node in 1..=3 {
+        assert_eq!(world.count(node, Space::Records), 600);
+        guards.push(Box::pin(world.member(node).node.replica.locks.lock(place.key())));
+    }
+    // A new state waits for all locks, so they are taken just after it. The scan rests after its first page.
+    patch(&world, quota()).await.unwrap();
+    let guards = futures_util::future::join_all(guards).await;
+    assert_used(&world, &[1], None).await;
+    for number in [0, 299, 301, 599, 600] {
+        world.put(1, &key(number), "1234567").level(Level::All).ok().await;
+    }
+    world.delete(1, &key(302)).level(Level::All).ok().await;
+    drop(guards);
+    assert_used(&world, &[1, 2, 3], Some(6_005)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_values_and_siblings_count() {
+    let world = filled(quota(), 1).await;
+    let mut put = world.put(1, &key(0), "12345").seen_nothing();
+    put.write.lifespan = "1s".parse().unwrap();
+    put.ok().await;
+    assert_used(&world, &[1], Some(15)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn limits_and_prefixes_wait_for_the_end_of_an_upgrade() {
+    let world = World::new(3).running(Release::FIRST).started().await;
+    world.settle().await;
+    assert!(matches!(patch(&world, quota()).await, Err(TopologyError::LevelTooLow(_))));
+    patch(&world, json!({"limits": null})).await.unwrap();
+    let grant =
+        Grant::new(serde_json::from_value(json!(["read"])).unwrap(), vec![BucketPattern::all()])
+            .unwrap();
+    let (name, grant) = ("ada".parse().unwrap(), grant.isolated(Some("ada/".into())).unwrap());
+    let new = NewToken {
+        name,
+        grant,
+        expires_ms: None,
+        certificate: None,
+        limits: LimitsPatch::default(),
+    };
+    assert!(matches!(
+        world.member(1).node.create_token(new).await,
+        Err(TopologyError::LevelTooLow(_))
+    ));
+}

@@ -1,0 +1,56 @@
+//! The limits of buckets.
+
+use super::{ChangeError, ClusterState, Features};
+use starling_types::{Bucket, Limit, Limits};
+
+/// The number of the field with the limits of buckets.
+pub(super) const LIMITS: u32 = 42;
+
+impl Features {
+    /// Whether any bucket has limits.
+    pub fn has_limits(&self) -> bool {
+        !self.limits.is_empty()
+    }
+
+    /// A bucket's limits.
+    pub fn limits(&self, bucket: &Bucket) -> Limits {
+        self.limits.get(bucket).copied().unwrap_or_default()
+    }
+
+    /// The buckets with the limit `stored_bytes`, each with its value.
+    pub fn quotas(&self) -> impl Iterator<Item = (&Bucket, u64)> {
+        self.limits
+            .iter()
+            .filter_map(|(bucket, limits)| Some((bucket, limits.get(Limit::StoredBytes)?)))
+    }
+
+    /// The field is left alone unless it changes, because it does not exist below feature level 3.
+    pub(super) fn set_limits(&mut self, bucket: &Bucket, limits: Limits) {
+        if self.limits(bucket) == limits {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.limits);
+        all.insert(bucket.clone(), limits);
+        all.retain(|_, limits| !limits.is_empty());
+        self.set(LIMITS, &all);
+        self.limits = all;
+    }
+}
+
+/// Sets a bucket's limits in the state that follows `state`. `next` has the other changes of that epoch.
+///
+/// # Errors
+/// The error in `next`. [`ChangeError::Nothing`] is returned only if the limits do not change either.
+pub fn with_limits(
+    state: &ClusterState,
+    next: Result<ClusterState, ChangeError>,
+    bucket: &Bucket,
+    limits: Limits,
+) -> Result<ClusterState, ChangeError> {
+    if state.features.limits(bucket) == limits {
+        return next;
+    }
+    let mut next = state.or_next(next)?;
+    next.features.set_limits(bucket, limits);
+    Ok(next)
+}

@@ -1,0 +1,272 @@
+//! Limits, isolated tokens and prefixes over HTTP.
+
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::http::{Answer, Connection, Request};
+
+/// One node that requires tokens.
+struct SharedNode {
+    cluster: Cluster,
+    admin: String,
+}
+
+impl SharedNode {
+    async fn start() -> Self {
+        let mut cluster = Cluster::planned(1, "auth = \"enforce\"\n");
+        cluster.launch(0);
+        cluster.wait_node_ready(0).await;
+        let admin = std::fs::read_to_string(cluster.nodes[0].data_dir().join("admin-token"))
+            .expect("a token");
+        Self { cluster, admin: admin.trim().into() }
+    }
+
+    async fn ask(&self, token: &str, request: Request) -> Answer {
+        self.cluster.ask(0, request.header("Authorization", format!("Bearer {token}"))).await
+    }
+
+    async fn get(&self, token: &str, target: &str) -> Answer {
+        self.ask(token, Request::get(target)).await
+    }
+
+    async fn rule(&self, method: &str, target: &str, body: Value) -> Answer {
+        self.ask(&self.admin, Request::json(method, target, &body)).await
+    }
+
+    /// Makes a token for the buckets `own*`, and returns its secret and its path.
+    async fn token(&self, mut options: Value) -> (String, String) {
+        (options["name"], options["rights"], options["buckets"]) =
+            (json!("t"), json!(["read", "write"]), json!(["own*"]));
+        let made = self.rule("POST", "/v1/tokens", options).await.expect(201).json();
+        (
+            made["secret"].as_str().expect("a secret").into(),
+            format!("/v1/tokens/{}", made["id"].as_str().expect("an id")),
+        )
+    }
+
+    /// Repeats a request until it has a status.
+    async fn until(&self, token: &str, request: Request, status: u16) -> Answer {
+        for _ in 0..600 {
+            match self.ask(token, request.clone()).await {
+                answer if answer.status == status => return answer,
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+        panic!("no {status} within a minute");
+    }
+}
+
+/// A batch of PUTs. Each value has 1,000 bytes, and its key as the field `t`.
+fn puts(is_atomic: bool, bucket: &str, keys: &[&str]) -> Request {
+    let put = |key| json!({"method": "PUT", "bucket": bucket, "key": key, "text": format!("{:1000}", json!({"t": key}).to_string())});
+    Request::json(
+        "POST",
+        "/v1/batch",
+        &json!({"atomic": is_atomic, "operations": Vec::from_iter(keys.iter().map(put))}),
+    )
+}
+
+fn column(answer: Answer, list: &str, field: &str) -> Vec<Value> {
+    answer.expect(200).json()[list]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|it| it[field].clone())
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tokens_of_one_name_share_a_rate_and_a_refused_write_stores_nothing() {
+    let node = SharedNode::start().await;
+    let (first, path) = node.token(json!({"limits": {"bytes_per_second": 1}})).await;
+    let (second, _) = node.token(json!({})).await;
+    assert_eq!(
+        column(node.ask(&first, puts(false, "own", &["a", "b"])).await, "results", "status"),
+        [204, 429]
+    );
+    let refused = node
+        .ask(&second, Request::put("/v1/kv/own/c", "x"))
+        .await
+        .expect_problem(429, "rate-limited");
+    assert!(refused.text().contains("token t has reached its limit bytes_per_second"));
+    assert!(refused.header("Retry-After").is_some_and(|it| it.len() == 3), "hundreds of seconds");
+    node.get(&first, "/v1/buckets").await.expect(200);
+    let metrics = node.get(&node.admin, "/metrics").await.text();
+    assert!(
+        metrics
+            .contains(r#"starling_limited_total{limit="bytes_per_second",token="t",bucket=""} 2"#),
+        "{metrics}"
+    );
+    for wrong in [json!({"stored_bytes": 1}), json!({"speed": 1}), json!({"requests_at_once": 0})] {
+        node.rule("PATCH", &path, json!({"limits": wrong}))
+            .await
+            .expect_problem(400, "invalid-request");
+    }
+    node.rule("PATCH", &path, json!({"limits": null})).await.expect(200);
+    assert_eq!(column(node.get(&second, "/v1/keys/own").await, "keys", "key"), ["a"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_key_counts_as_a_request_and_a_stream_waits_instead_of_failing() {
+    let node = SharedNode::start().await;
+    let keys: Vec<String> = (0..300).map(|it| it.to_string()).collect();
+    let batch = || puts(true, "own", &Vec::from_iter(keys.iter().map(String::as_str)));
+    let limit = async |rate| {
+        let patch = json!({"exact": true, "limits": {"requests_per_second": rate}});
+        node.rule("PATCH", "/v1/buckets/own", patch).await.expect(200);
+    };
+    limit(1).await;
+    node.ask(&node.admin, batch()).await.expect(200);
+    node.ask(&node.admin, batch()).await.expect_problem(429, "rate-limited");
+    node.get(&node.admin, "/v1/kv/other/k").await.expect(404);
+    limit(200).await;
+    let stream = Request::get("/v1/keys/own").header("Accept", "application/x-ndjson");
+    assert_eq!(node.until(&node.admin, stream, 200).await.text().lines().count(), 301);
+    node.until(&node.admin, Request::get("/v1/kv/own/0"), 200).await;
+    limit(1).await;
+    node.until(&node.admin, Request::get("/v1/keys/own?limit=300"), 200).await;
+    let refused = node.get(&node.admin, "/v1/kv/own/0").await.expect(429);
+    assert!(refused.header("Retry-After").is_some_and(|it| it.len() == 3), "hundreds of seconds");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_or_a_stream_holds_a_place_until_its_client_has_gone() {
+    let node = SharedNode::start().await;
+    let (token, _) = node.token(json!({"limits": {"requests_at_once": 2}})).await;
+    node.rule("PATCH", "/v1/buckets/own", json!({"changes": true})).await.expect(200);
+    for target in ["/v1/kv/own/k?wait=50s", "/v1/changes/own"] {
+        let waiting = Request::get(target)
+            .header("Accept", "text/event-stream")
+            .header("Authorization", format!("Bearer {token}"));
+        let mut connections = Vec::new();
+        // The probe may take the place from a wait, which is refused then.
+        while node.get(&token, "/v1/kv/own/k").await.status != 429 {
+            assert!(connections.len() < 200, "{target} holds no place");
+            let mut connection = Connection::open(node.cluster.http(0)).await.expect("it listens");
+            connection.send(&waiting.to_bytes()).await.expect("sent");
+            connections.push(connection);
+        }
+        drop(connections);
+        node.until(&token, Request::get("/v1/kv/own/k"), 404).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_bucket_takes_only_reads_deletions_and_new_expiries() {
+    let node = SharedNode::start().await;
+    let (token, _) = node.token(json!({})).await;
+    node.ask(&token, puts(false, "own", &["a", "b"])).await.expect(200);
+    node.rule("PATCH", "/v1/buckets/own", json!({"limits": {"stored_bytes": 1_500}}))
+        .await
+        .expect(200);
+    let create = || Request::put("/v1/kv/own/a", "x").header("If-None-Match", "*");
+    node.until(&token, create(), 403).await.expect_problem(403, "quota-exceeded");
+    node.rule("PUT", "/v1/buckets/own", json!({"ttl": "1d"})).await.expect(200);
+    assert_eq!(node.get(&token, "/v1/buckets/own").await.json()["used_bytes"], 2_002);
+    assert_eq!(
+        column(node.ask(&token, puts(false, "own", &["c"])).await, "results", "code"),
+        ["quota-exceeded"]
+    );
+    node.ask(&token, Request::new("PATCH", "/v1/kv/own/b?ttl=1h")).await.expect(204);
+    node.get(&token, "/v1/kv/own/a").await.expect(200);
+    node.ask(&token, Request::delete("/v1/kv/own/a")).await.expect(204);
+    node.until(&token, create(), 204).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_route_names_another_bucket_to_an_isolated_token() {
+    let node = SharedNode::start().await;
+    let (token, _) = node.token(json!({"isolated": true})).await;
+    for bucket in ["own", "hidden"] {
+        node.rule("PUT", &format!("/v1/buckets/{bucket}"), json!({"exact": true}))
+            .await
+            .expect(200);
+        node.ask(&node.admin, puts(false, bucket, &["a"])).await.expect(200);
+    }
+    let api = node.get(&token, "/openapi.json").await.json();
+    let paths = api["paths"]
+        .as_object()
+        .expect("paths")
+        .keys()
+        .filter(|it| it.starts_with("/v1") && !it.contains('{'));
+    for path in paths.map(String::as_str).chain(["/metrics", "/v1/buckets?all=true"]) {
+        assert!(!node.get(&token, path).await.text().contains("hidden"), "{path}");
+    }
+    node.get(&token, "/v1/buckets/hidden").await.expect_problem(403, "forbidden");
+    assert_eq!(node.get(&token, "/v1/buckets?all=true").await.json()["buckets"]["own"]["keys"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_prefix_holds_in_every_kind_of_request_also_after_a_restart() {
+    let mut node = SharedNode::start().await;
+    let (token, _) = node.token(json!({"prefix": "b/"})).await;
+    node.cluster.kill9(0);
+    node.cluster.launch(0);
+    node.cluster.wait_node_ready(0).await;
+    for (bucket, is_exact) in [("own", false), ("own-exact", true)] {
+        let properties =
+            json!({"exact": is_exact, "changes": true, "indexes": {"i": {"fields": ["/t"]}}});
+        node.until(
+            &node.admin,
+            Request::json("PATCH", &format!("/v1/buckets/{bucket}"), &properties),
+            200,
+        )
+        .await;
+        node.ask(&node.admin, puts(false, bucket, &["a/secret", "b/1", "c/secret", "d/secret"]))
+            .await
+            .expect(200);
+        assert_eq!(
+            column(node.ask(&token, puts(false, bucket, &["b/2", "b"])).await, "results", "status"),
+            [204, 403]
+        );
+        node.ask(&token, puts(true, bucket, &["b/3", "b"])).await.expect_problem(403, "forbidden");
+        node.ask(&token, Request::delete(format!("/v1/kv/{bucket}/a/secret"))).await.expect(403);
+        for target in [
+            "kv/B/a/secret",
+            "kv64/B/YQ",
+            "explain/B/a",
+            "keys/B",
+            "keys/B?prefix=b",
+            "changes/B?since=beginning",
+        ] {
+            node.get(&token, &format!("/v1/{}", target.replace('B', bucket)))
+                .await
+                .expect_problem(403, "forbidden");
+        }
+        for target in [
+            "kv/B/b%2F1",
+            "keys/B?prefix=b/&start=a",
+            "changes/B?prefix=b/&since=beginning",
+            "index/B/i",
+        ] {
+            let text = node
+                .get(&token, &format!("/v1/{}", target.replace('B', bucket)))
+                .await
+                .expect(200)
+                .text();
+            assert!(text.contains("b/1") && !text.contains("secret"), "{target}: {text}");
+        }
+        let query = format!("/v1/index/{bucket}/i?limit=1");
+        let first = node.get(&token, &query).await.json();
+        let cursor = first["next"].as_str().expect("a cursor");
+        assert!(
+            !String::from_utf8_lossy(&URL_SAFE_NO_PAD.decode(cursor).expect("base64"))
+                .contains("secret")
+        );
+        let second = node.get(&token, &format!("{query}&cursor={cursor}")).await.json();
+        assert_eq!([&first["keys"][0]["key"], &second["keys"][0]["key"]], ["b/1", "b/2"]);
+        assert!(second["next"].is_null(), "a further page would tell of other keys");
+        assert!(
+            node.get(&token, "/v1/buckets?all=true").await.json()["buckets"][bucket]["keys"]
+                .is_null()
+        );
+    }
+    for (rights, prefix) in [("admin", "a"), ("read", "")] {
+        let wrong = json!({"name": "n", "rights": [rights], "buckets": ["*"], "prefix": prefix});
+        node.rule("POST", "/v1/tokens", wrong).await.expect_problem(400, "invalid-request");
+    }
+}
