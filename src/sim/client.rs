@@ -16,7 +16,9 @@ use tokio::time::{Instant, sleep};
 use super::history::{Claim, ClientOutcome, Known, Reach, Request, ValueId, request_id, value_id};
 use super::scenario::{Call, KeyKind, Step, With};
 use super::world::World;
-use starling_node::operation::{Get, GetAnswer, ListAnswer, ListError, Service, Terms, Write};
+use starling_node::operation::{
+    Freshness, Get, GetAnswer, ListAnswer, ListError, Service, Terms, Write,
+};
 use starling_node::{Clock, Node};
 use starling_protocol::causality::{Content, Dot, Intent, Shown, Value, Version};
 use starling_protocol::operation::{
@@ -411,6 +413,7 @@ impl Client {
             sloppy: Some(step.sloppy),
             deadline: Instant::now() + Duration::from_millis(step.timeout_ms),
             request_id: request_id(number),
+            freshness: Freshness::default(),
         }
     }
 

@@ -118,6 +118,8 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .chain(PlantedBug::OF_CHANGES)
             .chain(PlantedBug::OF_DOCUMENTS)
             .chain(PlantedBug::OF_INDEXES)
+            .chain(PlantedBug::OF_SESSIONS)
+            .chain(PlantedBug::OF_EXACT_SESSIONS)
             .chain(PlantedBug::OF_EXACT_BUCKETS)
     };
     let known = all().find(|bug| format!("{bug:?}") == name);

@@ -23,7 +23,8 @@ use super::properties::p17_merged_documents::{
 use super::scenario::Workload;
 use super::world::World;
 use starling_node::operation::{
-    BucketPatch, Get, Mutation, OperationError, Seen, Sender, Service, Terms, Write, WriteKind,
+    BucketPatch, Freshness, Get, Mutation, OperationError, Seen, Sender, Service, Terms, Write,
+    WriteKind,
 };
 use starling_protocol::causality::{Content, Intent, MOST_RECEIPTS, Shown, Value};
 use starling_types::{Level, Lifespan, RequestId};
@@ -51,7 +52,13 @@ fn ms(ms: u64) -> Duration {
 
 fn terms(level: Level, timeout: Duration, number: u128) -> Terms {
     let (deadline, request_id) = (Instant::now() + timeout, RequestId::from_random(number));
-    Terms { level: Some(level), sloppy: Some(false), deadline, request_id }
+    Terms {
+        level: Some(level),
+        sloppy: Some(false),
+        deadline,
+        request_id,
+        freshness: Freshness::default(),
+    }
 }
 
 impl Editors {

@@ -20,8 +20,8 @@ use super::properties::p18_whole_queries::{self as p18, IndexedWrite, Query, TER
 use super::scenario::Workload;
 use super::world::World;
 use starling_node::operation::{
-    BucketPatch, Get, IndexQuery, List, Mutation, QueryParts, Seen, Selection, Service, Terms,
-    Write,
+    BucketPatch, Freshness, Get, IndexQuery, List, Mutation, QueryParts, Seen, Selection, Service,
+    Terms, Write,
 };
 use starling_protocol::causality::{Content, Shown, Value};
 use starling_types::{IndexName, Level, Order, RequestId};
@@ -49,7 +49,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn terms(level: Level, number: u128) -> Terms {
     let (deadline, request_id) =
         (Instant::now() + Duration::from_secs(2), RequestId::from_random(number));
-    Terms { level: Some(level), sloppy: Some(false), deadline, request_id }
+    Terms {
+        level: Some(level),
+        sloppy: Some(false),
+        deadline,
+        request_id,
+        freshness: Freshness::default(),
+    }
 }
 
 /// The numbers of the writes whose values are shown.

@@ -36,6 +36,7 @@ mod phases;
 mod properties;
 mod run;
 pub mod scenario;
+mod sessions;
 pub mod shrink;
 mod trace;
 mod world;

@@ -22,8 +22,9 @@ use super::machine::Machine;
 use super::nemesis;
 use super::operators::{self, Helper};
 use super::scenario::{Following, SAFETY_PHASE, Weather};
+use super::sessions::SessionClients;
 use super::world::{World, node_id, node_number};
-use starling_node::operation::{Get, Service, Terms};
+use starling_node::operation::{Freshness, Get, Service, Terms};
 use starling_node::{Node, Phase};
 use starling_protocol::cluster::Role;
 use starling_storage::Space;
@@ -62,6 +63,7 @@ pub async fn play(
     world: &Arc<World>,
     editors: &mut Editors,
     finders: &mut Finders,
+    sessions: &mut SessionClients,
 ) -> (Vec<Violation>, Vec<KeyEvidence>) {
     for number in 0..world.machines.len() {
         let world = Arc::clone(world);
@@ -91,6 +93,7 @@ pub async fn play(
     }
     editors.stop().await;
     finders.stop().await;
+    violations.extend(sessions.stop().await);
     sleep(LONGEST_OPERATION).await;
     if violations.is_empty() {
         converge(world, &mut violations).await;
@@ -378,6 +381,7 @@ async fn sweep(world: &Arc<World>) -> Result<(), String> {
                 sloppy: None,
                 deadline: Instant::now() + Duration::from_secs(5),
                 request_id: RequestId::from_random(u128::MAX),
+                freshness: Freshness::default(),
             };
             let get = Get { path: path.clone(), version: None, with_bodies: true, terms };
             if let Err(error) = node.get(get).await {

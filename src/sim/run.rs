@@ -14,6 +14,7 @@ use super::log::TraceLog;
 use super::phases;
 use super::properties;
 use super::scenario::{Following, Scenario};
+use super::sessions::SessionClients;
 use super::trace::{Detail, Trace, Traced};
 use super::world::{Selection, World};
 use starling_node::PlantedBug;
@@ -102,9 +103,12 @@ async fn play(world: &Arc<World>) -> RunOutcome {
         };
     }
     let (mut editors, mut finders) = (Editors::start(world), Finders::start(world));
-    let (mut violations, keys) = phases::play(world, &mut editors, &mut finders).await;
+    let mut sessions = SessionClients::start(world);
+    let (mut violations, keys) =
+        phases::play(world, &mut editors, &mut finders, &mut sessions).await;
     let recorded = world.history.recorded();
-    let operations = recorded.attempts.len() + editors.writes() + finders.queries();
+    let operations =
+        recorded.attempts.len() + editors.writes() + finders.queries() + sessions.reads;
     let has_succeeded = |told: &ClientOutcome| {
         matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
     };

@@ -9,3 +9,4 @@ mod followers;
 mod levels;
 mod parsers;
 mod planted_bugs;
+mod sessions;

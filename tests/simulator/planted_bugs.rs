@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use starling_node::PlantedBug;
-use starling_sim::scenario::{EDITORS_FROM, FINDERS_FROM, PLOT_COUNT, PLOTS_FROM, Scenario};
+use starling_sim::scenario::{
+    EDITORS_FROM, FINDERS_FROM, PLOT_COUNT, PLOTS_FROM, SESSIONS_FROM, Scenario,
+};
 use starling_sim::{Options, exact, run};
 
 /// The seed that found each bug last. It is tried first, and the test rewrites the file if another seed was needed.
@@ -32,6 +34,9 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
         EDITORS_FROM..EDITORS_FROM + 200
     } else if PlantedBug::OF_INDEXES.contains(&bug) {
         FINDERS_FROM..FINDERS_FROM + 200
+    } else if PlantedBug::OF_SESSIONS.contains(&bug) || PlantedBug::OF_EXACT_SESSIONS.contains(&bug)
+    {
+        SESSIONS_FROM..SESSIONS_FROM + 200
     } else {
         0..200
     }
@@ -48,8 +53,9 @@ fn reveals(property: &str, bug: PlantedBug) -> bool {
 
 fn finds(seed: u64, bug: PlantedBug) -> bool {
     let options = Options { bug: Some(bug), ..Options::default() };
-    let is_exact =
-        PlantedBug::OF_EXACT_BUCKETS.contains(&bug) || PlantedBug::OF_EXACT_PLOTS.contains(&bug);
+    let is_exact = PlantedBug::OF_EXACT_BUCKETS.contains(&bug)
+        || PlantedBug::OF_EXACT_PLOTS.contains(&bug)
+        || PlantedBug::OF_EXACT_SESSIONS.contains(&bug);
     let outcome = match is_exact {
         true => exact::run(seed, &options),
         false => run(Scenario::from_seed(seed), &options),
@@ -74,6 +80,8 @@ fn every_planted_bug_is_found() {
         &PlantedBug::OF_CHANGES,
         &PlantedBug::OF_DOCUMENTS,
         &PlantedBug::OF_INDEXES,
+        &PlantedBug::OF_SESSIONS,
+        &PlantedBug::OF_EXACT_SESSIONS,
         &PlantedBug::OF_EXACT_BUCKETS,
         &PlantedBug::OF_EXACT_PLOTS,
     ]

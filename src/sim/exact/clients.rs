@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep};
 use super::Stage;
 use starling_checkers::exact::{Deed, ExactCall, ExactResponse, ExactStep, SeenKey};
 use starling_node::operation::{
-    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Get, GetAnswer, List,
-    Mutation, Seen, Selection, Service, Terms, Write,
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Freshness, Get,
+    GetAnswer, List, Mutation, Seen, Selection, Service, Terms, Write,
 };
 use starling_protocol::causality::{Content, Intent, Shown, Value};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Order, RequestId};
 
 /// The keys that all clients use. The values of the last one expire.
-const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
+pub const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
 
 /// How long a client waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,6 +52,8 @@ pub struct ExactClients {
     calls: Mutex<Vec<ExactCall>>,
     /// The last value of each key that any client has seen.
     known: Mutex<BTreeMap<String, (u64, EtagSet)>>,
+    /// Each revision that any client has seen: its key, and when it was first seen.
+    pub revisions: Mutex<BTreeMap<u64, (String, Instant)>>,
 }
 
 pub fn terms(level: Option<Level>) -> Terms {
@@ -60,6 +62,7 @@ pub fn terms(level: Option<Level>) -> Terms {
         sloppy: None,
         deadline: Instant::now() + TIMEOUT,
         request_id: RequestId::from_random(0),
+        freshness: Freshness::default(),
     }
 }
 
@@ -111,6 +114,7 @@ impl ExactClients {
             counter: AtomicU64::new(1),
             calls: Mutex::default(),
             known: Mutex::default(),
+            revisions: Mutex::default(),
         })
     }
 
@@ -182,6 +186,11 @@ impl ExactClients {
                 .unwrap_or_else(PoisonError::into_inner)
                 .insert(key.into(), (revision, etag));
         }
+        self.revisions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(revision)
+            .or_insert_with(|| (key.into(), Instant::now()));
         SeenKey { revision, value }
     }
 

@@ -11,6 +11,7 @@
 mod clients;
 mod episodes;
 mod plots;
+mod sessions;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +27,7 @@ use self::episodes::Episodes;
 pub use self::plots::PLOT_COUNT;
 use super::evidence::Violation;
 use super::run::{Options, RunOutcome, guarded, in_world};
-use super::scenario::{Following, PLOTS_FROM, Scenario, Weather, Workload};
+use super::scenario::{Following, PLOTS_FROM, SESSIONS_FROM, Scenario, Weather, Workload};
 use super::world::{World, node_number};
 use starling_checkers::exact::{Contradiction, ExactCall, one_history};
 use starling_node::Node;
@@ -48,9 +49,10 @@ const EPISODES: usize = 4;
 /// How long a cluster has to settle after an episode.
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Plays the run of a seed. The seeds from [`PLOTS_FROM`] on play one plot each.
+/// Plays the run of a seed. The seeds from [`PLOTS_FROM`] on play one plot each, and those from [`SESSIONS_FROM`] on
+/// add clients with sessions.
 pub fn run(seed: u64, options: &Options) -> RunOutcome {
-    if seed >= PLOTS_FROM {
+    if (PLOTS_FROM..SESSIONS_FROM).contains(&seed) {
         return plots::run(seed, options);
     }
     let mut random = StdRng::seed_from_u64(seed);
@@ -113,6 +115,10 @@ async fn play(
     stage.begin(None).await?;
     let running: Vec<_> =
         (0..3).map(|_| tokio::spawn(Arc::clone(clients).run(random.random()))).collect();
+    let count = if stage.world.scenario.seed >= SESSIONS_FROM { 2 } else { 0 };
+    let reader =
+        |_| tokio::spawn(sessions::read(stage.clone(), Arc::clone(clients), random.random()));
+    let readers: Vec<_> = (0..count).map(reader).collect();
     let mut episodes =
         Episodes { stage, clients, random, next_spare: stage.world.scenario.nodes, generation: 0 };
     for number in 1..=EPISODES {
@@ -125,6 +131,9 @@ async fn play(
     clients.are_done.store(true, Ordering::Relaxed);
     for client in running {
         client.await.expect("a client does not panic");
+    }
+    for reader in readers {
+        reader.await.expect("a client does not panic")?;
     }
     // Late copies of requests arrive, all values with a `ttl` expire, and the leader removes them.
     stage.world.common.network.hurry();

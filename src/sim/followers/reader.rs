@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::operators::in_process;
 use crate::world::World;
 use starling_node::operation::{
-    Follow, KeyChange, List, ListedKey, Patience, Selection, Service, Since, Terms,
+    Follow, Freshness, KeyChange, List, ListedKey, Patience, Selection, Service, Since, Terms,
 };
 use starling_node::{Node, PlantedBug};
 use starling_protocol::causality::{Context, Dot, Shown, Version};
@@ -95,6 +95,7 @@ pub fn quorum_terms() -> Terms {
         sloppy: Some(false),
         deadline: Instant::now() + Duration::from_secs(5),
         request_id: RequestId::from_random(u128::MAX),
+        freshness: Freshness::default(),
     }
 }
 

@@ -1,0 +1,58 @@
+//! P19 in an exact bucket: one session holds across keys, and no read is older than its bound.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::sleep;
+
+use super::Stage;
+use super::clients::{ExactClients, KEYS, path};
+use crate::evidence::Violation;
+use crate::sessions::{AskedFreshness, NAME};
+use starling_node::operation::{Get, Service};
+
+/// Reads the keys that the other clients write, until those are done.
+pub(super) async fn read(
+    stage: Stage,
+    clients: Arc<ExactClients>,
+    seed: u64,
+) -> Result<(), Violation> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let (mut token, mut seen): (Option<String>, u64) = (None, 0);
+    while !clients.are_done.load(Ordering::Relaxed) {
+        sleep(Duration::from_millis(random.random_range(0..10))).await;
+        let (members, key) = (stage.members(), KEYS[random.random_range(0..KEYS.len())]);
+        let asked = AskedFreshness::draw(token.as_deref(), &mut random);
+        let (horizon, demand) = (asked.horizon(), asked.token.as_ref().map(|_| seen));
+        let reading = stage.through(
+            members[random.random_range(0..members.len())],
+            async move |node, bucket| {
+                let path = path(&bucket, key);
+                let terms = asked.terms(&node, &path, 0)?;
+                node.get(Get { path, version: None, with_bodies: true, terms }).await.ok()
+            },
+        );
+        let Some(got) = reading.await.flatten() else { continue };
+        // A read that meets the creation of its key finds no revision.
+        let Some(shown) = got.exact.map(|read| read.revision).filter(|it| *it > 0) else {
+            continue;
+        };
+        let revisions = clients.revisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut later = revisions.range(shown + 1..).filter(|(_, (of, _))| of == key);
+        if let Some((missed, _)) =
+            later.find(|(it, (_, at))| Some(**it) <= demand || Some(*at) < horizon)
+        {
+            let text = format!(
+                "{key} is shown at revision {shown}, without {missed}; the session had {demand:?}"
+            );
+            return Err(Violation::new(NAME, text));
+        }
+        if demand.is_some() {
+            (token, seen) = (got.freshness.session.map(String::from), seen.max(shown));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! Clients with sessions or `max_staleness`, beside random faults and changes of the ring.
+//!
+//! P19: a session never misses its writes or goes back, and no read is older than its bound. Each key has one writer, whose
+//! values are growing numbers. So a read is judged by its greatest number, and by the numbers that should be gone.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::evidence::Violation;
+use super::followers::reader::through;
+use super::scenario::Workload;
+use super::world::World;
+use starling_node::Node;
+use starling_node::operation::{Freshness, Get, Mutation, Seen, Service, Terms, Write};
+use starling_protocol::causality::{Content, Value};
+use starling_types::{KeyPath, Level, RequestId};
+
+pub const NAME: &str = "P19 sessions and bounds";
+
+/// After so many failures in a row, a client begins a new session: its write may have gone with a disk.
+const MOST_FAILURES: u8 = 8;
+
+/// The clients of a run.
+pub struct SessionClients {
+    is_over: Arc<AtomicBool>,
+    running: Vec<JoinHandle<Result<usize, Violation>>>,
+    /// How many reads were judged. Known once the clients have stopped.
+    pub reads: usize,
+}
+
+impl SessionClients {
+    /// Starts a writer and a reader for each key, if the scenario has sessions.
+    pub fn start(world: &Arc<World>) -> Self {
+        let (is_over, mut running) = (Arc::new(AtomicBool::new(false)), Vec::new());
+        for key in
+            (0..world.scenario.keys.len()).filter(|_| world.scenario.workload == Workload::Sessions)
+        {
+            let at_quorum = Arc::default();
+            for writes in [true, false] {
+                let client = SessionClient {
+                    world: Arc::clone(world),
+                    path: world.path(key),
+                    random: StdRng::seed_from_u64(
+                        world.scenario.seed ^ (running.len() as u64) << 32,
+                    ),
+                    at_quorum: Arc::clone(&at_quorum),
+                    known: SessionKnowledge::default(),
+                };
+                running.push(tokio::spawn(client.work(writes, Arc::clone(&is_over))));
+            }
+        }
+        Self { is_over, running, reads: 0 }
+    }
+
+    /// Waits until all clients have stopped, and returns what they have found.
+    pub async fn stop(&mut self) -> Vec<Violation> {
+        self.is_over.store(true, Ordering::Relaxed);
+        let mut violations = Vec::new();
+        for client in self.running.drain(..) {
+            match client.await.expect("a client does not panic") {
+                Ok(reads) => self.reads += reads,
+                Err(violation) => violations.push(violation),
+            }
+        }
+        violations
+    }
+}
+
+/// The guarantees that one request asks for.
+#[derive(Clone, Debug)]
+pub struct AskedFreshness {
+    pub token: Option<String>,
+    pub bound_ms: Option<u32>,
+}
+
+impl AskedFreshness {
+    /// A session, a bound, or both.
+    pub fn draw(token: Option<&str>, random: &mut StdRng) -> Self {
+        let bound_ms =
+            random.random_bool(0.5).then(|| [1, 300, 2_000, 6_000][random.random_range(0..4)]);
+        let has_session = bound_ms.is_none() || random.random_bool(0.3);
+        Self { token: has_session.then(|| token.unwrap_or("new").into()), bound_ms }
+    }
+
+    /// Writes that were acknowledged at quorum before this moment have to be seen.
+    pub fn horizon(&self) -> Option<Instant> {
+        Instant::now().checked_sub(Duration::from_millis(self.bound_ms?.into()))
+    }
+
+    /// The terms of a request at `one`, or with the bound. `None` if the node takes no sessions now.
+    pub fn terms(&self, node: &Arc<Node>, path: &KeyPath, id: u128) -> Option<Terms> {
+        let open = |token| node.open_session(token, &path.bucket, Some(&path.key)).map(Arc::new);
+        let session = self.token.as_deref().map(open).transpose().ok()?;
+        Some(Terms {
+            level: self.bound_ms.is_none().then_some(Level::One),
+            sloppy: None,
+            deadline: Instant::now() + Duration::from_secs(1),
+            request_id: RequestId::from_random(id),
+            freshness: Freshness {
+                session,
+                max_staleness_ms: self.bound_ms.and_then(NonZeroU32::new),
+            },
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+struct SessionKnowledge {
+    token: Option<String>,
+    /// The numbers of its last read or write.
+    last: BTreeSet<u64>,
+    /// The numbers that it has replaced, or has seen replaced.
+    gone: BTreeSet<u64>,
+    failures: u8,
+}
+
+impl SessionKnowledge {
+    fn learn(&mut self, token: Option<String>, numbers: BTreeSet<u64>) {
+        self.gone.extend(self.last.difference(&numbers));
+        (self.token, self.last, self.failures) = (token, numbers, 0);
+    }
+}
+
+struct SessionClient {
+    world: Arc<World>,
+    path: KeyPath,
+    random: StdRng,
+    /// The key's numbers that were acknowledged at quorum, each with the time.
+    at_quorum: Arc<Mutex<Vec<(Instant, u64)>>>,
+    known: SessionKnowledge,
+}
+
+impl SessionClient {
+    /// Returns how many reads it has judged.
+    async fn work(mut self, writes: bool, is_over: Arc<AtomicBool>) -> Result<usize, Violation> {
+        let mut reads = 0;
+        for number in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            let longest_pause_ms = if self.random.random_bool(0.5) { 2 } else { 800 };
+            sleep(Duration::from_millis(self.random.random_range(1..longest_pause_ms))).await;
+            let node = self.random.random_range(0..self.world.machines.len());
+            if self.known.failures >= MOST_FAILURES {
+                self.known = SessionKnowledge::default();
+            }
+            if writes && self.random.random_bool(0.4) {
+                self.write(node, number).await;
+            } else if let Some(judged) = self.read(node).await {
+                judged.map_err(|text| {
+                    Violation::new(NAME, format!("{:?} through node {node}: {text}", self.path))
+                })?;
+                reads += 1;
+            }
+        }
+        Ok(reads)
+    }
+
+    async fn write(&mut self, node: usize, number: u64) {
+        let level = [Level::Any, Level::One, Level::Quorum][self.random.random_range(0..3)];
+        let asked = AskedFreshness {
+            token: Some(self.known.token.clone().unwrap_or("new".into())),
+            bound_ms: None,
+        };
+        let content = Content::Value(Value {
+            body: number.to_be_bytes().to_vec().into(),
+            ..Value::default()
+        });
+        let mutation = Mutation {
+            path: self.path.clone(),
+            content,
+            seen: Seen::OwnRead,
+            conditions: Vec::new(),
+        };
+        let id = self.random.random();
+        let writing = through(&self.world, node, |node| async move {
+            let terms = Terms { level: Some(level), ..asked.terms(&node, &mutation.path, id)? };
+            node.write(Write::new(mutation, terms)).await.ok()
+        });
+        self.known.failures += 1;
+        let Some(wrote) = writing.await else { return };
+        self.known.learn(wrote.session, [number].into());
+        if level == Level::Quorum {
+            self.at_quorum
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push((Instant::now(), number));
+        }
+    }
+
+    /// `None` if the read has failed.
+    async fn read(&mut self, node: usize) -> Option<Result<(), String>> {
+        let asked = AskedFreshness::draw(self.known.token.as_deref(), &mut self.random);
+        let (horizon, has_session) = (asked.horizon(), asked.token.is_some());
+        let (path, id) = (self.path.clone(), self.random.random());
+        self.known.failures += u8::from(has_session);
+        let reading = through(&self.world, node, |node| async move {
+            let terms = asked.terms(&node, &path, id)?;
+            node.get(Get { path, version: None, with_bodies: true, terms }).await.ok()
+        });
+        let got = reading.await?;
+        let values =
+            got.shown.versions().iter().filter_map(|version| version.value()?.body.first_chunk());
+        let shown: BTreeSet<u64> = values.map(|bytes| u64::from_be_bytes(*bytes)).collect();
+        let at_quorum = self.at_quorum.lock().unwrap_or_else(PoisonError::into_inner);
+        let due = at_quorum.iter().rfind(|(at, _)| Some(*at) < horizon).map(|(_, number)| number);
+        if shown.last() < due {
+            return Some(Err(format!("{shown:?} is older than the bound, which includes {due:?}")));
+        }
+        if has_session {
+            if shown.last() < self.known.last.last() || !shown.is_disjoint(&self.known.gone) {
+                return Some(Err(format!("{shown:?} goes back behind {:?}", self.known)));
+            }
+            self.known.learn(got.freshness.session.map(String::from), shown);
+        }
+        Some(Ok(()))
+    }
+}
