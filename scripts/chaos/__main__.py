@@ -23,7 +23,7 @@ STOP_SIGNALS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 NEVER_ALLOWED = frozenset({"unknown-value", "failed-write-shown", "replicas-differ", "wrong-result"})
 
 # `verify` needs some successful operations, whatever the faults do.
-CALM_SECONDS = 3
+CALM_SECONDS = 4
 
 # The part of the grace time that is kept for `verify`, and the length of its run after an accepted loss.
 JUDGING_SECONDS, SECOND_RUN_SECONDS = 120, 8

@@ -1,5 +1,8 @@
 //! One client of a workload. It sends operations through its node, and records them.
 
+mod sessions;
+
+use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -9,7 +12,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::history::{Attempt, Item, Kind, Operation, Outcome, Query, QueryPage};
+use self::sessions::OpenSession;
+use crate::history::{Attempt, Guarantee, Item, Kind, Operation, Outcome, Query, QueryPage};
 use crate::nodes::{Request, Response, elements, item_of};
 use crate::run::Run;
 use crate::workloads::Workload;
@@ -46,6 +50,8 @@ pub(crate) struct Client<'a> {
     pub random: StdRng,
     /// The `Starling-Sender` of its next edit.
     sender: u64,
+    /// Its sessions by their keys. An exact bucket has one session, under the empty text.
+    sessions: BTreeMap<String, OpenSession>,
 }
 
 /// A key as a response has shown it.
@@ -122,6 +128,7 @@ impl<'a> Client<'a> {
             steps: 0,
             random: StdRng::seed_from_u64(seed),
             sender: run.unique(),
+            sessions: BTreeMap::new(),
         }
     }
 
@@ -254,7 +261,7 @@ impl<'a> Client<'a> {
         let if_revision = seen.filter(|_| self.workload.is_exact()).map(Seen::if_revision);
         let item =
             Item { key: key.into(), values: Vec::from_iter(value), if_revision, ..Item::default() };
-        let response = self.send_write(request, vec![item.clone()]).await?;
+        let response = self.send_write(request, vec![item.clone()], None).await?;
         Some(Seen::in_response(Item { revision: response.revision(), ..item }, &response))
     }
 
@@ -265,7 +272,7 @@ impl<'a> Client<'a> {
         let request =
             request.header("starling-sender", format!("{}{}", self.run.prefix, self.sender));
         let item = Item { key: key.into(), values: vec![edit.to_string()], ..Item::default() };
-        self.send_write(request, vec![item]).await;
+        self.send_write(request, vec![item], None).await;
     }
 
     /// Replaces the values of keys by an atomic batch, if all of them are still as they were seen.
@@ -283,7 +290,7 @@ impl<'a> Client<'a> {
             if_revision: Some(seen.if_revision()),
             ..Item::default()
         });
-        self.send_write(request, items.collect()).await;
+        self.send_write(request, items.collect(), None).await;
     }
 
     fn batch<'k>(&self, operations: impl Iterator<Item = (&'k str, Value)>) -> Request {
@@ -337,13 +344,20 @@ impl<'a> Client<'a> {
     }
 
     /// Sends a write, and repeats it through other nodes. Returns the response that has acknowledged it.
-    async fn send_write(&mut self, mut request: Request, items: Vec<Item>) -> Option<Response> {
-        let is_plain = !self.workload.is_exact() && self.random.random_bool(PLAIN);
+    async fn send_write(
+        &mut self,
+        mut request: Request,
+        items: Vec<Item>,
+        guarantee: Option<Guarantee>,
+    ) -> Option<Response> {
+        // At `one`, a repeated write may miss its first attempt, and take effect twice.
+        let is_plain =
+            !self.workload.is_exact() && (guarantee.is_some() || self.random.random_bool(PLAIN));
         if !is_plain {
             let name = format!("{}{}", self.run.prefix, self.run.unique());
             request = request.header("idempotency-key", name);
         }
-        let operation = Operation { items, ..self.begin(Kind::Write).await? };
+        let operation = Operation { items, guarantee, ..self.begin(Kind::Write).await? };
         let mut write = OpenWrite { request, operation };
         let (gives_up, mut node) = (self.random.random_bool(GIVEN_UP), self.number);
         for attempts in 1..=MOST_ATTEMPTS {

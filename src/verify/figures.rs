@@ -51,11 +51,13 @@ pub(crate) fn of_node(history: &History, node: &str) -> NodeFigures {
     let is_exact = |operation: &Operation| {
         WORKLOADS.iter().any(|workload| workload.is_exact() && workload.name == operation.workload)
     };
-    // Reads that go on must not hide that writes don't.
+    // Reads that go on must not hide that writes don't. Nor must sessions, which often need no quorum.
     let outage = |exact: bool| {
         let of_kind = [false, true].map(|is_write| {
             let chosen = requests.iter().filter(|(operation, _)| {
-                is_exact(operation) == exact && (operation.kind == Kind::Write) == is_write
+                operation.guarantee.is_none()
+                    && is_exact(operation) == exact
+                    && (operation.kind == Kind::Write) == is_write
             });
             longest_outage_us(chosen.map(|(_, attempt)| *attempt), history.run.duration_us)
         });

@@ -34,6 +34,8 @@ pub struct RunFacts {
     pub lacks_documents: bool,
     /// The cluster's feature level was too low for indexes.
     pub lacks_indexes: bool,
+    /// The cluster's feature level was too low for sessions.
+    pub lacks_sessions: bool,
     /// How long the workloads ran.
     pub duration_us: u64,
     /// Nodes whose replicas were down or incomplete at the end.
@@ -69,6 +71,24 @@ pub struct Operation {
     /// Set for a list that is a page of a query. Its items are the results, in their order.
     #[serde(default, skip_serializing_if = "is_default")]
     pub page: Option<QueryPage>,
+    /// Set in the workloads of sessions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub guarantee: Option<Guarantee>,
+}
+
+/// The guarantee that an operation has requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Guarantee {
+    /// It belongs to a session.
+    Session {
+        /// A number that no other session of the run has.
+        id: u64,
+        /// Whether its consistency level was `one`. Such a write may be lost.
+        at_one: bool,
+    },
+    /// It is a read with this `max_staleness`.
+    MaxStalenessMs(u64),
 }
 
 /// The place of a page in its query.
@@ -115,7 +135,7 @@ pub enum Kind {
     Write,
     /// A GET or an atomic batch of GETs, at `quorum`.
     Read,
-    /// A GET at `one`.
+    /// A GET at `one`, or with `max_staleness`.
     ReadAtOne,
     /// One page of a list or of a query, at `quorum`.
     List,
@@ -203,6 +223,11 @@ impl Operation {
     /// Whether it is a successful read that has to show all writes before it.
     pub(crate) fn is_fresh_read(&self) -> bool {
         self.outcome == Outcome::Ok && matches!(self.kind, Kind::Read | Kind::List | Kind::LastList)
+    }
+
+    /// Whether it is a read that may be stale without any bound.
+    pub(crate) fn is_weak_read(&self) -> bool {
+        self.kind == Kind::ReadAtOne && self.guarantee.is_none()
     }
 
     /// Whether it is a write that may have had an effect.

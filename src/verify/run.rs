@@ -26,6 +26,9 @@ const DOCUMENTS_LEVEL: u64 = 3;
 /// The feature level from which on buckets can have indexes.
 const INDEXES_LEVEL: u64 = 3;
 
+/// The feature level from which on requests can have sessions and `max_staleness`.
+const SESSIONS_LEVEL: u64 = 3;
+
 /// The settings of a run.
 pub struct Plan {
     /// The cluster.
@@ -83,6 +86,10 @@ pub(crate) struct Run {
 pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
     let mut run = Run::new(plan, progress);
     let level = buckets::feature_level(&run).await?;
+    if level < SESSIONS_LEVEL {
+        run.workloads.retain(|workload| !workload.has_sessions());
+        run.history().run.lacks_sessions = true;
+    }
     if level < INDEXES_LEVEL {
         run.workloads.retain(|workload| !workload.bucket.has_indexes());
         run.history().run.lacks_indexes = true;

@@ -36,7 +36,7 @@ impl<'a> Verification<'a> {
         let arguments = [
             "verify",
             "--duration=10m",
-            "--rate=60",
+            "--rate=75",
             settle,
             "--node",
             &nodes,
@@ -95,7 +95,7 @@ async fn a_healthy_cluster_is_sound_whatever_its_defaults_and_keeps_only_foreign
     }
     let (code, report) = verification.finish().await;
     assert_eq!((code, &report["verdict"]), (Some(0), &json!("sound")), "{report:#}");
-    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(8));
+    assert_eq!(report["workloads"].as_array().map(Vec::len), Some(10));
     assert_eq!(report["nodes"].as_array().map(Vec::len), Some(3));
 
     let mut left = keys(&cluster, BUCKETS[0]).await;

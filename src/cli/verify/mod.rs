@@ -67,7 +67,7 @@ pub(super) struct VerifyArgs {
     /// The ordinary bucket. The others have this name with -exact, -documents, -indexed and -unique
     #[arg(long, default_value = "starling-verify")]
     bucket: String,
-    /// The consistency level of GETs. Writes always use quorum
+    /// The consistency level of GETs. Writes use quorum. The workloads of sessions choose their own levels
     #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = ["quorum", "one"])]
     consistency: String,
     /// Report stale reads at the level one too, although that level allows them

@@ -3,7 +3,7 @@
 use crate::table::Align::{Left, Right};
 use crate::table::{Cell, Table};
 use starling_verify::Report;
-use starling_verify::history::{Item, Kind, Operation, Outcome, QueryPage};
+use starling_verify::history::{Guarantee, Item, Kind, Operation, Outcome, QueryPage};
 use starling_verify::report::{Finding, Verdict};
 
 /// Longer values are shown by their end, where a set has its newest element.
@@ -54,6 +54,7 @@ fn describe(operation: &Operation) -> String {
         Kind::Write if is_delete => "delete",
         Kind::Write => "write",
         Kind::Read => "read",
+        Kind::ReadAtOne if operation.guarantee.is_some() => "read",
         Kind::ReadAtOne => "read at one",
         Kind::List => "list",
         Kind::Changes => "the follower gets",
@@ -76,7 +77,13 @@ fn describe(operation: &Operation) -> String {
     };
     let name = operation.page.as_ref().map_or(name.into(), describe_page);
     let none = if operation.items.is_empty() { "nothing" } else { "" };
-    format!("{name} {none}{}{more}{outcome}", items.collect::<Vec<_>>().join("; "))
+    let guarantee = match operation.guarantee {
+        Some(Guarantee::Session { id, at_one: true }) => format!(" at one in session {id}"),
+        Some(Guarantee::Session { id, at_one: false }) => format!(" in session {id}"),
+        Some(Guarantee::MaxStalenessMs(ms)) => format!(" with max_staleness={ms}ms"),
+        None => String::new(),
+    };
+    format!("{name} {none}{}{more}{guarantee}{outcome}", items.collect::<Vec<_>>().join("; "))
 }
 
 fn describe_page(page: &QueryPage) -> String {

@@ -12,6 +12,7 @@ mod exact;
 mod followers;
 pub(crate) mod indexes;
 pub(crate) mod registers;
+pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -43,7 +44,7 @@ pub(crate) struct KeyUse<'a> {
 pub fn judge(history: &History, expects_fresh: bool) -> Report {
     let mut operations = Cow::from(&history.operations);
     if expects_fresh {
-        let weak = operations.to_mut().iter_mut().filter(|it| it.kind == Kind::ReadAtOne);
+        let weak = operations.to_mut().iter_mut().filter(|it| it.is_weak_read());
         weak.for_each(|read| read.kind = Kind::Read);
     }
     let (mut findings, mut doubts, mut workloads) = (Vec::new(), Vec::new(), Vec::new());
@@ -133,10 +134,16 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
     if run.lacks_indexes {
         notes.push("The workloads queries and claims did not run: they need a finished upgrade to release 0.4.0.".into());
     }
+    if run.lacks_sessions {
+        notes.push(
+            "The workloads of sessions did not run: they need a finished upgrade to release 0.4.0."
+                .into(),
+        );
+    }
     if run.resets > 0 {
         notes.push(format!("Resets that followers got after their beginning: {}.", run.resets));
     }
-    if operations.iter().any(|operation| operation.kind == Kind::ReadAtOne) {
+    if operations.iter().any(Operation::is_weak_read) {
         notes.push("Reads at `one` may be stale. --expect-fresh reports those that are.".into());
     }
     if !run.not_compared.is_empty() {
@@ -220,6 +227,8 @@ impl<'a> Evidence<'a> {
             Some("the keys could not be listed at the end".into())
         } else if self.last(Kind::FollowerCopy).is_none() {
             Some("the follower did not catch up".into())
+        } else if self.workload.has_sessions() {
+            sessions::doubt(self)
         } else {
             self.workload.bucket.has_indexes().then(|| indexes::doubt(self)).flatten()
         }

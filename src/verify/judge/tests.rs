@@ -1,4 +1,5 @@
 use super::*;
+use crate::history::Guarantee;
 use Anomaly::*;
 use Kind::*;
 
@@ -14,6 +15,7 @@ fn op(kind: Kind, at: u64, values: &str) -> Operation {
         items: vec![Item { key: "k".into(), values, ..Item::default() }],
         attempts: Vec::new(),
         page: None,
+        guarantee: None,
     }
 }
 
@@ -264,4 +266,64 @@ fn counters_have_to_match_their_edits() {
         let found = found("counters", &[add.clone(), remove.clone(), with(Read, 20, read)]);
         assert_eq!(found.first().map(|(anomaly, _)| *anomaly), expected, "{read}");
     }
+}
+
+/// An operation at `one` in a session.
+fn in_session(id: u64, kind: Kind, at: u64, values: &str) -> Operation {
+    Operation { guarantee: Some(Guarantee::Session { id, at_one: true }), ..op(kind, at, values) }
+}
+
+#[test]
+fn a_session_reads_its_writes_and_they_keep_their_order() {
+    let writes = [in_session(1, Write, 0, "a"), in_session(1, Write, 10, "b")];
+    let with = |last: &[Operation]| found("sessions", &[&writes[..], last].concat());
+    let read = |id, values| in_session(id, ReadAtOne, 30, values);
+    assert_eq!(with(&[read(1, "b"), read(2, "a"), read(3, "")]), []);
+    assert_eq!(with(&[read(1, "a")]), [(StaleRead, vec![10, 30])]);
+    assert_eq!(with(&[read(1, "")]), [(StaleRead, vec![10, 30])]);
+    assert_eq!(with(&[read(1, "a,b")]), [(CameBack, vec![0, 10, 30])]);
+    assert_eq!(
+        with(&[in_session(2, ReadAtOne, 20, "b"), read(2, "a")]),
+        [(WentBack, vec![20, 30])]
+    );
+    assert_eq!(with(&[in_session(2, Write, 20, "c"), read(1, "c")]), []);
+}
+
+#[test]
+fn a_session_may_see_its_write_in_doubt_late_and_lose_a_write_at_one() {
+    for late in ["a", "a,b", "b"] {
+        let in_doubt = ending(Outcome::Unknown, in_session(1, Write, 0, "a"));
+        let all = [in_doubt, in_session(1, Write, 10, "b"), in_session(1, ReadAtOne, 20, late)];
+        assert_eq!(found("sessions", &all), []);
+    }
+    let vanished = |write| found("sessions", &[write, op(LastList, 10, "")]);
+    assert_eq!(vanished(in_session(1, Write, 0, "a")), []);
+    assert_eq!(vanished(op(Write, 0, "a")), [(LostWrite, vec![0, 10])]);
+}
+
+#[test]
+fn a_read_may_be_stale_only_within_its_bound() {
+    let read_at = |at| {
+        let read =
+            Operation { guarantee: Some(Guarantee::MaxStalenessMs(1)), ..op(ReadAtOne, at, "a") };
+        found("sessions", &[op(Write, 0, "a"), op(Write, 10, "b"), read])
+    };
+    assert_eq!(read_at(1_015), []);
+    assert_eq!(read_at(1_016), [(StaleRead, vec![10, 1_016])]);
+}
+
+#[test]
+fn a_session_in_an_exact_bucket_holds_across_keys() {
+    let mut other = revision(2, in_session(1, Write, 10, "b"));
+    other.items[0].key = "other".into();
+    let with =
+        |read| found("exact-sessions", &[revision(1, op(Write, 0, "a")), other.clone(), read]);
+    assert_eq!(with(revision(1, in_session(1, ReadAtOne, 20, "a"))), []);
+    assert_eq!(with(in_session(2, ReadAtOne, 20, "")), []);
+    assert_eq!(with(in_session(1, ReadAtOne, 20, "")), [(StaleRead, vec![0, 10, 20])]);
+}
+
+#[test]
+fn sessions_are_not_proved_without_tokens() {
+    assert_eq!(judge(&history("sessions", &sound()), false).verdict, Verdict::NotProved);
 }

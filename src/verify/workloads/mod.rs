@@ -16,6 +16,7 @@ mod deletes;
 mod indexes;
 mod one_writer;
 mod register;
+mod sessions;
 mod sets;
 
 pub(crate) static WORKLOADS: &[Workload] = &[
@@ -27,6 +28,8 @@ pub(crate) static WORKLOADS: &[Workload] = &[
     counters::WORKLOAD,
     indexes::QUERIES,
     indexes::CLAIMS,
+    sessions::ORDINARY,
+    sessions::EXACT,
 ];
 
 /// The buckets of a run.
@@ -62,6 +65,10 @@ impl Workload {
         matches!(self.bucket, BucketKind::Exact | BucketKind::Unique)
     }
 
+    pub fn has_sessions(&self) -> bool {
+        [sessions::ORDINARY.name, sessions::EXACT.name].contains(&self.name)
+    }
+
     /// An operation that has just begun.
     pub fn operation(&self, kind: Kind, now_us: u64) -> Operation {
         Operation {
@@ -73,6 +80,7 @@ impl Workload {
             items: Vec::new(),
             attempts: Vec::new(),
             page: None,
+            guarantee: None,
         }
     }
 }

@@ -27,6 +27,7 @@ fn operation(kind: Kind, at: u64, items: &[&Item]) -> Operation {
         items: items.iter().copied().cloned().collect(),
         attempts: Vec::new(),
         page: None,
+        guarantee: None,
     }
 }
 
