@@ -691,3 +691,41 @@ tests:
               summary: The last complete backup ended 1d 13h 0m 0s ago
               description: Read the log of the job that runs `starling backup create`.
               runbook_url: docs/alerts.md#starlingbackupold
+
+  - name: One bucket nears its quota
+    interval: 1m
+    input_series:
+      - {series: 'starling_bucket_quota_ratio{job="starling",instance="node-1:7070",bucket="logs"}', values: 0.9x10}
+      - {series: 'starling_bucket_quota_ratio{job="starling",instance="node-2:7070",bucket="logs"}', values: 0.9x10}
+      - {series: 'starling_bucket_quota_ratio{job="starling",instance="node-1:7070",bucket="carts"}', values: 0.89x10}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: StarlingQuotaNearlyUsed, exp_alerts: []}
+      - eval_time: 6m
+        alertname: StarlingQuotaNearlyUsed
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, bucket: logs}
+            exp_annotations:
+              summary: The bucket logs uses 90% of its quota
+              description: Delete keys, or raise `stored_bytes` with `starling bucket set`. Above the quota, writes fail.
+              runbook_url: docs/alerts.md#starlingquotanearlyused
+
+  - name: Refusals by limits are no failures, and hide none
+    interval: 1m
+    input_series:
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="put",outcome="ok"}', values: 0+90x40}
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="put",outcome="rate-limited"}', values: 0+9000x40}
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="put",outcome="quota-exceeded"}', values: 0+9000x40}
+      - {series: 'starling_requests_total{job="starling",instance="node-1:7070",operation="put",outcome="timeout"}', values: 0x20 0+10x20}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: StarlingRequestsFailing, exp_alerts: []}
+      - {eval_time: 20m, alertname: StarlingOverloaded, exp_alerts: []}
+      - eval_time: 35m
+        alertname: StarlingRequestsFailing
+        exp_alerts:
+          - exp_labels: {severity: page, job: starling}
+            exp_annotations:
+              summary: 10% of the requests for keys fail
+              description: >-
+                `starling cluster status` says whether nodes are down or partitions have no quorum: start these
+                nodes first.
+              runbook_url: docs/alerts.md#starlingrequestsfailing

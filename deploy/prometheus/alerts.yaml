@@ -369,6 +369,7 @@ groups:
 
   - name: starling-requests
     rules:
+      # Requests that a limit refuses are left out of both shares: a flood of them would hide the errors of other clients.
       - alert: StarlingRequestsFailing
         expr: >-
           sum by (cluster, job) (rate(starling_requests_total{
@@ -376,7 +377,8 @@ groups:
             outcome=~"internal|unavailable|not-ready|timeout|level-not-reached|disk-full"
           }[3m]))
           / sum by (cluster, job) (rate(starling_requests_total{
-            operation=~"get|head|put|patch|delete|batch|list"
+            operation=~"get|head|put|patch|delete|batch|list",
+            outcome!~"rate-limited|quota-exceeded"
           }[3m]))
           > 0.01
         for: 5m
@@ -392,7 +394,9 @@ groups:
       - alert: StarlingOverloaded
         expr: >-
           sum by (cluster, job) (rate(starling_requests_total{outcome=~"overloaded|too-many-connections"}[3m]))
-          / sum by (cluster, job) (rate(starling_requests_total{operation!="operations"}[3m]))
+          / sum by (cluster, job) (rate(starling_requests_total{
+            operation!="operations", outcome!~"rate-limited|quota-exceeded"
+          }[3m]))
           > 0.05
         for: 10m
         labels:
@@ -432,6 +436,16 @@ groups:
           summary: "A key in the bucket {{ $labels.bucket }} has {{ $value }} siblings"
           description: "`starling top` lists the keys. Their clients have to merge siblings, and write with a context."
           runbook_url: docs/alerts.md#starlingmanysiblings
+
+      - alert: StarlingQuotaNearlyUsed
+        expr: max by (cluster, job, bucket) (starling_bucket_quota_ratio) >= 0.9
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The bucket {{ $labels.bucket }} uses {{ $value | humanizePercentage }} of its quota"
+          description: Delete keys, or raise `stored_bytes` with `starling bucket set`. Above the quota, writes fail.
+          runbook_url: docs/alerts.md#starlingquotanearlyused
 
       - alert: StarlingAuditLinesLost
         expr: increase(starling_audit_lines_total{outcome="lost"}[10m]) > 0

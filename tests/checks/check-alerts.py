@@ -22,9 +22,11 @@ RULES, TESTS = PROMETHEUS / "alerts.yaml", PROMETHEUS / "alerts.test.yaml"
 PAGE, METRICS_PAGE = "docs/alerts.md", "docs/monitoring.md"
 BOARD = ROOT / "deploy/grafana/starling.json"
 METRICS_IN = (
+    "src/node/quotas.rs",
     "src/server/census.rs",
     "src/server/samples.rs",
     "src/telemetry/audit/mod.rs",
+    "src/telemetry/limited.rs",
     "src/telemetry/metrics.rs",
     "src/telemetry/traces/outbox.rs",
     "src/telemetry/usage/mod.rs",
