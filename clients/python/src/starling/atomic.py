@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Generic, NamedTuple, TypeVar
 
 from .answers import Answer
 from .attributes import Attributes, check_attributes
-from .batches import operation_json
+from .batches import operation_json, with_token
 from .calls import IF_ABSENT, Calls, bound_to, new_write_id
 from .edits import Edit, encode_edit
 from .entry import WHATEVER, Edited, Entry, Found, Missing, Present
@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 D = TypeVar("D")
 
+_BODY = b'{"atomic":true,"operations":[%b]}'
+
 
 class _Planned(NamedTuple):
     method: str
@@ -42,9 +44,15 @@ class _AtomicRequest(Request):
         write_id = new_write_id() if any(one.method != "GET" for one in planned) else None
         if write_id:
             headers.append(("Idempotency-Key", write_id))
-        body = b'{"atomic":true,"operations":[%b]}' % b",".join(one.json for one in planned)
+        body = _BODY % b",".join(one.json for one in planned)
         super().__init__("POST", "/v1/batch", query, headers, body, write_id=write_id)
         self.planned = planned
+
+    def set_tokens(self, tokens: Sequence[str]) -> None:
+        self.body = _BODY % b",".join(map(with_token, (one.json for one in self.planned), tokens))
+
+    def tokens_in(self, answer: Answer) -> list[str | None]:
+        return [result.get("session") for result in self.results(answer)]
 
     def changed_keys(self, answer: Answer) -> list[str]:
         results = answer.problem.get("results", [])
@@ -163,7 +171,8 @@ class _Operations(Generic[T, D]):
         if not self._planned:
             return []
         request = _AtomicRequest(list(self._planned), options.for_writes)
-        answer = yield from self._calls.sender.send(request, self._calls.deadline(options))
+        keys = (one.key for one in request.planned)
+        answer = yield from self._calls.send(keys, request, self._calls.deadline(options))
         return [self._entry(*done) for done in zip(request.planned, request.results(answer))]
 
     def _entry(self, planned: _Planned, result: Mapping[str, Any]) -> Found[T, Any]:

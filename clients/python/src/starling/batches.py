@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from .answers import NOT_UNIQUE, RETRIED, Answer, Refusal
@@ -25,6 +25,11 @@ def operation_json(method: str, bucket: str, key: Key, members: bytes) -> bytes:
     except UnicodeDecodeError:
         name = f'"key64":"{to_base64url(raw)}"'
     return f'{{"method":"{method}","bucket":"{bucket}",{name}'.encode() + members + b"}"
+
+
+def with_token(operation: bytes, token: str) -> bytes:
+    """Adds a session token to the JSON of an operation."""
+    return b'%b,"session":%b}' % (operation[:-1], json.dumps(token).encode())
 
 
 class Operation:
@@ -78,6 +83,7 @@ class Batch(Request):
         headers = [("Content-Type", "application/json")]
         body = _HEAD + b",".join(operation.body for operation in operations) + _TAIL
         super().__init__("POST", "/v1/batch", query, headers, body, write_id=write_id)
+        self._sent = operations
         self.open = operations
         """Those that another try may still do."""
 
@@ -106,23 +112,31 @@ class Batch(Request):
             ),
         )
 
+    def set_tokens(self, tokens: Sequence[str]) -> None:
+        self.body = _HEAD + b",".join(map(with_token, (one.body for one in self._sent), tokens)) + _TAIL
+
+    def tokens_in(self, answer: Answer) -> list[str | None]:
+        return [operation.result.get("session") for operation in self._sent]
+
     def note_doubt(self) -> None:
         """Hands a lost answer on to the operations that are left open."""
         for operation in self.open:
             operation.in_doubt = operation.in_doubt or self.in_doubt
 
 
-def in_requests(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
+def in_requests(operations: Iterable[Operation], *, in_session: bool) -> Iterator[list[Operation]]:
     """Divides operations so that each request is within the limits and has no key twice.
 
     Of two operations on one key, only the later one might have to be repeated, or the earlier one.
     """
+    # Tokens are added later, and grow with the siblings of their keys.
+    most_bytes = _MOST_BYTES // 2 if in_session else _MOST_BYTES
     chunk: list[Operation] = []
     keys: set[str] = set()
     size = len(_HEAD + _TAIL)
     for operation in operations:
         more = len(operation.body) + 1
-        if chunk and (len(chunk) == _MOST_OPERATIONS or size + more > _MOST_BYTES or operation.key in keys):
+        if chunk and (len(chunk) == _MOST_OPERATIONS or size + more > most_bytes or operation.key in keys):
             yield chunk
             chunk, keys, size = [], set(), len(_HEAD + _TAIL)
         chunk.append(operation)

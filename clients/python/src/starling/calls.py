@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Callable, Generic, TypeVar
 
 from .answers import Answer
@@ -13,10 +13,11 @@ from .edits import Counters, Edit, SenderName, encode_edit
 from .entry import WHATEVER, Draft, Entry, Found, Missing, Present, attributes_of
 from .errors import Conflict, Refused, Unavailable
 from .keys import Key, check_bucket, path_of, to_bytes, to_text
-from .options import OF_EDITS, OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
+from .options import OF_EDITS, OF_GETS, OF_PUTS, OF_READS, OF_WRITES, Options, check_names, check_ttl
 from .readings import entry_of, seen_in
 from .requests import Deadline, Headers, Request
 from .sending import Sender
+from .sessions import Session
 from .steps import Ask, Steps, Until
 from .turns import LONGEST_SECONDS, Turn
 from .values import Body, Values, is_in
@@ -68,8 +69,11 @@ def _from_no_node(request: Request, answer: Answer) -> Refused:
 class Calls(Generic[T]):
     """The calls of a bucket, for any driver."""
 
-    def __init__(self, sender: Sender, bucket: str, values: Values[T], options: Options) -> None:
+    def __init__(
+        self, sender: Sender, bucket: str, values: Values[T], options: Options, session: Session | None = None
+    ) -> None:
         self.sender = sender
+        self.session = session
         self.bucket = check_bucket(bucket)
         self.values = values
         self.options = options
@@ -78,15 +82,32 @@ class Calls(Generic[T]):
         """The time of a call that begins now."""
         return Deadline(options.timeout, self.sender.now())
 
+    def send(self, keys: Iterable[Key], request: Request, deadline: Deadline) -> Steps[Answer]:
+        """Sends a request for these keys, in the session if the bucket has one."""
+        if self.session is None:
+            return self.sender.send(request, deadline)
+        return self.session.send([(self.bucket, to_bytes(key)) for key in keys], request, deadline)
+
+    def token(self, key: Key) -> str:
+        return self._own_session().token((self.bucket, to_bytes(key)))
+
+    def resume(self, key: Key, token: str) -> None:
+        self._own_session().resume((self.bucket, to_bytes(key)), token)
+
+    def _own_session(self) -> Session:
+        if self.session is None:
+            raise TypeError("only a session has tokens: open the bucket from client.session()")
+        return self.session
+
     def get(self, key: Key, given: Mapping[str, Any]) -> Steps[Found[T, Any]]:
-        options = self.options.having(given, "key", *OF_READS)
+        options = self.options.having(given, "key", *OF_GETS)
         entry = yield from self._read(key, options, self.deadline(options))
         entry.read()
         return entry
 
     def _read(self, key: Key, options: Options, deadline: Deadline) -> Steps[Found[T, Any]]:
         request = Request("GET", path_of(self.bucket, key), options.for_reads)
-        answer = yield from self.sender.send(request, deadline)
+        answer = yield from self.send([key], request, deadline)
         return entry_of(answer, to_text(key), self.values)
 
     def _read_to_replace(self, key: Key, options: Options, deadline: Deadline) -> Steps[Found[T, Any]]:
@@ -177,7 +198,7 @@ class Calls(Generic[T]):
         request = self._request("POST", key, edit.json, headers, options)
         name = request.sender_name = SenderName(self.sender.names)
         try:
-            answer = yield from self.sender.send(request, self.deadline(options))
+            answer = yield from self.send([key], request, self.deadline(options))
         except (Conflict, Refused) as refusal:
             if request.tries == 1 and not refusal.maybe_applied:
                 name.release()
@@ -203,7 +224,7 @@ class Calls(Generic[T]):
         if body is not None:
             headers = [*headers, *body.attributes.headers()]
         request = self._request(method, key, b"" if body is None else body.data, headers, options)
-        answer = yield from self.sender.send(request, deadline)
+        answer = yield from self.send([key], request, deadline)
         if answer.status != 204 and not (method == "PATCH" and answer.is_missing):
             raise _from_no_node(request, answer)
         return answer

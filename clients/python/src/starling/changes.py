@@ -103,7 +103,7 @@ def wait_for_change(
     while True:
         request = Request("GET", path_of(calls.bucket, entry.key), options.for_reads, headers)
         request.waits_until = min(end, calls.sender.now() + _POLL_SECONDS)
-        answer = yield from calls.sender.send(request, Deadline(options.timeout, request.waits_until))
+        answer = yield from calls.send([entry.key], request, Deadline(options.timeout, request.waits_until))
         if answer.status != 304 and (entry.exists or not answer.is_missing):
             changed = entry_of(answer, entry.key, calls.values)
             changed.read()

@@ -16,7 +16,17 @@ from .entry import WHATEVER, Draft, Entry, Found, Page, Present
 from .keys import Key
 from .many import BucketCalls, Items
 from .opening import Opening
-from .options import EditOptions, FindOptions, PutOptions, ReadOptions, Scalar, Selection, Ttl, WriteOptions
+from .options import (
+    EditOptions,
+    FindOptions,
+    GetOptions,
+    PutOptions,
+    ReadOptions,
+    Scalar,
+    Selection,
+    Ttl,
+    WriteOptions,
+)
 from .properties import configure
 from .queries import Query
 from .raw import Parts, send_raw
@@ -38,7 +48,7 @@ class Bucket(Generic[T, D]):
         self._run = driver.run
         self._calls = calls
 
-    def get(self, key: Key, **options: Unpack[ReadOptions]) -> Found[T, D]:
+    def get(self, key: Key, **options: Unpack[GetOptions]) -> Found[T, D]:
         """Reads a key. The entry of a missing key is false, and has the bucket's default as its value."""
         return self._run(self._calls.get(key, options))
 
@@ -96,7 +106,7 @@ class Bucket(Generic[T, D]):
         """Adds to the integer at a path such as `"/visits"`, as `edit` does. Returns the new number."""
         return self._run(self._calls.increment(key, path, by, options))
 
-    def get_many(self, keys: Iterable[Key], **options: Unpack[ReadOptions]) -> builtins.list[Found[T, D]]:
+    def get_many(self, keys: Iterable[Key], **options: Unpack[GetOptions]) -> builtins.list[Found[T, D]]:
         """Reads many keys, and returns their entries in the same order. Raises `SomeFailed`."""
         return self._run(self._calls.get_many(keys, options))
 
@@ -123,6 +133,14 @@ class Bucket(Generic[T, D]):
     def wait(self, entry: Found[T, D], seconds: float, **options: Unpack[ReadOptions]) -> Found[T, D]:
         """Returns the new entry as soon as the key differs from `entry`, or `entry` after `seconds`."""
         return self._run(wait_for_change(self._calls, entry, seconds, options))
+
+    def token(self, key: Key) -> str:
+        """In a session: the key's token, for `resume` in another session. `"new"` if there is none."""
+        return self._calls.token(key)
+
+    def resume(self, key: Key, token: str) -> None:
+        """In a session: continues from a `token` of the key. `"new"` begins again."""
+        self._calls.resume(key, token)
 
     def atomic(self) -> Atomic[T, D]:
         """Begins a batch whose operations all take effect, or none does. The bucket must be exact."""
@@ -230,8 +248,12 @@ class Client(
         return self._driver.run(send_raw(self._sender, self._options, method, path, parts))
 
     def close(self) -> None:
-        """Closes all connections. A client that is no longer used does so by itself."""
-        self._driver.close()
+        """Closes all connections. A client that is no longer used does so by itself.
+
+        A session leaves the connections to its client.
+        """
+        if self._session is None:
+            self._driver.close()
 
     def __enter__(self) -> Client:
         return self

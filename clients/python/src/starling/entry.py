@@ -36,6 +36,7 @@ class Seen(NamedTuple):
     context: str | None = None
     expires: str | None = None
     revision: int | None = None
+    staleness: float | None = None
 
 
 class Entry(Generic[T_co]):
@@ -129,6 +130,11 @@ class Entry(Generic[T_co]):
     def revision(self) -> int | None:
         """In an exact bucket, the number of the write. A later write of the bucket has a greater one."""
         return self.seen.revision
+
+    @property
+    def staleness(self) -> float | None:
+        """After a read with `max_staleness`, its proven age in seconds. 0 after a quorum read."""
+        return self.seen.staleness
 
     @property
     def counters(self) -> Mapping[str, int]:

@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, TypeVar, Union
 
+from .answers import Answer
 from .batches import Batch, Operation, in_requests
+from .builds import read_properties
 from .calls import Calls
 from .entry import Found, Missing, Page, Seen
 from .errors import Error, Refused, SomeFailed, Unavailable
 from .keys import Key, encode
-from .options import OF_READS, OF_WRITES, Options, Selection, check_names
-from .readings import key_in, listed_entry
-from .requests import Request
+from .options import OF_GETS, OF_READS, OF_WRITES, Options, Selection, check_names
+from .readings import key_in, listed_entry, staleness_in_item
+from .requests import Deadline, Request
 from .steps import Steps
 
 T = TypeVar("T")
@@ -56,7 +58,7 @@ class BucketCalls(Calls[T]):
         yield from self._run(deletes, options, options.for_writes, writes=True)
 
     def get_many(self, keys: Iterable[Key], given: Mapping[str, Any]) -> Steps[list[Found[T, Any]]]:
-        options = self.options.having(given, "keys", *OF_READS)
+        options = self.options.having(given, "keys", *OF_GETS)
         gets = (Operation("GET", self.bucket, key) for key in _many(keys))
         return (yield from self._run(gets, options, options.for_reads, writes=False))
 
@@ -76,7 +78,10 @@ class BucketCalls(Calls[T]):
 
     def _found(self, operation: Operation) -> Found[T, Any]:
         if operation.result["status"] == 404:
-            return Missing(operation.key, Seen(context=operation.result.get("context")), [], self.values)
+            seen = Seen(
+                context=operation.result.get("context"), staleness=staleness_in_item(operation.result)
+            )
+            return Missing(operation.key, seen, [], self.values)
         return listed_entry(operation.result, operation.key, self.values)
 
     def _run(
@@ -86,7 +91,7 @@ class BucketCalls(Calls[T]):
         done: list[Found[T, Any]] = []
         failed: dict[str, Error] = {}
         given_up: Error | None = None
-        for chunk in in_requests(operations):
+        for chunk in in_requests(operations, in_session=self.session is not None):
             if given_up is None:
                 given_up = yield from self._run_chunk(chunk, options, query, writes=writes)
             else:
@@ -114,7 +119,7 @@ class BucketCalls(Calls[T]):
         while left:
             batch = Batch(left, query, writes=writes)
             try:
-                yield from self.sender.send(batch, self.deadline(options))
+                yield from self.send((operation.key for operation in left), batch, self.deadline(options))
             except Error as error:
                 batch.note_doubt()
                 for operation in batch.open:
@@ -160,5 +165,14 @@ class BucketCalls(Calls[T]):
             query += "&reverse=true"
         options = self.options.having(given)
         request = Request("GET", f"/v1/keys/{self.bucket}", query + options.for_reads)
-        answer = yield from self.sender.send(request, self.deadline(options))
+        answer = yield from self._send_list(request, self.deadline(options))
         return answer.json()
+
+    def _send_list(self, request: Request, deadline: Deadline) -> Steps[Answer]:
+        """Sends the session only to an exact bucket. The lists of other buckets refuse it."""
+        if self.session is not None and (
+            self.session.bucket_token(self.bucket)
+            or (yield from read_properties(self, deadline)).get("exact")
+        ):
+            return (yield from self.session.send_list(self.bucket, request, deadline))
+        return (yield from self.sender.send(request, deadline))

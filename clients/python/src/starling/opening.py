@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import copy
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, overload
 
@@ -10,11 +11,12 @@ from .many import BucketCalls
 from .nodes import Nodes, parse_addresses
 from .options import OF_WRITES, Level, Options, WriteOptions
 from .sending import Sender
+from .sessions import Session
 from .values import Bytes, Json, Text, Values
 from .wire import Proxy, Verify, pool_settings
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing_extensions import Self, Unpack
 
 # The buckets of a client. Those without a default give `None` for a missing key.
 OfJson = TypeVar("OfJson")
@@ -52,6 +54,16 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
         self._driver = self._make_driver(pool_settings(addresses, verify, proxy))
         headers = [] if token is None else [("Authorization", f"Bearer {token}")]
         self._sender = Sender(Nodes(addresses, self._driver.now), self._driver.now, headers)
+        self._session: Session | None = None
+
+    def session(self) -> Self:
+        """Begins a session: a client that reads its own writes, and never an older value than before.
+
+        That holds for each key, at any consistency level. The session shares this client's connections.
+        """
+        client = copy.copy(self)
+        client._session = Session(self._sender)
+        return client
 
     def _make_driver(self, settings: dict[str, Any]) -> Any:
         raise NotImplementedError
@@ -61,7 +73,7 @@ class Opening(Generic[OfJson, OfJsonOrNone, OfText, OfTextOrNone, OfBytes, OfByt
 
     def _open(self, name: str, values: Values[Any], options: WriteOptions) -> Any:
         chosen = self._options.having(options, "name", "default", "merge", *OF_WRITES)
-        return self._bucket(BucketCalls(self._sender, name, values, chosen))
+        return self._bucket(BucketCalls(self._sender, name, values, chosen, self._session))
 
     @overload
     def json(

@@ -20,6 +20,8 @@ Scalar = Union[str, int, float, bool, None]
 
 _LEAST_TTL_SECONDS = 0.001
 _MOST_TTL_SECONDS = timedelta(days=3650).total_seconds()
+_LEAST_STALENESS_SECONDS = 0.001
+_MOST_STALENESS_SECONDS = 3600
 
 
 class ReadOptions(TypedDict, total=False):
@@ -29,6 +31,13 @@ class ReadOptions(TypedDict, total=False):
     """Seconds for the whole call, with all its tries."""
     consistency: Level
     """Without it the bucket's own level holds, else a quorum."""
+
+
+class GetOptions(ReadOptions, total=False):
+    """The options of `get`, `get_many` and lists."""
+
+    max_staleness: str | float | timedelta | None
+    """Replaces the consistency level: the read may miss the writes of this last period, such as `"10s"`."""
 
 
 class WriteOptions(ReadOptions, total=False):
@@ -72,12 +81,13 @@ class EditOptions(EditOperations, WriteOptions, total=False):
 
 # The names of what all reads take, and all writes of values.
 OF_READS = tuple(ReadOptions.__annotations__)
+OF_GETS = tuple(GetOptions.__annotations__)
 OF_WRITES = tuple(WriteOptions.__annotations__)
 OF_PUTS = tuple(PutOptions.__annotations__)
 OF_EDITS = tuple(EditOperations.__annotations__)
 
 
-class Selection(ReadOptions, total=False):
+class Selection(GetOptions, total=False):
     """Which keys are listed, beside their prefix."""
 
     start: Key
@@ -109,6 +119,7 @@ class Options(NamedTuple):
     timeout: float = 5.0
     consistency: str | None = None
     ttl: str | None = None
+    max_staleness: str | None = None
 
     def having(self, given: Mapping[str, Any], *names: str) -> Options:
         """These options, less those that are given. Raises `TypeError` and `ValueError` for wrong ones.
@@ -122,6 +133,8 @@ class Options(NamedTuple):
     @property
     def for_reads(self) -> str:
         """The parameters of a read. No read can ask for `any`: one replica is the least."""
+        if self.max_staleness is not None:
+            return f"&max_staleness={self.max_staleness}"
         level = "one" if self.consistency == "any" else self.consistency
         return f"&consistency={level}" if level else ""
 
@@ -147,9 +160,20 @@ def _check(name: str, value: Any) -> Any:
         return float(value)
     if name == "ttl":
         return check_ttl(value)
+    if name == "max_staleness" and not isinstance(value, str):
+        return _check_staleness(value)
     if not isinstance(value, str):
         raise TypeError(f"{name} is text, not {value!r}")
     return quote(value, safe="")
+
+
+def _check_staleness(bound: Any) -> str:
+    seconds = bound.total_seconds() if isinstance(bound, timedelta) else bound
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise TypeError(f"max_staleness is seconds, a timedelta, or text such as '10s', not {bound!r}")
+    if not _LEAST_STALENESS_SECONDS <= seconds <= _MOST_STALENESS_SECONDS:
+        raise ValueError(f"max_staleness is {bound!r}: use 1 ms to 1 h")
+    return f"{timedelta(seconds=seconds) // timedelta(milliseconds=1)}ms"
 
 
 def check_ttl(ttl: Any) -> str:

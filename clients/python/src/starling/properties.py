@@ -72,6 +72,8 @@ def _changes_nothing(patch: Mapping[str, Any], current: Mapping[str, Any]) -> bo
             return _length(value) == _length(has[name])
         if name == "indexes":
             return _are_same_indexes(value, has.get(name, {}))
+        if name == "limits":
+            return _are_same_limits(value, has.get(name, {}))
         return name in has and has[name] == (_DEFAULTS.get(name) if value is None else value)
 
     # A drop removes all properties.
@@ -82,6 +84,12 @@ def _are_same_indexes(named: Any, current: Mapping[str, Any]) -> bool:
     if not isinstance(named, dict):
         return named is None and not current
     return all(is_same_index(wanted, current.get(name)) for name, wanted in named.items())
+
+
+def _are_same_limits(named: Any, current: Mapping[str, Any]) -> bool:
+    if not isinstance(named, dict):
+        return named is None and not current
+    return all(wanted == current.get(name) for name, wanted in named.items())
 
 
 def _length(duration: str | None) -> int | str | None:

@@ -30,6 +30,7 @@ def entry_of(answer: Answer, key: str, values: Values[T]) -> Found[T, Any]:
 def seen_in(answer: Answer, versions: int) -> Seen:
     """What the headers of an answer say of a key."""
     revision = answer.header(b"starling-revision")
+    staleness_ms = answer.header(b"starling-staleness")
     return Seen(
         versions=versions,
         version=answer.header(b"starling-version"),
@@ -37,6 +38,7 @@ def seen_in(answer: Answer, versions: int) -> Seen:
         context=answer.header(b"starling-context"),
         expires=answer.header(b"starling-expires"),
         revision=int(revision) if revision and revision.isdecimal() else None,
+        staleness=int(staleness_ms) / 1000 if staleness_ms and staleness_ms.isdecimal() else None,
     )
 
 
@@ -49,7 +51,14 @@ def seen_in_item(item: Mapping[str, Any], versions: int) -> Seen:
         context=item.get("context"),
         expires=item.get("expires"),
         revision=item.get("revision"),
+        staleness=staleness_in_item(item),
     )
+
+
+def staleness_in_item(item: Mapping[str, Any]) -> float | None:
+    """The proven age of a batch's result, in seconds."""
+    staleness_ms = item.get("staleness")
+    return None if staleness_ms is None else staleness_ms / 1000
 
 
 def key_in(item: Mapping[str, Any]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 from .answers import Answer, Refusal
 from .edits import SenderName
@@ -14,6 +15,8 @@ _NODES_PART = 0.9
 _MOST_NODE_MS = 60_000
 # With less than this part left, a try would hardly be answered, and leave a write in doubt.
 _LEAST_PART = 1 / 50
+
+_SESSION = "Starling-Session"
 
 
 class Deadline:
@@ -86,6 +89,15 @@ class Request:
     def settle(self, answer: Answer) -> Refusal | None:
         """Takes a success. Returns why the request needs another try all the same, if it does."""
         return None
+
+    def set_tokens(self, tokens: Sequence[str]) -> None:
+        """Takes a session token for each of its keys."""
+        (token,) = tokens
+        self.headers = [*(header for header in self.headers if header[0] != _SESSION), (_SESSION, token)]
+
+    def tokens_in(self, answer: Answer) -> list[str | None]:
+        """The new session token for each of its keys, from the response that has settled it."""
+        return [answer.header(b"starling-session")]
 
     def changed_keys(self, answer: Answer) -> list[str]:
         """The keys that a 412 names, if the request has several."""

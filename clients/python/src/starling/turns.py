@@ -3,6 +3,8 @@
 Each one reads, changes and writes. Of many at once only one would get through, and the tries of all others
 would hold it up: after a short stall, a key that is updated often would not recover. A turn only saves work,
 as conditions protect the writes. So nobody waits long for one.
+
+A session has its own lines for its requests, and passes over none of them.
 """
 
 from __future__ import annotations

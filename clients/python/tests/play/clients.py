@@ -70,10 +70,14 @@ KINDS: dict[str, Any] = {"blocking": Blocking, "asynchronous": Asynchronous}
 
 
 @contextmanager
-def connect(kind: str, nodes: list[str], **options: Any) -> Iterator[Any]:
-    """A client of that kind."""
+def connect(kind: str, nodes: list[str], *, session: bool = False, **options: Any) -> Iterator[Any]:
+    """A client of that kind, or a session of one."""
     client = KINDS[kind](nodes, **options)
+    owner = client.client
+    if session:
+        client.client = owner.session()
     try:
         yield client
     finally:
+        client.client = owner
         client.close()

@@ -96,6 +96,8 @@ class Player:
             return self._client.result(
                 self._client.client.request(step["method"], step["path"], **options)
             ).json()
+        if name in ("token", "resume"):
+            return getattr(self._bucket, name)(*_arguments(step))
         if name == "configure":
             return self._client.result(self._bucket.configure(**step["json"]))
         if name == "wait":
@@ -149,7 +151,7 @@ def _scalar(value: Any) -> Any:
 def _arguments(step: dict[str, Any]) -> list[Any]:
     """The arguments of a call by their place."""
     arguments: list[Any] = []
-    for name in ("key", "value", "ttl", "items", "keys", "prefix", "path", "by"):
+    for name in ("key", "value", "ttl", "items", "keys", "prefix", "path", "by", "token"):
         if f"{name}64" in step:
             arguments.append(base64.b64decode(step[f"{name}64"]))
         elif name in step:
@@ -183,6 +185,7 @@ def _view(result: Any) -> Any:
     names = ("key", "exists", "siblings", "version", "expires", "revision", "content_type", "meta")
     view = {name: getattr(result, name) for name in (*names, "counters")}
     view["value"] = None if isinstance(result, Edited) else result.value
+    view["staleness"] = None if result.staleness is None else round(result.staleness * 1000)
     view["key64"] = base64.b64encode(result.key.encode("utf-8", "surrogateescape")).decode()
     if isinstance(view["value"], bytes):
         view["value64"] = base64.b64encode(result.value).decode()
