@@ -1,12 +1,12 @@
 // Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
 import { toStore } from "./attributes.js";
-import { operation } from "./batches.js";
+import { operation, resultsOf } from "./batches.js";
 import { countersIn, encodeEdit } from "./edits.js";
 import { edited, read } from "./entry.js";
 import { Refused } from "./errors.js";
 import { checkOptions, } from "./options.js";
-import { begin, encode } from "./scope.js";
-import { fromListed, parseJson } from "./seen.js";
+import { begin, encode, sendBatch } from "./scope.js";
+import { fromListed } from "./seen.js";
 import { bytesOf } from "./values/codec.js";
 import { conditionOf, unchanged } from "./writing.js";
 /** Collects the operations of an atomic batch. Nothing is sent before `commit`. */
@@ -76,14 +76,14 @@ export class Atomic {
                 timeout: true,
             },
             headers: { "Content-Type": "application/json", ...(id ? { "Idempotency-Key": id } : {}) },
-            body: `{"atomic":true,"operations":[${planned.map(({ json }) => json).join(",")}]}`,
             changedKeys: (answer) => {
                 const results = resultsOf(answer);
                 return planned.filter((_, at) => results[at]?.status === 412).map(({ key }) => key);
             },
             ...(id ? { id } : {}),
         };
-        const results = resultsOf(await transport.send(request, task));
+        const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
+        const results = resultsOf(await sendBatch(this.scope, batch, request, task));
         const failure = { requestId: id, maybeApplied: id !== undefined };
         const fromNoNode = (fault) => new Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
         if (results.length !== planned.length) {
@@ -136,14 +136,5 @@ export class Atomic {
             edit,
         });
         return this;
-    }
-}
-/** Empty for a response that does not come from a node. */
-function resultsOf(answer) {
-    try {
-        return parseJson(answer).results ?? [];
-    }
-    catch {
-        return [];
     }
 }

@@ -1,9 +1,17 @@
+import type { Answer } from "./core/answer.js";
 import { type Key } from "./keys.js";
+import { type Listed } from "./seen.js";
 /** What is to be done with one key. */
 export interface Operation {
     readonly key: string;
     /** As the request has it. */
     readonly json: string;
+}
+/** The operations of one request. */
+export interface Batch {
+    readonly bucket: string;
+    readonly operations: readonly Operation[];
+    readonly isAtomic?: boolean;
 }
 /** What a node says of one operation. */
 export interface Result {
@@ -13,6 +21,7 @@ export interface Result {
     readonly index?: string;
     readonly maybe_applied?: boolean;
     readonly retry_after?: number;
+    readonly session?: string;
 }
 /** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
 export declare function operation(method: "GET" | "PUT" | "POST" | "DELETE", bucket: string, key: Key, fields?: readonly string[]): Operation;
@@ -20,6 +29,10 @@ export declare function operation(method: "GET" | "PUT" | "POST" | "DELETE", buc
  * Divides operations into requests. A key that comes twice goes in two: the later write has to win, however often the
  * earlier one is repeated.
  */
-export declare function inRequests(operations: AsyncIterable<Operation>): AsyncGenerator<readonly Operation[], void, undefined>;
+export declare function inRequests(operations: AsyncIterable<Operation>, isInSession: boolean): AsyncGenerator<readonly Operation[], void, undefined>;
+/** Adds a session token to an operation. */
+export declare function withToken({ key, json }: Operation, token: string): Operation;
 /** The body of a request. */
-export declare function bodyOf(operations: readonly Operation[]): string;
+export declare function bodyOf({ operations, isAtomic }: Batch): string;
+/** Empty for a response that does not come from a node. */
+export declare function resultsOf(answer: Answer): readonly (Result & Listed)[];

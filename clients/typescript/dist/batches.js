@@ -1,5 +1,6 @@
 // Operations on many keys in one request.
 import { keyBytes, keyText } from "./keys.js";
+import { parseJson } from "./seen.js";
 import { toBase64Url } from "./values/base64.js";
 const MOST_OPERATIONS = 1_000;
 const MOST_BYTES = 16 * 1024 * 1024;
@@ -21,13 +22,15 @@ export function operation(method, bucket, key, fields = []) {
  * Divides operations into requests. A key that comes twice goes in two: the later write has to win, however often the
  * earlier one is repeated.
  */
-export async function* inRequests(operations) {
+export async function* inRequests(operations, isInSession) {
+    // Tokens are added later, and grow with the siblings of their keys.
+    const mostBytes = isInSession ? MOST_BYTES / 2 : MOST_BYTES;
     let chunk = [];
     let keys = new Set();
     let bytes = FRAME_BYTES;
     for await (const next of operations) {
         const more = utf8.encode(next.json).length + 1;
-        const isFull = chunk.length === MOST_OPERATIONS || bytes + more > MOST_BYTES;
+        const isFull = chunk.length === MOST_OPERATIONS || bytes + more > mostBytes;
         if (chunk.length > 0 && (isFull || keys.has(next.key))) {
             yield chunk;
             chunk = [];
@@ -41,7 +44,21 @@ export async function* inRequests(operations) {
     if (chunk.length > 0)
         yield chunk;
 }
+/** Adds a session token to an operation. */
+export function withToken({ key, json }, token) {
+    return { key, json: `${json.slice(0, -1)},"session":${JSON.stringify(token)}}` };
+}
 /** The body of a request. */
-export function bodyOf(operations) {
-    return `{"operations":[${operations.map(({ json }) => json).join(",")}]}`;
+export function bodyOf({ operations, isAtomic }) {
+    const all = operations.map(({ json }) => json).join(",");
+    return `{${isAtomic ? '"atomic":true,' : ""}"operations":[${all}]}`;
+}
+/** Empty for a response that does not come from a node. */
+export function resultsOf(answer) {
+    try {
+        return parseJson(answer).results ?? [];
+    }
+    catch {
+        return [];
+    }
 }

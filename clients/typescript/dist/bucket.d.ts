@@ -5,16 +5,16 @@ import { type Entry } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type Page } from "./lists.js";
 import { type Each } from "./operations.js";
-import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type FindOptions, type FindPageOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type Scalar, type WriteOptions } from "./options.js";
+import { type CallOptions, type ChangesOptions, type CreateOptions, type DeleteOptions, type Duration, type EditOptions, type FindOptions, type FindPageOptions, type ListOptions, type PageOptions, type Patience, type PutOptions, type ReadOptions, type Scalar, type WriteOptions } from "./options.js";
 import { type Properties } from "./properties.js";
 import { type Draft } from "./update.js";
 /** Keys with values of one type. `V` is what reads give: `undefined` too, where the bucket has no default. */
 export declare class Bucket<T extends V, V = T> {
     private readonly scope;
     /** Reads a key's value; `undefined`, or the bucket's default, if there is none. */
-    value(key: Key, options?: CallOptions): Promise<V>;
+    value(key: Key, options?: ReadOptions): Promise<V>;
     /** Reads a key. A missing one is no error: `exists` is false, and `value` the bucket's default. */
-    get(key: Key, options?: CallOptions): Promise<Entry<V, T>>;
+    get(key: Key, options?: ReadOptions): Promise<Entry<V, T>>;
     /** Stores a value, and replaces whatever is there; with `replaces` only what was read or written before. */
     put(key: Key, value: T, options?: PutOptions): Promise<Entry<V, T>>;
     /** Stores a value if there is none. Throws a `Conflict` if there is one. */
@@ -62,7 +62,7 @@ export declare class Bucket<T extends V, V = T> {
     /** Stores many values, up to 1,000 a request. Throws `SomeFailed` if some could not be stored. */
     putMany(items: Each<readonly [Key, T]>, options?: WriteOptions): Promise<void>;
     /** Reads many keys, in their order. Throws `SomeFailed` if some could not be read. */
-    getMany(keys: Each<Key>, options?: CallOptions): Promise<Entry<V, T>[]>;
+    getMany(keys: Each<Key>, options?: ReadOptions): Promise<Entry<V, T>[]>;
     /** Deletes many keys. Throws `SomeFailed` if some could not be deleted. */
     deleteMany(keys: Each<Key>, options?: CallOptions): Promise<void>;
     /**
@@ -82,6 +82,11 @@ export declare class Bucket<T extends V, V = T> {
      * unique index finds duplicates, and `Unavailable` with `index-building` if time is up.
      */
     configure(properties: Properties, options?: Patience): Promise<Properties>;
+    /** In a session: the key's token, for `resume` in another session. `"new"` if there is none. */
+    token(key: Key): string;
+    /** In a session: continues from a `token` of the key. `"new"` begins again. */
+    resume(key: Key, token: string): void;
+    private tokens;
     private begin;
     private store;
 }

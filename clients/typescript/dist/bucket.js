@@ -161,6 +161,19 @@ export class Bucket {
     configure(properties, options = {}) {
         return configure(this.scope, properties, options);
     }
+    /** In a session: the key's token, for `resume` in another session. `"new"` if there is none. */
+    token(key) {
+        return this.tokens().ofKey(this.scope.kind.bucket, key);
+    }
+    /** In a session: continues from a `token` of the key. `"new"` begins again. */
+    resume(key, token) {
+        this.tokens().resume(this.scope.kind.bucket, key, token);
+    }
+    tokens() {
+        if (this.scope.session)
+            return this.scope.session.tokens;
+        throw new TypeError("only a session has tokens: open the bucket from client.session()");
+    }
     begin(call, key, options) {
         return begin(this.scope, call, `${call} ${nameOf(this.scope.kind.bucket, key)}`, options);
     }

@@ -4,7 +4,7 @@ import { read } from "./entry.js";
 import { Unavailable } from "./errors.js";
 import { keyPath, nameOf, toBytes } from "./keys.js";
 import { milliseconds, readLevel, } from "./options.js";
-import { begin } from "./scope.js";
+import { begin, send } from "./scope.js";
 import { fromAnswer, fromListed, parseJson } from "./seen.js";
 /** How long one request waits. A node that hangs is noticed only after this time. */
 const POLL_MS = 15_000;
@@ -78,7 +78,7 @@ export async function wait(scope, entry, time, options) {
             headers: exists && etag ? { "If-None-Match": etag } : {},
             waitsUntil: world.now() + waitMs,
         };
-        const answer = await transport.send(request, task);
+        const answer = await send(scope, key, request, task);
         if (answer.status !== 304 && (exists || !isMissing(answer))) {
             const changed = read(kind, fromAnswer(key, answer));
             // Throws where there is no single value.

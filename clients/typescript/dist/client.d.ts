@@ -29,6 +29,11 @@ export declare class Client {
     private readonly origin;
     /** Takes the URLs of nodes, in a list or with commas between them. Connects with the first call. */
     constructor(nodes: string | readonly string[], options?: ClientOptions);
+    /**
+     * Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
+     * any consistency level. The session shares this client's connections.
+     */
+    session(): Client;
     /** Opens a bucket of JSON values. */
     json<T>(name: string, options: BucketOptions<T> & WithDefault<T>): Bucket<T>;
     json<T>(name: string, options?: BucketOptions<T>): Bucket<T, T | undefined>;

@@ -4,6 +4,7 @@ import { Bucket } from "./bucket.js";
 import { checkBucket } from "./keys.js";
 import { checkOptions, milliseconds } from "./options.js";
 import { request } from "./raw.js";
+import { Session } from "./session.js";
 import { Transport } from "./transport.js";
 import * as codecs from "./values/codec.js";
 import { realWorld } from "./world.js";
@@ -26,6 +27,15 @@ export class Client {
         const log = options.log ?? { warn: (message) => console.warn(message) };
         const transport = new Transport(parseNodes(nodes), headers, log, world);
         this.origin = { transport, defaults: { timeout, consistency } };
+    }
+    /**
+     * Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
+     * any consistency level. The session shares this client's connections.
+     */
+    session() {
+        const origin = { ...this.origin, session: new Session(this.origin.transport) };
+        // The constructor would make another transport.
+        return Object.assign(Object.create(Client.prototype), { origin });
     }
     json(name, options = {}) {
         return this.open(name, codecs.json(), options);
@@ -60,6 +70,6 @@ export class Client {
         };
         if (defaults.timeout !== undefined)
             milliseconds("timeout", defaults.timeout);
-        return new Bucket({ transport: this.origin.transport, kind, defaults });
+        return new Bucket({ ...this.origin, kind, defaults });
     }
 }

@@ -1,7 +1,7 @@
 import type { Task } from "./core/task.js";
 import { type Key } from "./keys.js";
 import type { EditOptions } from "./options.js";
-import type { Scope } from "./scope.js";
+import { type Scope } from "./scope.js";
 type ByPath<T> = Readonly<Record<string, T>>;
 /** The operations of an edit, named as in the HTTP API. Paths are JSON Pointers, such as `"/address/city"`. */
 export interface Edit {
@@ -35,7 +35,7 @@ export declare function countersIn(response: unknown, { incremented }: EncodedEd
  * Sends an edit, and releases its sender's name only if the first try has settled it. Otherwise a try may still be under
  * way, and the nodes need the receipt to count it once.
  */
-export declare function sendEdit<T, V>({ transport, kind, defaults }: Scope<T, V>, task: Task, what: {
+export declare function sendEdit<T, V>(scope: Scope<T, V>, task: Task, what: {
     readonly key: Key;
     readonly edit: Edit;
     readonly options: EditOptions;

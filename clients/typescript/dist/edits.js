@@ -2,6 +2,7 @@
 import { describeForeign } from "./core/answer.js";
 import { Conflict, Refused } from "./errors.js";
 import { keyPath } from "./keys.js";
+import { send } from "./scope.js";
 import { parseJson } from "./seen.js";
 import { writeJson } from "./values/json.js";
 import { conditionOf } from "./writing.js";
@@ -34,7 +35,8 @@ export function countersIn(response, { incremented }) {
  * Sends an edit, and releases its sender's name only if the first try has settled it. Otherwise a try may still be under
  * way, and the nodes need the receipt to count it once.
  */
-export async function sendEdit({ transport, kind, defaults }, task, what) {
+export async function sendEdit(scope, task, what) {
+    const { transport, kind, defaults } = scope;
     const { key, options } = what;
     const edit = encodeEdit(what.edit);
     const condition = conditionOf(key, options);
@@ -67,7 +69,7 @@ export async function sendEdit({ transport, kind, defaults }, task, what) {
         id,
         sender,
     };
-    const answer = await transport.send(request, task).catch((error) => {
+    const answer = await send(scope, key, request, task).catch((error) => {
         if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied)
             release();
         throw error;

@@ -15,6 +15,8 @@ export interface EntryDetails<T> extends Attributes {
     readonly etag: string | undefined;
     /** In an exact bucket, the number of the write. A later write of the bucket has a greater one. */
     readonly revision?: number | undefined;
+    /** After a read with `maxStaleness`, its proven age in milliseconds. 0 after a quorum read. */
+    readonly staleness?: number | undefined;
 }
 /** A key that has a value. */
 export interface ExistingEntry<T> extends EntryDetails<T> {

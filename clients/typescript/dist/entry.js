@@ -10,6 +10,7 @@ function detailsOf(seen) {
         etag: seen.etag,
         ...seen.attributes,
         ...(seen.revision === undefined ? {} : { revision: seen.revision }),
+        ...(seen.staleness === undefined ? {} : { staleness: seen.staleness }),
     };
 }
 /** Makes an entry of what a node shows. What prevents it is thrown where the value is read. */

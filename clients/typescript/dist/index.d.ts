@@ -10,8 +10,8 @@ export { Conflict, InvalidValue, MaybeWritten, NotUnique, Refused, Siblings, Som
 export type { Key } from "./keys.js";
 export type { Page } from "./lists.js";
 export type { Each } from "./operations.js";
-export type { CallOptions, ChangesOptions, CreateOptions, DeleteOptions, Duration, EditOptions, FindOptions, FindPageOptions, Level, ListOptions, PageOptions, Patience, PutOptions, Scalar, Ttl, WriteOptions, } from "./options.js";
-export type { IndexDefinition, IndexState, Properties } from "./properties.js";
+export type { CallOptions, ChangesOptions, CreateOptions, DeleteOptions, Duration, EditOptions, FindOptions, FindPageOptions, Level, ListOptions, PageOptions, Patience, PutOptions, ReadOptions, Scalar, Ttl, WriteOptions, } from "./options.js";
+export type { IndexDefinition, IndexState, Limits, Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";
 export type { Fetch } from "./world.js";

@@ -1,7 +1,8 @@
 // Lists of a bucket's keys, page by page.
+import { readProperties } from "./builds.js";
 import { read } from "./entry.js";
 import { toBytes } from "./keys.js";
-import { checkOptions, readLevel, TAKEN } from "./options.js";
+import { checkOptions, freshness, TAKEN } from "./options.js";
 import { begin } from "./scope.js";
 import { fromListed, keyOf, parseJson } from "./seen.js";
 export const MOST_KEYS = 1_000;
@@ -16,7 +17,7 @@ export function pageOf(scope, { keys, next }) {
     return { entries, next, [Symbol.iterator]: () => entries[Symbol.iterator]() };
 }
 async function ask(scope, prefix, options, { values }) {
-    const { kind, defaults, transport } = scope;
+    const { kind, defaults, transport, session } = scope;
     const task = begin(scope, "page", `list ${kind.bucket}`, options);
     const bytes = (key) => (key === undefined ? undefined : toBytes(key));
     const beginning = toBytes(prefix);
@@ -31,10 +32,15 @@ async function ask(scope, prefix, options, { values }) {
             limit: options.limit?.toString(),
             values,
             cursor: options.cursor ?? undefined,
-            consistency: readLevel(options.consistency ?? defaults.consistency),
+            ...freshness(options, defaults),
             timeout: true,
         },
     };
+    // Only the lists of an exact bucket take a session.
+    if (session &&
+        (session.tokens.ofBucket(kind.bucket) || (await readProperties(scope, task)).exact)) {
+        return parseJson(await session.sendList(kind.bucket, request, task));
+    }
     return parseJson(await transport.send(request, task));
 }
 /** All keys of a list. Each page has a time of its own. */

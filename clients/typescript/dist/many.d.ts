@@ -1,6 +1,6 @@
 import { type Operation, type Result } from "./batches.js";
 import type { Entry } from "./entry.js";
-import { type CallOptions } from "./options.js";
+import { type ReadOptions } from "./options.js";
 import { type Origin } from "./scope.js";
 import { type Listed } from "./seen.js";
 /** An operation, and what has come of it so far. */
@@ -15,7 +15,7 @@ export interface Many {
     readonly call: "putMany" | "getMany" | "deleteMany";
     readonly bucket: string;
     readonly operations: AsyncIterable<Operation>;
-    readonly options: CallOptions;
+    readonly options: ReadOptions;
 }
 /** Does all operations. Those that can't be done have an `error`. */
 export declare function run(origin: Origin, many: Many): Promise<Progress[]>;

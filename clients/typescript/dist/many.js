@@ -1,9 +1,9 @@
 // Calls with many keys, as batches that are repeated until each key has had its answer.
-import { bodyOf, inRequests } from "./batches.js";
+import { inRequests } from "./batches.js";
 import { isForNow, NOT_UNIQUE } from "./core/answer.js";
 import { MaybeWritten, NotUnique, Refused, SomeFailed, StarlingError, Unavailable, } from "./errors.js";
-import { readLevel } from "./options.js";
-import { begin } from "./scope.js";
+import { freshness } from "./options.js";
+import { begin, sendBatch } from "./scope.js";
 import { parseJson } from "./seen.js";
 const FIRST_PAUSE_MS = 50;
 const LONGEST_PAUSE_MS = 1_000;
@@ -14,7 +14,7 @@ const OF_ONE_REQUEST = new Set([400, 413]);
 export async function run(origin, many) {
     const all = [];
     let givenUp;
-    for await (const operations of inRequests(many.operations)) {
+    for await (const operations of inRequests(many.operations, origin.session !== undefined)) {
         const chunk = operations.map((operation) => ({ operation, isInDoubt: false }));
         if (givenUp)
             for (const progress of chunk)
@@ -60,13 +60,13 @@ async function advance(origin, many, sent, task) {
     const request = {
         method: "POST",
         path: "/v1/batch",
-        parameters: { consistency: levelOf(origin, many), timeout: true },
+        parameters: { ...levelOf(origin, many), timeout: true },
         headers: { "Content-Type": "application/json" },
-        body: bodyOf(sent.map(({ operation }) => operation)),
         ...(many.call === "getMany" ? {} : { id: transport.world.id() }),
     };
+    const batch = { bucket: many.bucket, operations: sent.map(({ operation }) => operation) };
     for (let round = 0;; round += 1) {
-        const answer = await transport.send(request, task);
+        const answer = await sendBatch(origin, batch, request, task);
         let results;
         try {
             ({ results } = parseJson(answer));
@@ -83,6 +83,10 @@ async function advance(origin, many, sent, task) {
         const left = sent.filter((progress, index) => !settle(progress, results[index], task));
         if (left.length < sent.length)
             return left;
+        // Rates hold for each node, so the others are tried first.
+        const isLimited = left.every(({ result }) => result?.code === "rate-limited");
+        if (isLimited && (round + 1) % transport.urls.length !== 0)
+            continue;
         const waits = left.flatMap(({ result }) => result?.retry_after ?? []);
         const ownMs = Math.min(FIRST_PAUSE_MS * 2 ** round, LONGEST_PAUSE_MS);
         const pauseMs = (waits.length > 0 ? Math.min(...waits) * 1_000 : 0) + ownMs * transport.world.random();
@@ -128,8 +132,9 @@ function errorOf(progress, end, task) {
     return end instanceof Refused ? end : new Unavailable(`${operation.key}: ${detail}`, failure);
 }
 function levelOf({ defaults }, { call, options }) {
-    const level = options.consistency ?? defaults.consistency;
-    return call === "getMany" ? readLevel(level) : level;
+    if (call === "getMany")
+        return freshness(options, defaults);
+    return { consistency: options.consistency ?? defaults.consistency };
 }
 /** Throws if any operation has failed. `done` are the entries that were read all the same. */
 export function check(all, done = []) {

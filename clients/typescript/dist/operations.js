@@ -45,8 +45,10 @@ export async function found(scope, all, options) {
             seen.push(...(await readAlone(scope, progress, options)));
         else if (error)
             continue;
+        else if (result && result.status !== 404)
+            seen.push({ ...fromListed(result), key });
         else
-            seen.push(!result || result.status === 404 ? nothing(key) : { ...fromListed(result), key });
+            seen.push({ ...nothing(key), staleness: result?.staleness });
     }
     return seen.map((one) => read(scope.kind, one));
 }

@@ -18,6 +18,11 @@ export interface CallOptions extends Defaults {
     /** Ends the call. */
     readonly signal?: AbortSignal | undefined;
 }
+/** The options of `get`, `value`, `getMany` and lists. */
+export interface ReadOptions extends CallOptions {
+    /** Replaces the consistency level: the read may miss the writes of this last period, from `"1ms"` to `"1h"`. */
+    readonly maxStaleness?: Duration | undefined;
+}
 /** What calls take that have no consistency level. */
 export type Patience = Pick<CallOptions, "timeout" | "signal">;
 /** What writes of a value take. */
@@ -40,7 +45,7 @@ export interface PutOptions extends CreateOptions, DeleteOptions {
 export interface EditOptions extends WriteOptions, DeleteOptions {
 }
 /** What lists take. */
-export interface ListOptions extends CallOptions {
+export interface ListOptions extends ReadOptions {
     /** The least key: a whole one, with the prefix. */
     readonly start?: string | Uint8Array | undefined;
     /** The first key that is left out: a whole one, with the prefix. */
@@ -116,3 +121,11 @@ export declare const UNITS_MS: {
 export declare function milliseconds(name: string, duration: Duration): number;
 /** The level that a read asks for. No read can ask for `any`. */
 export declare function readLevel(level: Level | undefined): Level | undefined;
+/** A consistency level or a bound of staleness, as a parameter. Nodes refuse both together. */
+export type Freshness = {
+    readonly consistency: Level | undefined;
+} | {
+    readonly max_staleness: Duration;
+};
+/** The parameter of a read. Throws a `TypeError` for a wrong bound. */
+export declare function freshness({ maxStaleness, consistency }: ReadOptions, defaults: Defaults): Freshness;

@@ -1,12 +1,13 @@
 // What calls can be told, and how it becomes parameters of a request.
 const CALL = ["timeout", "consistency", "signal"];
+const READ = [...CALL, "maxStaleness"];
 const WRITE = [...CALL, "ttl"];
 const CREATE = [...WRITE, "contentType", "meta"];
-const LIST = [...CALL, "start", "end", "reverse"];
+const LIST = [...READ, "start", "end", "reverse"];
 const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
 /** The options of each call: a misspelt one would be left out in silence. */
 export const TAKEN = {
-    get: CALL,
+    get: READ,
     put: [...CREATE, "replaces"],
     create: CREATE,
     update: WRITE,
@@ -20,7 +21,7 @@ export const TAKEN = {
     find: FIND,
     findPage: [...FIND, "limit", "cursor"],
     putMany: WRITE,
-    getMany: CALL,
+    getMany: READ,
     deleteMany: CALL,
     changes: ["timeout", "signal", "since"],
     wait: CALL,
@@ -82,4 +83,14 @@ export function milliseconds(name, duration) {
 /** The level that a read asks for. No read can ask for `any`. */
 export function readLevel(level) {
     return level === "any" ? "one" : level;
+}
+/** The parameter of a read. Throws a `TypeError` for a wrong bound. */
+export function freshness({ maxStaleness, consistency }, defaults) {
+    if (maxStaleness === undefined || maxStaleness === null) {
+        return { consistency: readLevel(consistency ?? defaults.consistency) };
+    }
+    const ms = milliseconds("maxStaleness", maxStaleness);
+    if (ms >= 1 && ms <= UNITS_MS.h)
+        return { max_staleness: maxStaleness };
+    throw new TypeError(`maxStaleness is ${maxStaleness}: use 1 ms to 1 h`);
 }

@@ -9,6 +9,13 @@ export interface IndexDefinition {
 }
 /** `failed`: a unique index has found two keys with the same values, and enforces nothing. */
 export type IndexState = "ready" | "building" | "failed";
+/** The limits of a bucket. All except `stored_bytes` hold on each node. */
+export interface Limits {
+    readonly requests_per_second?: number | null;
+    readonly bytes_per_second?: number | null;
+    readonly requests_at_once?: number | null;
+    readonly stored_bytes?: number | null;
+}
 /** Properties of a bucket, named as in the HTTP API. */
 export interface Properties {
     /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
@@ -21,6 +28,10 @@ export interface Properties {
     readonly indexes?: Readonly<Record<string, IndexDefinition | null>> | null;
     /** The state of each index. Only in results. */
     readonly index_states?: Readonly<Record<string, IndexState>>;
+    /** `configure` changes only the limits that it names; `null` removes one, or all. */
+    readonly limits?: Limits | null;
+    /** The size that counts towards `stored_bytes`, once it is known. Only in results. */
+    readonly used_bytes?: number;
     readonly [other: string]: unknown;
 }
 /** Changes the given properties, and keeps the others. Only a real change needs the right `admin`. */

@@ -73,6 +73,8 @@ function changesNothing(patch, current) {
             return length(value) === length(has[name]);
         if (name === "indexes")
             return hasIndexes(current, patch.indexes ?? null);
+        if (name === "limits")
+            return hasLimits(current, patch.limits ?? null);
         return name in has && has[name] === (value ?? DEFAULTS[name]);
     };
     // A drop removes all properties.
@@ -84,6 +86,14 @@ function hasIndexes(current, named) {
     if (typeof named !== "object" || Array.isArray(named))
         return false;
     return Object.entries(named).every(([name, wanted]) => wanted === undefined || hasIndex(current, name, wanted));
+}
+function hasLimits(current, named) {
+    const limits = new Map(Object.entries(current.limits ?? {}));
+    if (named === null)
+        return limits.size === 0;
+    if (typeof named !== "object" || Array.isArray(named))
+        return false;
+    return Object.entries(named).every(([name, wanted]) => wanted === undefined || wanted === (limits.get(name) ?? null));
 }
 /** The milliseconds of a duration such as `"1h30m"`. Anything else is returned as it is. */
 function length(duration) {

@@ -1,14 +1,12 @@
 // Reads of one key.
 import { keyPath, keyText } from "./keys.js";
-import { readLevel } from "./options.js";
+import { freshness } from "./options.js";
+import { send } from "./scope.js";
 import { fromAnswer } from "./seen.js";
 /** Reads a key. */
 export async function get(scope, task, { key, options }) {
-    const parameters = {
-        consistency: readLevel(options.consistency ?? scope.defaults.consistency),
-        timeout: true,
-    };
+    const parameters = { ...freshness(options, scope.defaults), timeout: true };
     const path = keyPath(scope.kind.bucket, key);
-    const answer = await scope.transport.send({ method: "GET", path, parameters }, task);
+    const answer = await send(scope, key, { method: "GET", path, parameters }, task);
     return fromAnswer(keyText(key), answer);
 }

@@ -1,12 +1,16 @@
+import { type Batch } from "./batches.js";
+import type { Answer } from "./core/answer.js";
 import { Task } from "./core/task.js";
 import type { Kind } from "./entry.js";
 import { type Key } from "./keys.js";
 import { type CallOptions, type Defaults, TAKEN, type Ttl } from "./options.js";
-import type { Transport } from "./transport.js";
+import type { Session } from "./session.js";
+import type { Request, Transport } from "./transport.js";
 import type { Encoded } from "./values/codec.js";
 /** Where calls go, and what holds for them unless they say otherwise. */
 export interface Origin {
     readonly transport: Transport;
+    readonly session?: Session | undefined;
     /** The client's options, and the bucket's over them. */
     readonly defaults: Defaults & {
         readonly ttl?: Ttl | undefined;
@@ -20,3 +24,7 @@ export interface Scope<T, V> extends Origin {
 export declare function encode<T, V>(kind: Kind<T, V>, key: Key, value: T): Encoded;
 /** Checks the options of a call, and begins its time. `what` completes the label, such as `GET carts/ada`. */
 export declare function begin(origin: Origin, call: keyof typeof TAKEN, label: string, options: CallOptions): Task;
+/** Sends a request for one key, in the session if there is one. */
+export declare function send<T, V>({ transport, session, kind }: Scope<T, V>, key: Key, request: Request, task: Task): Promise<Answer>;
+/** Sends a request with the batch as its body, in the session if there is one. */
+export declare function sendBatch({ transport, session }: Origin, batch: Batch, request: Request, task: Task): Promise<Answer>;

@@ -1,4 +1,5 @@
-// What all calls of a bucket share, and how one begins.
+// What all calls of a bucket share, and how one begins and is sent.
+import { bodyOf } from "./batches.js";
 import { Task } from "./core/task.js";
 import { nameOf } from "./keys.js";
 import { checkOptions, milliseconds, TAKEN, } from "./options.js";
@@ -18,4 +19,14 @@ export function begin(origin, call, label, options) {
     const timeout = options.timeout ?? origin.defaults.timeout ?? DEFAULT_TIMEOUT;
     const now = origin.transport.world.now();
     return new Task(label, milliseconds("timeout", timeout), now, options.signal);
+}
+/** Sends a request for one key, in the session if there is one. */
+export function send({ transport, session, kind }, key, request, task) {
+    return session ? session.send(kind.bucket, key, request, task) : transport.send(request, task);
+}
+/** Sends a request with the batch as its body, in the session if there is one. */
+export function sendBatch({ transport, session }, batch, request, task) {
+    if (session)
+        return session.sendBatch(batch, request, task);
+    return transport.send({ ...request, body: bodyOf(batch) }, task);
 }

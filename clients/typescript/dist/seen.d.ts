@@ -8,6 +8,7 @@ export interface Seen {
     readonly version: string | undefined;
     readonly expires: string | undefined;
     readonly revision?: number | undefined;
+    readonly staleness?: number | undefined;
     /** The attributes of the value, or of the latest sibling. */
     readonly attributes?: Attributes | undefined;
     /** The values that are not deleted, none if the key is missing. */
@@ -38,6 +39,7 @@ export interface Listed {
     readonly etag?: string;
     readonly expires?: string | null;
     readonly revision?: number | null;
+    readonly staleness?: number;
     readonly content_encoding?: string | null;
     readonly content_type?: string | null;
     readonly meta?: Attributes["meta"];

@@ -12,12 +12,14 @@ export function nothing(key) {
 export function fromAnswer(key, answer) {
     const header = (name) => answer.headers.get(name) ?? undefined;
     const revision = header("Starling-Revision");
+    const staleness = header("Starling-Staleness");
     const seen = {
         key,
         etag: strong(header("ETag")),
         version: header("Starling-Version"),
         expires: header("Starling-Expires"),
         revision: revision === undefined ? undefined : Number(revision),
+        staleness: staleness === undefined ? undefined : Number(staleness),
     };
     if (isMissing(answer))
         return { ...seen, values: [], versions: 0 };
@@ -44,6 +46,7 @@ export function fromListed(listed) {
         version: listed.version ?? undefined,
         expires: listed.expires ?? undefined,
         revision: listed.revision ?? undefined,
+        staleness: listed.staleness,
         ...contentsOf(versions),
         versions: versions.length,
     };

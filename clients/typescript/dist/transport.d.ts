@@ -25,6 +25,7 @@ export interface Request {
 }
 /** The nodes of a client, and its connections to them. */
 export declare class Transport {
+    readonly urls: readonly string[];
     /** Those of every request. */
     private readonly headers;
     readonly log: Log;

@@ -23,6 +23,7 @@ const TABS_MS = 250;
 const LONGEST_TURN_MS = 250;
 /** The nodes of a client, and its connections to them. */
 export class Transport {
+    urls;
     headers;
     log;
     world;
@@ -36,6 +37,7 @@ export class Transport {
     constructor(urls, 
     /** Those of every request. */
     headers, log, world) {
+        this.urls = urls;
         this.headers = headers;
         this.log = log;
         this.world = world;

@@ -4,7 +4,7 @@ import type { Task } from "./core/task.js";
 import { type Entry, type ExistingEntry } from "./entry.js";
 import { type Key } from "./keys.js";
 import type { DeleteOptions, WriteOptions } from "./options.js";
-import type { Scope } from "./scope.js";
+import { type Scope } from "./scope.js";
 import type { Encoded } from "./values/codec.js";
 /** What has to be there for a write to be done: nothing, or just what an entity tag names. */
 export type Condition = {

@@ -4,12 +4,13 @@ import { describeForeign, isMissing } from "./core/answer.js";
 import { existing } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { keyPath, keyText } from "./keys.js";
+import { send } from "./scope.js";
 import { fromAnswer } from "./seen.js";
 /** Writes a key, and tries it again under the same name: so it has no second effect. */
 export async function write(scope, task, what) {
     const { method, key, value, attributes, condition, options } = what;
     const id = scope.transport.world.id();
-    const answer = await scope.transport.send({
+    const answer = await send(scope, key, {
         method,
         path: keyPath(scope.kind.bucket, key),
         parameters: {

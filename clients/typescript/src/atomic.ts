@@ -1,7 +1,7 @@
 // Atomic batches: operations on keys of one exact bucket that all take effect, or none does.
 
 import { type Attributes, type StoredAttributes, toStore } from "./attributes.js";
-import { type Operation, operation, type Result } from "./batches.js";
+import { type Operation, operation, resultsOf } from "./batches.js";
 import type { Answer } from "./core/answer.js";
 import { type Counters, countersIn, type Edit, type EncodedEdit, encodeEdit } from "./edits.js";
 import { type Entry, edited, read } from "./entry.js";
@@ -15,8 +15,8 @@ import {
   type PutOptions,
   type Ttl,
 } from "./options.js";
-import { begin, encode, type Scope } from "./scope.js";
-import { fromListed, type Listed, parseJson } from "./seen.js";
+import { begin, encode, type Scope, sendBatch } from "./scope.js";
+import { fromListed, type Listed } from "./seen.js";
 import { bytesOf, type Encoded } from "./values/codec.js";
 import { type Condition, conditionOf, unchanged } from "./writing.js";
 
@@ -112,14 +112,14 @@ export class Atomic<T extends V, V = T> {
         timeout: true,
       } as const,
       headers: { "Content-Type": "application/json", ...(id ? { "Idempotency-Key": id } : {}) },
-      body: `{"atomic":true,"operations":[${planned.map(({ json }) => json).join(",")}]}`,
       changedKeys: (answer: Answer) => {
         const results = resultsOf(answer);
         return planned.filter((_, at) => results[at]?.status === 412).map(({ key }) => key);
       },
       ...(id ? { id } : {}),
     };
-    const results = resultsOf(await transport.send(request, task));
+    const batch = { bucket: kind.bucket, operations: planned, isAtomic: true };
+    const results = resultsOf(await sendBatch(this.scope, batch, request, task));
     const failure = { requestId: id, maybeApplied: id !== undefined };
     const fromNoNode = (fault: string) =>
       new Refused(`${task.label}: ${fault}; is there a proxy?`, failure);
@@ -177,14 +177,5 @@ export class Atomic<T extends V, V = T> {
       edit,
     });
     return this;
-  }
-}
-
-/** Empty for a response that does not come from a node. */
-function resultsOf(answer: Answer): readonly (Result & Listed)[] {
-  try {
-    return parseJson<{ results?: readonly (Result & Listed)[] }>(answer).results ?? [];
-  } catch {
-    return [];
   }
 }

@@ -1,6 +1,8 @@
 // Operations on many keys in one request.
 
+import type { Answer } from "./core/answer.js";
 import { type Key, keyBytes, keyText } from "./keys.js";
+import { type Listed, parseJson } from "./seen.js";
 import { toBase64Url } from "./values/base64.js";
 
 const MOST_OPERATIONS = 1_000;
@@ -17,6 +19,13 @@ export interface Operation {
   readonly json: string;
 }
 
+/** The operations of one request. */
+export interface Batch {
+  readonly bucket: string;
+  readonly operations: readonly Operation[];
+  readonly isAtomic?: boolean;
+}
+
 /** What a node says of one operation. */
 export interface Result {
   readonly status: number;
@@ -25,6 +34,7 @@ export interface Result {
   readonly index?: string;
   readonly maybe_applied?: boolean;
   readonly retry_after?: number;
+  readonly session?: string;
 }
 
 /** An operation in JSON. `fields` are those beside method, bucket and key, as JSON too. */
@@ -49,13 +59,16 @@ export function operation(
  */
 export async function* inRequests(
   operations: AsyncIterable<Operation>,
+  isInSession: boolean,
 ): AsyncGenerator<readonly Operation[], void, undefined> {
+  // Tokens are added later, and grow with the siblings of their keys.
+  const mostBytes = isInSession ? MOST_BYTES / 2 : MOST_BYTES;
   let chunk: Operation[] = [];
   let keys = new Set<string>();
   let bytes = FRAME_BYTES;
   for await (const next of operations) {
     const more = utf8.encode(next.json).length + 1;
-    const isFull = chunk.length === MOST_OPERATIONS || bytes + more > MOST_BYTES;
+    const isFull = chunk.length === MOST_OPERATIONS || bytes + more > mostBytes;
     if (chunk.length > 0 && (isFull || keys.has(next.key))) {
       yield chunk;
       chunk = [];
@@ -69,7 +82,22 @@ export async function* inRequests(
   if (chunk.length > 0) yield chunk;
 }
 
+/** Adds a session token to an operation. */
+export function withToken({ key, json }: Operation, token: string): Operation {
+  return { key, json: `${json.slice(0, -1)},"session":${JSON.stringify(token)}}` };
+}
+
 /** The body of a request. */
-export function bodyOf(operations: readonly Operation[]): string {
-  return `{"operations":[${operations.map(({ json }) => json).join(",")}]}`;
+export function bodyOf({ operations, isAtomic }: Batch): string {
+  const all = operations.map(({ json }) => json).join(",");
+  return `{${isAtomic ? '"atomic":true,' : ""}"operations":[${all}]}`;
+}
+
+/** Empty for a response that does not come from a node. */
+export function resultsOf(answer: Answer): readonly (Result & Listed)[] {
+  try {
+    return parseJson<{ results?: readonly (Result & Listed)[] }>(answer).results ?? [];
+  } catch {
+    return [];
+  }
 }

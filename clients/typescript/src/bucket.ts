@@ -4,6 +4,7 @@ import { Atomic } from "./atomic.js";
 import { toStore } from "./attributes.js";
 import { type ChangePage, changes, wait } from "./changes.js";
 import type { Task } from "./core/task.js";
+import type { Tokens } from "./core/tokens.js";
 import { type Counters, type Edit, sendEdit } from "./edits.js";
 import { type Entry, read } from "./entry.js";
 import { Conflict } from "./errors.js";
@@ -25,6 +26,7 @@ import {
   type PageOptions,
   type Patience,
   type PutOptions,
+  type ReadOptions,
   type Scalar,
   type WriteOptions,
 } from "./options.js";
@@ -42,12 +44,12 @@ export class Bucket<T extends V, V = T> {
   constructor(private readonly scope: Scope<T, V>) {}
 
   /** Reads a key's value; `undefined`, or the bucket's default, if there is none. */
-  async value(key: Key, options: CallOptions = {}): Promise<V> {
+  async value(key: Key, options: ReadOptions = {}): Promise<V> {
     return (await this.get(key, options)).value;
   }
 
   /** Reads a key. A missing one is no error: `exists` is false, and `value` the bucket's default. */
-  async get(key: Key, options: CallOptions = {}): Promise<Entry<V, T>> {
+  async get(key: Key, options: ReadOptions = {}): Promise<Entry<V, T>> {
     const task = this.begin("get", key, options);
     const entry = read(this.scope.kind, await get(this.scope, task, { key, options }));
     // Throws where there is no single value.
@@ -171,7 +173,7 @@ export class Bucket<T extends V, V = T> {
   }
 
   /** Reads many keys, in their order. Throws `SomeFailed` if some could not be read. */
-  async getMany(keys: Each<Key>, options: CallOptions = {}): Promise<Entry<V, T>[]> {
+  async getMany(keys: Each<Key>, options: ReadOptions = {}): Promise<Entry<V, T>[]> {
     const { bucket } = this.scope.kind;
     const operations = gets(this.scope, keys);
     const all = await run(this.scope, { call: "getMany", bucket, operations, options });
@@ -217,6 +219,21 @@ export class Bucket<T extends V, V = T> {
    */
   configure(properties: Properties, options: Patience = {}): Promise<Properties> {
     return configure(this.scope, properties, options);
+  }
+
+  /** In a session: the key's token, for `resume` in another session. `"new"` if there is none. */
+  token(key: Key): string {
+    return this.tokens().ofKey(this.scope.kind.bucket, key);
+  }
+
+  /** In a session: continues from a `token` of the key. `"new"` begins again. */
+  resume(key: Key, token: string): void {
+    this.tokens().resume(this.scope.kind.bucket, key, token);
+  }
+
+  private tokens(): Tokens {
+    if (this.scope.session) return this.scope.session.tokens;
+    throw new TypeError("only a session has tokens: open the bucket from client.session()");
   }
 
   private begin(

@@ -11,7 +11,7 @@ import {
   milliseconds,
   readLevel,
 } from "./options.js";
-import { begin, type Scope } from "./scope.js";
+import { begin, type Scope, send } from "./scope.js";
 import { fromAnswer, fromListed, type Listed, parseJson } from "./seen.js";
 
 /** How long one request waits. A node that hangs is noticed only after this time. */
@@ -116,7 +116,7 @@ export async function wait<T extends V, V>(
       headers: exists && etag ? { "If-None-Match": etag } : {},
       waitsUntil: world.now() + waitMs,
     };
-    const answer = await transport.send(request, task);
+    const answer = await send(scope, key, request, task);
     if (answer.status !== 304 && (exists || !isMissing(answer))) {
       const changed = read(kind, fromAnswer(key, answer));
       // Throws where there is no single value.

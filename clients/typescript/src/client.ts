@@ -7,6 +7,7 @@ import { checkBucket } from "./keys.js";
 import { checkOptions, type Defaults, milliseconds, type Ttl } from "./options.js";
 import { type RequestOptions, request } from "./raw.js";
 import type { Origin } from "./scope.js";
+import { Session } from "./session.js";
 import { Transport } from "./transport.js";
 import * as codecs from "./values/codec.js";
 import { type Fetch, realWorld, type World } from "./world.js";
@@ -65,6 +66,16 @@ export class Client {
     const log = options.log ?? { warn: (message) => console.warn(message) };
     const transport = new Transport(parseNodes(nodes), headers, log, world);
     this.origin = { transport, defaults: { timeout, consistency } };
+  }
+
+  /**
+   * Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
+   * any consistency level. The session shares this client's connections.
+   */
+  session(): Client {
+    const origin: Origin = { ...this.origin, session: new Session(this.origin.transport) };
+    // The constructor would make another transport.
+    return Object.assign(Object.create(Client.prototype), { origin });
   }
 
   /** Opens a bucket of JSON values. */
@@ -132,6 +143,6 @@ export class Client {
       ttl,
     };
     if (defaults.timeout !== undefined) milliseconds("timeout", defaults.timeout);
-    return new Bucket<T, T | undefined>({ transport: this.origin.transport, kind, defaults });
+    return new Bucket<T, T | undefined>({ ...this.origin, kind, defaults });
   }
 }

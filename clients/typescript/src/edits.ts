@@ -5,7 +5,7 @@ import type { Task } from "./core/task.js";
 import { Conflict, Refused } from "./errors.js";
 import { type Key, keyPath } from "./keys.js";
 import type { EditOptions } from "./options.js";
-import type { Scope } from "./scope.js";
+import { type Scope, send } from "./scope.js";
 import { parseJson } from "./seen.js";
 import { writeJson } from "./values/json.js";
 import { conditionOf } from "./writing.js";
@@ -71,10 +71,11 @@ export function countersIn(response: unknown, { incremented }: EncodedEdit): Cou
  * way, and the nodes need the receipt to count it once.
  */
 export async function sendEdit<T, V>(
-  { transport, kind, defaults }: Scope<T, V>,
+  scope: Scope<T, V>,
   task: Task,
   what: { readonly key: Key; readonly edit: Edit; readonly options: EditOptions },
 ): Promise<Counters> {
+  const { transport, kind, defaults } = scope;
   const { key, options } = what;
   const edit = encodeEdit(what.edit);
   const condition = conditionOf(key, options);
@@ -106,7 +107,7 @@ export async function sendEdit<T, V>(
     id,
     sender,
   };
-  const answer = await transport.send(request, task).catch((error: unknown) => {
+  const answer = await send(scope, key, request, task).catch((error: unknown) => {
     if ((error instanceof Conflict || error instanceof Refused) && !error.maybeApplied) release();
     throw error;
   });

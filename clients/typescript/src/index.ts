@@ -36,11 +36,12 @@ export type {
   PageOptions,
   Patience,
   PutOptions,
+  ReadOptions,
   Scalar,
   Ttl,
   WriteOptions,
 } from "./options.js";
-export type { IndexDefinition, IndexState, Properties } from "./properties.js";
+export type { IndexDefinition, IndexState, Limits, Properties } from "./properties.js";
 export type { RequestOptions } from "./raw.js";
 export type { Draft } from "./update.js";
 export type { Fetch } from "./world.js";

@@ -1,8 +1,9 @@
 // Lists of a bucket's keys, page by page.
 
+import { readProperties } from "./builds.js";
 import { type Entry, read } from "./entry.js";
 import { type Key, toBytes } from "./keys.js";
-import { checkOptions, type ListOptions, type PageOptions, readLevel, TAKEN } from "./options.js";
+import { checkOptions, freshness, type ListOptions, type PageOptions, TAKEN } from "./options.js";
 import { begin, type Scope } from "./scope.js";
 import { fromListed, keyOf, type Listed, parseJson } from "./seen.js";
 
@@ -44,7 +45,7 @@ async function ask<T, V>(
   options: PageOptions,
   { values }: { readonly values?: "true" },
 ): Promise<SentPage> {
-  const { kind, defaults, transport } = scope;
+  const { kind, defaults, transport, session } = scope;
   const task = begin(scope, "page", `list ${kind.bucket}`, options);
   const bytes = (key: Key | undefined) => (key === undefined ? undefined : toBytes(key));
   const beginning = toBytes(prefix);
@@ -59,10 +60,17 @@ async function ask<T, V>(
       limit: options.limit?.toString(),
       values,
       cursor: options.cursor ?? undefined,
-      consistency: readLevel(options.consistency ?? defaults.consistency),
+      ...freshness(options, defaults),
       timeout: true,
     } as const,
   };
+  // Only the lists of an exact bucket take a session.
+  if (
+    session &&
+    (session.tokens.ofBucket(kind.bucket) || (await readProperties(scope, task)).exact)
+  ) {
+    return parseJson<SentPage>(await session.sendList(kind.bucket, request, task));
+  }
   return parseJson<SentPage>(await transport.send(request, task));
 }
 

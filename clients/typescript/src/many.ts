@@ -1,6 +1,6 @@
 // Calls with many keys, as batches that are repeated until each key has had its answer.
 
-import { bodyOf, inRequests, type Operation, type Result } from "./batches.js";
+import { inRequests, type Operation, type Result } from "./batches.js";
 import { isForNow, NOT_UNIQUE } from "./core/answer.js";
 import type { Task } from "./core/task.js";
 import type { Entry } from "./entry.js";
@@ -12,8 +12,8 @@ import {
   StarlingError,
   Unavailable,
 } from "./errors.js";
-import { type CallOptions, type Level, readLevel } from "./options.js";
-import { begin, type Origin } from "./scope.js";
+import { type Freshness, freshness, type ReadOptions } from "./options.js";
+import { begin, type Origin, sendBatch } from "./scope.js";
 import { type Listed, parseJson } from "./seen.js";
 
 const FIRST_PAUSE_MS = 50;
@@ -35,14 +35,14 @@ export interface Many {
   readonly call: "putMany" | "getMany" | "deleteMany";
   readonly bucket: string;
   readonly operations: AsyncIterable<Operation>;
-  readonly options: CallOptions;
+  readonly options: ReadOptions;
 }
 
 /** Does all operations. Those that can't be done have an `error`. */
 export async function run(origin: Origin, many: Many): Promise<Progress[]> {
   const all: Progress[] = [];
   let givenUp: Error | undefined;
-  for await (const operations of inRequests(many.operations)) {
+  for await (const operations of inRequests(many.operations, origin.session !== undefined)) {
     const chunk = operations.map((operation): Progress => ({ operation, isInDoubt: false }));
     if (givenUp) for (const progress of chunk) progress.error = givenUp;
     else givenUp = await runChunk(origin, many, chunk);
@@ -93,13 +93,13 @@ async function advance(
   const request = {
     method: "POST",
     path: "/v1/batch",
-    parameters: { consistency: levelOf(origin, many), timeout: true } as const,
+    parameters: { ...levelOf(origin, many), timeout: true } as const,
     headers: { "Content-Type": "application/json" },
-    body: bodyOf(sent.map(({ operation }) => operation)),
     ...(many.call === "getMany" ? {} : { id: transport.world.id() }),
   };
+  const batch = { bucket: many.bucket, operations: sent.map(({ operation }) => operation) };
   for (let round = 0; ; round += 1) {
-    const answer = await transport.send(request, task);
+    const answer = await sendBatch(origin, batch, request, task);
     let results: readonly (Result & Listed)[];
     try {
       ({ results } = parseJson<{ results: readonly (Result & Listed)[] }>(answer));
@@ -114,6 +114,9 @@ async function advance(
     }
     const left = sent.filter((progress, index) => !settle(progress, results[index], task));
     if (left.length < sent.length) return left;
+    // Rates hold for each node, so the others are tried first.
+    const isLimited = left.every(({ result }) => result?.code === "rate-limited");
+    if (isLimited && (round + 1) % transport.urls.length !== 0) continue;
     const waits = left.flatMap(({ result }) => result?.retry_after ?? []);
     const ownMs = Math.min(FIRST_PAUSE_MS * 2 ** round, LONGEST_PAUSE_MS);
     const pauseMs =
@@ -160,9 +163,9 @@ function errorOf(progress: Progress, end: StarlingError, task: Task): StarlingEr
   return end instanceof Refused ? end : new Unavailable(`${operation.key}: ${detail}`, failure);
 }
 
-function levelOf({ defaults }: Origin, { call, options }: Many): Level | undefined {
-  const level = options.consistency ?? defaults.consistency;
-  return call === "getMany" ? readLevel(level) : level;
+function levelOf({ defaults }: Origin, { call, options }: Many): Freshness {
+  if (call === "getMany") return freshness(options, defaults);
+  return { consistency: options.consistency ?? defaults.consistency };
 }
 
 /** Throws if any operation has failed. `done` are the entries that were read all the same. */

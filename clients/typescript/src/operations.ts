@@ -5,7 +5,7 @@ import { type Entry, read } from "./entry.js";
 import { StarlingError } from "./errors.js";
 import { type Key, nameOf } from "./keys.js";
 import type { Progress } from "./many.js";
-import type { CallOptions, WriteOptions } from "./options.js";
+import type { ReadOptions, WriteOptions } from "./options.js";
 import { get } from "./reading.js";
 import { begin, encode, type Scope } from "./scope.js";
 import { fromListed, nothing, type Seen } from "./seen.js";
@@ -58,7 +58,7 @@ export async function* deletes<T, V>(
 export async function found<T extends V, V>(
   scope: Scope<T, V>,
   all: readonly Progress[],
-  options: CallOptions,
+  options: ReadOptions,
 ): Promise<Entry<V, T>[]> {
   const seen: Seen[] = [];
   for (const progress of all) {
@@ -66,8 +66,8 @@ export async function found<T extends V, V>(
     const { key } = operation;
     if (result?.status === 413) seen.push(...(await readAlone(scope, progress, options)));
     else if (error) continue;
-    else
-      seen.push(!result || result.status === 404 ? nothing(key) : { ...fromListed(result), key });
+    else if (result && result.status !== 404) seen.push({ ...fromListed(result), key });
+    else seen.push({ ...nothing(key), staleness: result?.staleness });
   }
   return seen.map((one) => read(scope.kind, one));
 }
@@ -76,7 +76,7 @@ export async function found<T extends V, V>(
 async function readAlone<T, V>(
   scope: Scope<T, V>,
   progress: Progress,
-  options: CallOptions,
+  options: ReadOptions,
 ): Promise<Seen[]> {
   const { key } = progress.operation;
   const task = begin(scope, "get", `get ${nameOf(scope.kind.bucket, key)}`, options);

@@ -26,6 +26,12 @@ export interface CallOptions extends Defaults {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** The options of `get`, `value`, `getMany` and lists. */
+export interface ReadOptions extends CallOptions {
+  /** Replaces the consistency level: the read may miss the writes of this last period, from `"1ms"` to `"1h"`. */
+  readonly maxStaleness?: Duration | undefined;
+}
+
 /** What calls take that have no consistency level. */
 export type Patience = Pick<CallOptions, "timeout" | "signal">;
 
@@ -51,7 +57,7 @@ export interface PutOptions extends CreateOptions, DeleteOptions {}
 export interface EditOptions extends WriteOptions, DeleteOptions {}
 
 /** What lists take. */
-export interface ListOptions extends CallOptions {
+export interface ListOptions extends ReadOptions {
   /** The least key: a whole one, with the prefix. */
   readonly start?: string | Uint8Array | undefined;
   /** The first key that is left out: a whole one, with the prefix. */
@@ -93,14 +99,15 @@ export interface ChangesOptions extends Patience {
 }
 
 const CALL = ["timeout", "consistency", "signal"];
+const READ = [...CALL, "maxStaleness"];
 const WRITE = [...CALL, "ttl"];
 const CREATE = [...WRITE, "contentType", "meta"];
-const LIST = [...CALL, "start", "end", "reverse"];
+const LIST = [...READ, "start", "end", "reverse"];
 const FIND = ["timeout", "signal", "start", "end", "prefix", "reverse"];
 
 /** The options of each call: a misspelt one would be left out in silence. */
 export const TAKEN = {
-  get: CALL,
+  get: READ,
   put: [...CREATE, "replaces"],
   create: CREATE,
   update: WRITE,
@@ -114,7 +121,7 @@ export const TAKEN = {
   find: FIND,
   findPage: [...FIND, "limit", "cursor"],
   putMany: WRITE,
-  getMany: CALL,
+  getMany: READ,
   deleteMany: CALL,
   changes: ["timeout", "signal", "since"],
   wait: CALL,
@@ -186,4 +193,21 @@ export function milliseconds(name: string, duration: Duration): number {
 /** The level that a read asks for. No read can ask for `any`. */
 export function readLevel(level: Level | undefined): Level | undefined {
   return level === "any" ? "one" : level;
+}
+
+/** A consistency level or a bound of staleness, as a parameter. Nodes refuse both together. */
+export type Freshness =
+  { readonly consistency: Level | undefined } | { readonly max_staleness: Duration };
+
+/** The parameter of a read. Throws a `TypeError` for a wrong bound. */
+export function freshness(
+  { maxStaleness, consistency }: ReadOptions,
+  defaults: Defaults,
+): Freshness {
+  if (maxStaleness === undefined || maxStaleness === null) {
+    return { consistency: readLevel(consistency ?? defaults.consistency) };
+  }
+  const ms = milliseconds("maxStaleness", maxStaleness);
+  if (ms >= 1 && ms <= UNITS_MS.h) return { max_staleness: maxStaleness };
+  throw new TypeError(`maxStaleness is ${maxStaleness}: use 1 ms to 1 h`);
 }

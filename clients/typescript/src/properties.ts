@@ -32,6 +32,14 @@ export interface IndexDefinition {
 /** `failed`: a unique index has found two keys with the same values, and enforces nothing. */
 export type IndexState = "ready" | "building" | "failed";
 
+/** The limits of a bucket. All except `stored_bytes` hold on each node. */
+export interface Limits {
+  readonly requests_per_second?: number | null;
+  readonly bytes_per_second?: number | null;
+  readonly requests_at_once?: number | null;
+  readonly stored_bytes?: number | null;
+}
+
 /** Properties of a bucket, named as in the HTTP API. */
 export interface Properties {
   /** All keys share one history, and the bucket takes atomic batches. Fixed once the bucket has keys. */
@@ -44,6 +52,10 @@ export interface Properties {
   readonly indexes?: Readonly<Record<string, IndexDefinition | null>> | null;
   /** The state of each index. Only in results. */
   readonly index_states?: Readonly<Record<string, IndexState>>;
+  /** `configure` changes only the limits that it names; `null` removes one, or all. */
+  readonly limits?: Limits | null;
+  /** The size that counts towards `stored_bytes`, once it is known. Only in results. */
+  readonly used_bytes?: number;
   readonly [other: string]: unknown;
 }
 
@@ -102,6 +114,7 @@ function changesNothing(patch: Properties, current: Properties): boolean {
     if (value === undefined) return true;
     if (name === "ttl") return length(value) === length(has[name]);
     if (name === "indexes") return hasIndexes(current, patch.indexes ?? null);
+    if (name === "limits") return hasLimits(current, patch.limits ?? null);
     return name in has && has[name] === (value ?? DEFAULTS[name]);
   };
   // A drop removes all properties.
@@ -113,6 +126,15 @@ function hasIndexes(current: Properties, named: Properties["indexes"]): boolean 
   if (typeof named !== "object" || Array.isArray(named)) return false;
   return Object.entries(named).every(
     ([name, wanted]) => wanted === undefined || hasIndex(current, name, wanted),
+  );
+}
+
+function hasLimits(current: Properties, named: Limits | null): boolean {
+  const limits = new Map(Object.entries(current.limits ?? {}));
+  if (named === null) return limits.size === 0;
+  if (typeof named !== "object" || Array.isArray(named)) return false;
+  return Object.entries(named).every(
+    ([name, wanted]) => wanted === undefined || wanted === (limits.get(name) ?? null),
   );
 }
 

@@ -1,5 +1,7 @@
-// What all calls of a bucket share, and how one begins.
+// What all calls of a bucket share, and how one begins and is sent.
 
+import { type Batch, bodyOf } from "./batches.js";
+import type { Answer } from "./core/answer.js";
 import { Task } from "./core/task.js";
 import type { Kind } from "./entry.js";
 import { type Key, nameOf } from "./keys.js";
@@ -11,7 +13,8 @@ import {
   TAKEN,
   type Ttl,
 } from "./options.js";
-import type { Transport } from "./transport.js";
+import type { Session } from "./session.js";
+import type { Request, Transport } from "./transport.js";
 import type { Encoded } from "./values/codec.js";
 
 const DEFAULT_TIMEOUT = "5s";
@@ -19,6 +22,7 @@ const DEFAULT_TIMEOUT = "5s";
 /** Where calls go, and what holds for them unless they say otherwise. */
 export interface Origin {
   readonly transport: Transport;
+  readonly session?: Session | undefined;
   /** The client's options, and the bucket's over them. */
   readonly defaults: Defaults & { readonly ttl?: Ttl | undefined };
 }
@@ -48,4 +52,25 @@ export function begin(
   const timeout = options.timeout ?? origin.defaults.timeout ?? DEFAULT_TIMEOUT;
   const now = origin.transport.world.now();
   return new Task(label, milliseconds("timeout", timeout), now, options.signal);
+}
+
+/** Sends a request for one key, in the session if there is one. */
+export function send<T, V>(
+  { transport, session, kind }: Scope<T, V>,
+  key: Key,
+  request: Request,
+  task: Task,
+): Promise<Answer> {
+  return session ? session.send(kind.bucket, key, request, task) : transport.send(request, task);
+}
+
+/** Sends a request with the batch as its body, in the session if there is one. */
+export function sendBatch(
+  { transport, session }: Origin,
+  batch: Batch,
+  request: Request,
+  task: Task,
+): Promise<Answer> {
+  if (session) return session.sendBatch(batch, request, task);
+  return transport.send({ ...request, body: bodyOf(batch) }, task);
 }

@@ -14,6 +14,7 @@ export interface Seen {
   readonly version: string | undefined;
   readonly expires: string | undefined;
   readonly revision?: number | undefined;
+  readonly staleness?: number | undefined;
   /** The attributes of the value, or of the latest sibling. */
   readonly attributes?: Attributes | undefined;
   /** The values that are not deleted, none if the key is missing. */
@@ -47,6 +48,7 @@ export interface Listed {
   readonly etag?: string;
   readonly expires?: string | null;
   readonly revision?: number | null;
+  readonly staleness?: number;
   readonly content_encoding?: string | null;
   readonly content_type?: string | null;
   readonly meta?: Attributes["meta"];
@@ -63,12 +65,14 @@ export function nothing(key: string): Seen {
 export function fromAnswer(key: string, answer: Answer): Seen {
   const header = (name: string) => answer.headers.get(name) ?? undefined;
   const revision = header("Starling-Revision");
+  const staleness = header("Starling-Staleness");
   const seen = {
     key,
     etag: strong(header("ETag")),
     version: header("Starling-Version"),
     expires: header("Starling-Expires"),
     revision: revision === undefined ? undefined : Number(revision),
+    staleness: staleness === undefined ? undefined : Number(staleness),
   };
   if (isMissing(answer)) return { ...seen, values: [], versions: 0 };
   if (answer.status !== 300) {
@@ -95,6 +99,7 @@ export function fromListed(listed: Listed): Seen {
     version: listed.version ?? undefined,
     expires: listed.expires ?? undefined,
     revision: listed.revision ?? undefined,
+    staleness: listed.staleness,
     ...contentsOf(versions),
     versions: versions.length,
   };

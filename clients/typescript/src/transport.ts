@@ -68,7 +68,7 @@ export class Transport {
   readonly freeSenders: string[] = [];
 
   constructor(
-    urls: readonly string[],
+    readonly urls: readonly string[],
     /** Those of every request. */
     private readonly headers: Readonly<Record<string, string>>,
     readonly log: Log,

@@ -7,7 +7,7 @@ import { type Entry, type ExistingEntry, existing } from "./entry.js";
 import { Conflict, Refused } from "./errors.js";
 import { type Key, keyPath, keyText } from "./keys.js";
 import type { DeleteOptions, WriteOptions } from "./options.js";
-import type { Scope } from "./scope.js";
+import { type Scope, send } from "./scope.js";
 import { fromAnswer } from "./seen.js";
 import type { Encoded } from "./values/codec.js";
 
@@ -29,7 +29,9 @@ export interface Write {
 export async function write<T, V>(scope: Scope<T, V>, task: Task, what: Write): Promise<Answer> {
   const { method, key, value, attributes, condition, options } = what;
   const id = scope.transport.world.id();
-  const answer = await scope.transport.send(
+  const answer = await send(
+    scope,
+    key,
     {
       method,
       path: keyPath(scope.kind.bucket, key),

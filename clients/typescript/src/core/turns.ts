@@ -1,10 +1,14 @@
 // Has the updates of one key go one after another. Each one reads, changes and writes: of many at once only one would get
 // through, and the tries of all others would hold it up. After a short stall, a key that is updated often would not
-// recover.
+// recover. A session has its own lines for its requests.
 
 /** The lines of all keys that are being updated. Whoever is first in a line has its turn. */
 export class Turns {
   private readonly lines = new Map<string, (() => void)[]>();
+
+  isTaken(key: string): boolean {
+    return this.lines.has(key);
+  }
 
   /** Takes the last place in a key's line, and calls `come` when its turn has come. Returns what gives the place up. */
   enter(key: string, come: () => void): () => void {

@@ -26,6 +26,8 @@ export interface Exchange {
 /** What clients and buckets are opened with. Times are in seconds. */
 interface Settings extends Record<string, unknown> {
   readonly timeout?: number;
+  readonly max_staleness?: number;
+  readonly session?: boolean;
 }
 
 /** One step of a behaviour. */
@@ -36,6 +38,7 @@ export interface Step {
   readonly value?: unknown;
   readonly value64?: string;
   readonly ttl?: string;
+  readonly token?: string;
   readonly change?: Change;
   readonly edit?: Edit;
   readonly by?: number;
@@ -107,9 +110,11 @@ export function behavioursIn(folder: string): Behaviour[] {
 
 /** Options as this library takes them. */
 export function optionsOf(settings: Settings = {}): Record<string, never> {
-  const { timeout, merge, content_type, holds: _, name: __, ...rest } = settings;
+  const { timeout, merge, content_type, max_staleness, holds: _, name: __, ...rest } = settings;
   const options: Record<string, unknown> = rest;
   if (timeout !== undefined) options.timeout = `${timeout * 1_000}ms`;
+  delete options.session;
+  if (max_staleness !== undefined) options.maxStaleness = `${max_staleness * 1_000}ms`;
   if (content_type !== undefined) options.contentType = content_type;
   if (merge !== undefined) {
     assert.equal(merge, "greatest");
@@ -119,7 +124,9 @@ export function optionsOf(settings: Settings = {}): Record<string, never> {
 }
 
 /** Opens the bucket of a behaviour. */
-export function open(client: Client, { bucket }: Behaviour, name: string): Bucket<unknown> {
+export function open(owner: Client, behaviour: Behaviour, name: string): Bucket<unknown> {
+  const { bucket } = behaviour;
+  const client = behaviour.client?.session ? owner.session() : owner;
   const options = optionsOf(bucket);
   if (bucket?.holds === "text") return client.text(name, options) as unknown as Bucket<unknown>;
   if (bucket?.holds === "bytes") return client.bytes(name, options) as unknown as Bucket<unknown>;
@@ -258,6 +265,8 @@ export class Play {
       find_page: () => bucket.findPage(...queryOf(step)),
       wait: () =>
         bucket.wait(this.entries.get(step.entry ?? "") as never, `${step.seconds ?? 0}s`, options),
+      token: async () => bucket.token(key),
+      resume: async () => bucket.resume(key, step.token ?? ""),
       changes: () => this.changes(step),
       configure: () => bucket.configure(step.json as never),
       atomic: () => this.atomic(step.operations ?? []).commit(options),

@@ -1,0 +1,61 @@
+// The tokens that a session keeps.
+
+import { type Key, keyPath } from "../keys.js";
+
+export const NEW = "new";
+
+const MOST_KEYS = 10_000;
+/** Such a token holds for a whole exact bucket, and a later one sorts after it. */
+const EXACT_MARK = "x";
+
+/** A token for each exact bucket, and for the keys of other buckets that were used last. */
+export class Tokens {
+  /** By the paths of the keys, the oldest first. */
+  private readonly ofKeys = new Map<string, string>();
+  private readonly ofBuckets = new Map<string, string>();
+
+  ofBucket(bucket: string): string | undefined {
+    return this.ofBuckets.get(bucket);
+  }
+
+  ofKey(bucket: string, key: Key): string {
+    const own = this.ofKeys.get(keyPath(bucket, key));
+    return this.ofBucket(bucket) ?? own ?? NEW;
+  }
+
+  advanceBucket(bucket: string, token: string): void {
+    if (token > (this.ofBucket(bucket) ?? "")) this.ofBuckets.set(bucket, token);
+  }
+
+  /** Takes the token of a response, unless `resume` has replaced the one that was sent. */
+  advance(bucket: string, key: Key, sent: string, received: string | null | undefined): void {
+    if (!received) return;
+    if (!received.startsWith(EXACT_MARK)) {
+      // The exact bucket was dropped, and an ordinary one has its name.
+      if (sent.startsWith(EXACT_MARK)) this.ofBuckets.delete(bucket);
+      else if ((this.ofKeys.get(keyPath(bucket, key)) ?? sent) !== sent) return;
+    }
+    this.store(bucket, key, received);
+  }
+
+  /** Takes a token of another session. It may come from a cookie, and has to fit into a header. */
+  resume(bucket: string, key: Key, token: string): void {
+    if (typeof token !== "string" || !/^[\w-]+$/.test(token)) {
+      throw new TypeError('this is not a session token: pass the result of token(key), or "new"');
+    }
+    if (token === NEW) {
+      this.ofKeys.delete(keyPath(bucket, key));
+      this.ofBuckets.delete(bucket);
+    } else this.store(bucket, key, token);
+  }
+
+  private store(bucket: string, key: Key, token: string): void {
+    const path = keyPath(bucket, key);
+    this.ofKeys.delete(path);
+    if (token.startsWith(EXACT_MARK)) this.advanceBucket(bucket, token);
+    else this.ofKeys.set(path, token);
+    if (this.ofKeys.size <= MOST_KEYS) return;
+    const [oldest = ""] = this.ofKeys.keys();
+    this.ofKeys.delete(oldest);
+  }
+}
