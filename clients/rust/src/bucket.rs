@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::calls::scope::Scope;
 use crate::options::{call_options, ttl_option};
+use crate::session::{ClientSession, KeyName};
 use crate::values::Values;
 use crate::{
     Atomic, Changes, Delete, Edit, Entry, Error, Find, FindKeys, FindPage, Format, Get, GetMany,
@@ -184,6 +185,31 @@ impl<F: Format> Bucket<F> {
     /// Reads some entries of [`Bucket::find`]. [`Page::next`](crate::Page::next) is the cursor of the next ones.
     pub fn find_page(&self, index: &str) -> FindPage<F> {
         FindPage::new(self.page(""), index)
+    }
+
+    /// Returns the session's token of a key, for [`resume`](Self::resume) in another session. `new` if there is none.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a wrong key, or if the bucket was not opened from a [session](crate::Client::session).
+    pub fn token(&self, key: impl Into<Key>) -> Result<String, Error> {
+        let (session, name) = self.in_session(&key.into())?;
+        Ok(session.tokens().of_key(&name))
+    }
+
+    /// Continues from a [`token`](Self::token) of the key. `new` begins again.
+    ///
+    /// # Errors
+    /// As for `token`, and [`Error::Invalid`] if the text can't be a token.
+    pub fn resume(&self, key: impl Into<Key>, token: &str) -> Result<(), Error> {
+        let (session, name) = self.in_session(&key.into())?;
+        session.tokens().resume(&name, token)
+    }
+
+    fn in_session(&self, key: &Key) -> Result<(&ClientSession, KeyName), Error> {
+        key.check()?;
+        let why = "only a session has tokens: open the bucket from Client::session";
+        let session = self.scope.session.as_deref().ok_or_else(|| Error::Invalid(why.into()))?;
+        Ok((session, self.scope.name_of(key)))
     }
 
     /// Reads an entry that an error or a write has given.

@@ -17,6 +17,7 @@ use crate::network::tls::Trust;
 use crate::options::Options;
 use crate::sending::Sender;
 use crate::sending::nodes::Nodes;
+use crate::session::ClientSession;
 use crate::{Bucket, Bytes, Error, Format, Json, Level, Request, Stream, Text};
 
 /// Knows the nodes of a cluster. One for the whole program is best; clones share its connections. It opens at
@@ -24,6 +25,7 @@ use crate::{Bucket, Bytes, Error, Format, Json, Level, Request, Stream, Text};
 #[derive(Clone)]
 pub struct Client {
     sender: Arc<Sender>,
+    session: Option<Arc<ClientSession>>,
     options: Options,
 }
 
@@ -47,6 +49,14 @@ impl Client {
             #[cfg(feature = "tls")]
             trust: Ok(Trust::default()),
         }
+    }
+
+    /// Begins a session: a client that reads its own writes, and never an older value than before. That holds for each key, at
+    /// any consistency level. The session shares this client's connections, and its clones share its tokens.
+    #[must_use]
+    pub fn session(&self) -> Self {
+        let session = ClientSession::new(self.sender.clone());
+        Self { session: Some(Arc::new(session)), ..self.clone() }
     }
 
     /// Opens a bucket of JSON values.
@@ -79,7 +89,12 @@ impl Client {
     }
 
     fn scope(&self, name: &str) -> Scope {
-        Scope { sender: self.sender.clone(), bucket: name.into(), options: self.options }
+        Scope {
+            sender: self.sender.clone(),
+            session: self.session.clone(),
+            bucket: name.into(),
+            options: self.options,
+        }
     }
 }
 
@@ -182,7 +197,7 @@ impl Builder {
         };
         let nodes = Nodes::new(addresses, self.is_in_order);
         let sender = Sender::new(nodes, connector, headers);
-        Ok(Client { sender: Arc::new(sender), options: self.options })
+        Ok(Client { sender: Arc::new(sender), session: None, options: self.options })
     }
 }
 

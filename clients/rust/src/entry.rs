@@ -1,7 +1,7 @@
 //! Entries: values, with what was seen beside them.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -30,6 +30,8 @@ pub struct Entry<V = ()> {
     pub expires: Option<SystemTime>,
     /// In an exact bucket, the number of the write. A later write of the bucket has a greater one.
     pub revision: Option<u64>,
+    /// After a read with `max_staleness`, its proven age. Zero after a quorum read.
+    pub staleness: Option<Duration>,
     /// After an edit in an atomic batch: the incremented numbers.
     pub counters: Counters,
     /// What the node said of the key.
@@ -89,8 +91,9 @@ impl<V> Entry<V> {
 
     /// The same entry with another value.
     pub(crate) fn with<W>(self, value: W) -> Entry<W> {
-        let Self { key, value: _, exists, version, expires, revision, counters, seen } = self;
-        Entry { key, value, exists, version, expires, revision, counters, seen }
+        let Self { key, value: _, exists, version, expires, revision, staleness, counters, seen } =
+            self;
+        Entry { key, value, exists, version, expires, revision, staleness, counters, seen }
     }
 
     /// The values that stand beside one another; deleted versions have none.
@@ -103,13 +106,15 @@ impl Entry {
     /// A key of which an answer says that it has these versions.
     pub(crate) fn new(key: Key, answer: &Answer, versions: Vec<Version>) -> Self {
         let own = |name| answer.header(name).map(str::to_owned);
+        let number = |name| answer.header(name)?.parse::<u64>().ok();
         Self {
             key,
             value: (),
             exists: versions.iter().any(|version| version.value.is_some()),
             version: own("starling-version"),
             expires: answer.header("starling-expires").and_then(parse_date),
-            revision: answer.header("starling-revision").and_then(|text| text.parse().ok()),
+            revision: number("starling-revision"),
+            staleness: number("starling-staleness").map(Duration::from_millis),
             counters: Counters::new(),
             seen: Seen { versions, etag: own("etag"), context: own("starling-context") },
         }
@@ -153,6 +158,9 @@ pub(crate) struct Listed {
     pub(crate) maybe_applied: Option<bool>,
     /// In seconds.
     pub(crate) retry_after: Option<u32>,
+    pub(crate) session: Option<String>,
+    /// In ms.
+    staleness: Option<u64>,
     key: Option<String>,
     #[serde(default, deserialize_with = "from_base64url")]
     key64: Option<Vec<u8>>,
@@ -203,6 +211,7 @@ impl Listed {
             version: self.version,
             expires: self.expires.as_deref().and_then(parse_date),
             revision: self.revision,
+            staleness: self.staleness.map(Duration::from_millis),
             counters: self.counters.unwrap_or_default(),
             seen: Seen { versions, etag: self.etag, context: self.context },
         }

@@ -35,6 +35,7 @@ mod network;
 mod options;
 mod properties;
 mod sending;
+mod session;
 mod values;
 
 pub use answer::Answer;

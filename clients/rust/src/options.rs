@@ -1,6 +1,7 @@
 //! What a call can ask for.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use crate::sending::deadline::Deadline;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Whoever asks for more wants no limit.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+const STALENESS_MS: RangeInclusive<u128> = 1..=3_600_000;
 
 /// How many replicas have to answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -98,11 +100,12 @@ pub(crate) struct Options {
     pub(crate) timeout: Duration,
     pub(crate) level: Option<Level>,
     pub(crate) ttl: Option<Ttl>,
+    pub(crate) max_staleness: Option<Duration>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { timeout: DEFAULT_TIMEOUT, level: None, ttl: None }
+        Self { timeout: DEFAULT_TIMEOUT, level: None, ttl: None, max_staleness: None }
     }
 }
 
@@ -116,9 +119,15 @@ impl Options {
     }
 
     /// The parameters of a read. No read can ask for `any`: one replica is the least.
-    pub(crate) fn for_reads(&self) -> String {
+    pub(crate) fn for_reads(&self) -> Result<String, Error> {
+        if let Some(bound) = self.max_staleness {
+            if !STALENESS_MS.contains(&bound.as_millis()) {
+                return Err(Error::Invalid(format!("max_staleness is {bound:?}: use 1 ms to 1 h")));
+            }
+            return Ok(format!("&max_staleness={}ms", bound.as_millis()));
+        }
         let level = self.level.map(|level| if level == Level::Any { Level::One } else { level });
-        level.map_or_else(String::new, |level| format!("&consistency={level}"))
+        Ok(level.map_or_else(String::new, |level| format!("&consistency={level}")))
     }
 
     /// The parameters of a write, but for `ttl`.
@@ -155,7 +164,19 @@ macro_rules! ttl_option {
     };
 }
 
-pub(crate) use {call_options, ttl_option};
+/// The option of `get`, `get_many` and lists.
+macro_rules! staleness_option {
+    () => {
+        /// Replaces the consistency level: the read may miss the writes of this last period, from 1 ms to 1 h. Lists take it
+        /// only in an exact bucket.
+        pub fn max_staleness(mut self, bound: std::time::Duration) -> Self {
+            self.scope.options.max_staleness = Some(bound);
+            self
+        }
+    };
+}
+
+pub(crate) use {call_options, staleness_option, ttl_option};
 
 #[cfg(test)]
 mod tests {

@@ -39,6 +39,10 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
             Some(named) => named.iter().all(|(name, index)| is_same_index(index, &indexes[name])),
             None => wanted.is_null() && indexes.as_object().is_none_or(Map::is_empty),
         },
+        ("limits", limits) => match wanted.as_object() {
+            Some(named) => named.iter().all(|(name, limit)| *limit == limits[name]),
+            None => wanted.is_null() && limits.as_object().is_none_or(Map::is_empty),
+        },
         ("group_by", separator) => separator == wanted,
         ("exact" | "documents" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
             matches!(wanted, Value::Null | Value::Bool(false))

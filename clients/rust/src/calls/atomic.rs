@@ -5,7 +5,7 @@ use http::{Method, StatusCode};
 use serde::Serialize;
 
 use super::awaited;
-use super::batch::{Action, operation_json, results_of};
+use super::batch::{Action, joined, operation_json, results_of};
 use super::edit::{check_key, encode, increment_of};
 use super::scope::{Condition, Scope};
 use crate::content::Content;
@@ -13,6 +13,7 @@ use crate::entry::Listed;
 use crate::key::check_bucket;
 use crate::options::call_options;
 use crate::sending::Outgoing;
+use crate::session::SessionTurn;
 use crate::values::{JSON, Values};
 use crate::{Entry, Error, Failure, Format, Key, Ttl};
 
@@ -148,7 +149,9 @@ impl<F: Format> Atomic<F> {
         if planned.is_empty() {
             return Ok(Vec::new());
         }
-        let mut request = request_of(&self.scope, &planned)?;
+        let keys = planned.iter().map(|one| &one.key).collect();
+        let turn = self.scope.turn(keys, deadline).await?;
+        let mut request = request_of(&self.scope, &planned, turn.as_ref())?;
         let sent = self.scope.sender.send(&mut request, deadline).await;
         let results = results_of(&sent.map_err(|error| with_changed_keys(error, &planned))?);
         let (maybe_applied, request_id) = (request.write_id.is_some(), request.write_id);
@@ -161,6 +164,9 @@ impl<F: Format> Atomic<F> {
             return Err(unreadable(format!(
                 "{got} results for {sent} operations: is there a proxy?"
             )));
+        }
+        if let Some(turn) = turn {
+            turn.finish(results.iter().map(|result| result.session.as_deref()));
         }
         let read = |(one, result): (Planned, Listed)| {
             if one.action == Action::Edit {
@@ -214,7 +220,11 @@ impl Planned {
     }
 }
 
-fn request_of(scope: &Scope, planned: &[Planned]) -> Result<Outgoing, Error> {
+fn request_of(
+    scope: &Scope,
+    planned: &[Planned],
+    turn: Option<&SessionTurn<'_>>,
+) -> Result<Outgoing, Error> {
     check_bucket(&scope.bucket)?;
     let mut request = Outgoing::new(Method::POST, "/v1/batch".into(), scope.options.for_writes());
     if planned.iter().any(|one| one.action != Action::Get) {
@@ -222,7 +232,8 @@ fn request_of(scope: &Scope, planned: &[Planned]) -> Result<Outgoing, Error> {
         request.set("idempotency-key", &request.write_id.clone().unwrap_or_default())?;
     }
     let operations = planned.iter().map(|one| one.to_json(&scope.bucket));
-    let operations = operations.collect::<Result<Vec<_>, _>>()?.join(&b',');
+    let operations = operations.collect::<Result<Vec<_>, _>>()?;
+    let operations = joined(operations.iter().map(Vec::as_slice), turn);
     request.body = [&b"{\"atomic\":true,\"operations\":["[..], &operations, b"]}"].concat().into();
     request.set("content-type", JSON)?;
     Ok(request)

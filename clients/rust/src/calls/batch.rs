@@ -13,6 +13,7 @@ use crate::content::Content;
 use crate::entry::Listed;
 use crate::sending::request::new_write_id;
 use crate::sending::{Outgoing, Refusal};
+use crate::session::SessionTurn;
 use crate::values::JSON;
 use crate::{Answer, Error, Failure, Key, Ttl};
 
@@ -25,7 +26,7 @@ const TAIL: &[u8] = b"]}";
 pub(super) struct Operation {
     pub(super) key: Key,
     body: Vec<u8>,
-    is_in_doubt: bool,
+    pub(super) is_in_doubt: bool,
     pub(super) result: Listed,
     pub(super) error: Option<Error>,
 }
@@ -144,16 +145,36 @@ pub(super) fn operation_json(
     Ok(body)
 }
 
+/// Joins operations with commas. In a session, each gets its token.
+pub(super) fn joined<'a>(
+    operations: impl Iterator<Item = &'a [u8]>,
+    turn: Option<&SessionTurn<'_>>,
+) -> Vec<u8> {
+    let mut tokens = turn.into_iter().flat_map(|turn| &turn.tokens);
+    let mut json = Vec::new();
+    for operation in operations {
+        json.extend_from_slice(operation);
+        if let Some(token) = tokens.next() {
+            json.pop();
+            json.extend(format!(",\"session\":{}}}", serde_json::json!(token)).into_bytes());
+        }
+        json.push(b',');
+    }
+    json.pop();
+    json
+}
+
 /// The request of some operations.
 pub(super) fn request_of(
     operations: &[Operation],
     query: &str,
     action: Action,
+    turn: Option<&SessionTurn<'_>>,
 ) -> Result<Outgoing, Error> {
     let request = Outgoing::new(Method::POST, "/v1/batch".into(), query.into());
     let mut request = if action == Action::Get { request } else { request.writing() };
-    let bodies: Vec<&[u8]> = operations.iter().map(|operation| &*operation.body).collect();
-    request.body = [HEAD, &bodies.join(&b','), TAIL].concat().into();
+    let bodies = operations.iter().map(|operation| &*operation.body);
+    request.body = [HEAD, &joined(bodies, turn), TAIL].concat().into();
     request.set("content-type", JSON)?;
     Ok(request)
 }
@@ -202,18 +223,11 @@ pub(super) fn take_results(
     })
 }
 
-/// Removes the operations that have ended, and hands a lost answer on to those that are left open.
-pub(super) fn still_open(
-    operations: Vec<Operation>,
-    is_in_doubt: bool,
-    done: &mut Vec<Operation>,
-) -> Vec<Operation> {
+/// Removes the operations that have ended.
+pub(super) fn still_open(operations: Vec<Operation>, done: &mut Vec<Operation>) -> Vec<Operation> {
     let is_open =
         |operation: &Operation| operation.result.status == 0 || is_for_now(operation.result.status);
-    let (mut open, ended): (Vec<_>, Vec<_>) = operations.into_iter().partition(is_open);
-    for operation in &mut open {
-        operation.is_in_doubt |= is_in_doubt;
-    }
+    let (open, ended): (Vec<_>, Vec<_>) = operations.into_iter().partition(is_open);
     done.extend(ended);
     open
 }
@@ -223,13 +237,16 @@ pub(super) fn still_open(
 /// Of two operations on one key, only the later one might have to be repeated, or the earlier one.
 pub(super) struct Chunks<I> {
     operations: I,
+    most_bytes: usize,
     /// The first one of the next chunk.
     carried: Option<Operation>,
 }
 
 impl<I: Iterator<Item = Result<Operation, Error>>> Chunks<I> {
-    pub(super) fn new(operations: I) -> Self {
-        Self { operations, carried: None }
+    pub(super) fn new(operations: I, is_in_session: bool) -> Self {
+        // Tokens are added later, and grow with the siblings of their keys.
+        let most_bytes = if is_in_session { MOST_BYTES / 2 } else { MOST_BYTES };
+        Self { operations, most_bytes, carried: None }
     }
 
     /// The operations of the next request; none after the last one.
@@ -239,7 +256,7 @@ impl<I: Iterator<Item = Result<Operation, Error>>> Chunks<I> {
         while let Some(next) = self.carried.take().map(Ok).or_else(|| self.operations.next()) {
             let next = next?;
             let more = next.body.len() + 1;
-            let is_full = chunk.len() == MOST_OPERATIONS || size + more > MOST_BYTES;
+            let is_full = chunk.len() == MOST_OPERATIONS || size + more > self.most_bytes;
             if !chunk.is_empty() && (is_full || keys.contains(&next.key)) {
                 self.carried = Some(next);
                 break;

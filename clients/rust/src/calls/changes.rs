@@ -14,8 +14,9 @@ use crate::entry::Listed;
 use crate::key::{ENCODED, check_bucket};
 use crate::options::call_options;
 use crate::sending::Outgoing;
+use crate::sending::deadline::Deadline;
 use crate::values::Values;
-use crate::{Answer, Entry, Error, Format, Key};
+use crate::{Entry, Error, Format, Key};
 
 /// How long one request waits. A node that hangs is noticed only after this time.
 const POLL: Duration = Duration::from_secs(15);
@@ -100,8 +101,9 @@ impl<F: Format> Changes<F> {
             query += &format!("&prefix={}", percent_encode(self.prefix.as_bytes(), ENCODED));
         }
         let answer = loop {
-            let request = Outgoing::new(Method::GET, path.clone(), query.clone());
-            match poll(&self.scope, request, self.wait).await {
+            let mut request = Outgoing::new(Method::GET, path.clone(), query.clone());
+            let deadline = begin_poll(&self.scope, &mut request, self.wait)?;
+            match self.scope.sender.send(&mut request, deadline).await {
                 Err(Error::Unavailable(why)) => {
                     tracing::warn!(
                         "the changes of {} are asked for again: {why}",
@@ -156,7 +158,7 @@ impl<F: Format> Wait<F> {
     async fn run(self) -> Result<Option<Entry<Option<F::Value>>>, Error> {
         let Self { scope, values, key, exists, etag, time } = self;
         let mut request =
-            Outgoing::new(Method::GET, key.path("kv", &scope.bucket)?, scope.options.for_reads());
+            Outgoing::new(Method::GET, key.path("kv", &scope.bucket)?, scope.options.for_reads()?);
         if let Some(etag) = &etag {
             request.set("if-none-match", etag)?;
         }
@@ -165,7 +167,9 @@ impl<F: Format> Wait<F> {
         let begun = Instant::now();
         loop {
             let (asked, wait) = (Instant::now(), time.saturating_sub(begun.elapsed()).min(POLL));
-            let answer = poll(&scope, request.clone(), wait).await?;
+            let mut poll = request.clone();
+            let deadline = begin_poll(&scope, &mut poll, wait)?;
+            let answer = scope.send(&key, &mut poll, deadline).await?;
             if answer.status != StatusCode::NOT_MODIFIED && (exists || !answer.is_missing()) {
                 return values.read(Entry::found(key, &answer)?).map(Some);
             }
@@ -182,10 +186,10 @@ impl<F: Format> Wait<F> {
 
 awaited!([F: Format] Wait<F> => 'static Option<Entry<Option<F::Value>>>);
 
-/// Sends a request that a node may hold for this long. The call's timeout comes on top.
-async fn poll(scope: &Scope, mut request: Outgoing, wait: Duration) -> Result<Answer, Error> {
+/// Lets a node hold the request for this long. The call's timeout comes on top.
+fn begin_poll(scope: &Scope, request: &mut Outgoing, wait: Duration) -> Result<Deadline, Error> {
     let mut deadline = scope.options.deadline()?;
     deadline.extend(wait);
     request.waits_until = Some(Instant::now() + wait);
-    scope.sender.send(&mut request, deadline).await
+    Ok(deadline)
 }

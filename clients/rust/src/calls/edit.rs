@@ -72,7 +72,7 @@ impl Edit {
         request.body = json?;
         request.set("content-type", JSON)?;
         request.needs_sender = true;
-        let outcome = scope.sender.send(&mut request, deadline).await.and_then(|answer| {
+        let outcome = scope.send(&key, &mut request, deadline).await.and_then(|answer| {
             let edited = answer.json::<Edited>().ok().filter(|_| answer.status == StatusCode::OK);
             edited.map(|edited| edited.counters).ok_or_else(|| stranger(&request, &answer))
         });

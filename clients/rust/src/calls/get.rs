@@ -2,7 +2,7 @@
 
 use super::awaited;
 use super::scope::Scope;
-use crate::options::call_options;
+use crate::options::{call_options, staleness_option};
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key};
 
@@ -16,6 +16,7 @@ pub struct Get<F: Format> {
 
 impl<F: Format> Get<F> {
     call_options!();
+    staleness_option!();
 
     async fn run(self) -> Result<Entry<Option<F::Value>>, Error> {
         let deadline = self.scope.options.deadline()?;

@@ -7,12 +7,15 @@ use percent_encoding::percent_encode;
 use serde::Deserialize;
 
 use super::awaited;
+use super::builds::read_properties;
 use super::find::IndexQuery;
 use super::scope::Scope;
 use crate::entry::Listed;
 use crate::key::{ENCODED, check_bucket};
-use crate::options::call_options;
+use crate::options::{call_options, staleness_option};
 use crate::sending::Outgoing;
+use crate::sending::deadline::Deadline;
+use crate::session::ClientSession;
 use crate::values::Values;
 use crate::{Entry, Error, Format, Key};
 
@@ -65,6 +68,7 @@ impl<F: Format> PageOf<F> {
     }
 
     call_options!();
+    staleness_option!();
 
     /// How many keys it has at most: 1 to 1,000, and 100 if nothing is said.
     pub fn limit(mut self, keys: usize) -> Self {
@@ -112,11 +116,27 @@ impl<F: Format> PageOf<F> {
         let (path, own) = match &self.index {
             // A query refuses every consistency level.
             Some(index) => index.target(&self.scope.bucket)?,
-            None => (format!("/v1/keys/{}", self.scope.bucket), self.scope.options.for_reads()),
+            None => (format!("/v1/keys/{}", self.scope.bucket), self.scope.options.for_reads()?),
         };
         let mut request = Outgoing::new(Method::GET, path, self.query() + &own + more);
         let deadline = self.scope.options.deadline()?;
-        self.scope.sender.send(&mut request, deadline).await?.json()
+        let answer = match self.session(deadline).await? {
+            Some(session) => session.send_list(&self.scope.bucket, &mut request, deadline).await?,
+            None => self.scope.sender.send(&mut request, deadline).await?,
+        };
+        answer.json()
+    }
+
+    /// The session, for a list of an exact bucket. Queries and other lists refuse one.
+    async fn session(&self, deadline: Deadline) -> Result<Option<&ClientSession>, Error> {
+        let (Some(session), None) = (self.scope.session.as_deref(), &self.index) else {
+            return Ok(None);
+        };
+        if session.tokens().of_bucket(&self.scope.bucket).is_some() {
+            return Ok(Some(session));
+        }
+        let properties: serde_json::Value = read_properties(&self.scope, deadline).await?.json()?;
+        Ok((properties["exact"] == true).then_some(session))
     }
 
     /// The entry of a listed key; `None` if it holds nothing any more.
@@ -247,6 +267,8 @@ of_pages! {
     timeout(timeout: std::time::Duration);
     /// How many replicas have to answer.
     consistency(level: crate::Level);
+    /// Replaces the consistency level in an exact bucket: a page may miss the writes of this last period.
+    max_staleness(bound: std::time::Duration);
     /// The least key.
     start(key: impl Into<Key>);
     /// The first key that is left out.

@@ -10,7 +10,8 @@ use super::batch::{Action, Chunks, Operation, request_of, still_open, take_resul
 use super::scope::Scope;
 use crate::content::Content;
 use crate::key::check_bucket;
-use crate::options::{call_options, ttl_option};
+use crate::options::{call_options, staleness_option, ttl_option};
+use crate::sending::deadline::Deadline;
 use crate::values::Values;
 use crate::{Entry, Error, Failure, Format, Key, SomeFailed};
 
@@ -35,6 +36,7 @@ impl<'a, F: Format> GetMany<'a, F> {
     }
 
     call_options!();
+    staleness_option!();
 
     async fn run(self) -> Result<Vec<Entry<Option<F::Value>>>, Error> {
         let (done, mut errors) = run(&self.scope, Action::Get, self.keys).await?;
@@ -126,11 +128,12 @@ type Done = (Vec<Operation>, BTreeMap<Key, Error>);
 async fn run(scope: &Scope, action: Action, items: Items<'_>) -> Result<Done, Error> {
     check_bucket(&scope.bucket)?;
     let ttl = scope.options.ttl.filter(|_| action == Action::Put);
-    let mut chunks = Chunks::new(items.map(|(key, content)| {
+    let operations = items.map(|(key, content)| {
         let named = |error| Error::Invalid(format!("{key:?} can't be written: {error}"));
         let content = content.map_err(named)?;
         Operation::new(action, &scope.bucket, key, content.as_ref(), ttl)
-    }));
+    });
+    let mut chunks = Chunks::new(operations, scope.session.is_some());
     let (mut done, mut errors) = (Vec::new(), BTreeMap::new());
     let mut given_up = None;
     loop {
@@ -172,18 +175,12 @@ async fn run_chunk(
 ) -> Result<Option<Error>, Error> {
     let order: Vec<Key> = operations.iter().map(|operation| operation.key.clone()).collect();
     let options = &scope.options;
-    let query = if action == Action::Get { options.for_reads() } else { options.for_writes() };
+    let query = if action == Action::Get { options.for_reads()? } else { options.for_writes() };
     let mut open = operations;
     let mut given_up = None;
     while !open.is_empty() {
-        let mut request = request_of(&open, &query, action)?;
-        let sent = scope
-            .sender
-            .send_until(&mut request, options.deadline()?, &mut |answer, is_in_doubt| {
-                take_results(&mut open, answer, is_in_doubt)
-            })
-            .await;
-        open = still_open(open, request.is_in_doubt, ended);
+        let sent = send(scope, action, &query, &mut open, options.deadline()?).await;
+        open = still_open(open, ended);
         let Err(error) = sent else { continue };
         if ended.is_empty() {
             given_up = not_tried(&error);
@@ -196,6 +193,32 @@ async fn run_chunk(
     let places: BTreeMap<_, _> = order.iter().enumerate().map(|(at, key)| (key, at)).collect();
     ended.sort_by_key(|operation| places.get(&operation.key).copied());
     Ok(given_up)
+}
+
+/// Sends one request, until some of its operations have ended.
+async fn send(
+    scope: &Scope,
+    action: Action,
+    query: &str,
+    operations: &mut [Operation],
+    deadline: Deadline,
+) -> Result<(), Error> {
+    let keys = operations.iter().map(|operation| &operation.key).collect();
+    let turn = scope.turn(keys, deadline).await?;
+    let mut request = request_of(operations, query, action, turn.as_ref())?;
+    let sent = scope
+        .sender
+        .send_until(&mut request, deadline, &mut |answer, is_in_doubt| {
+            take_results(operations, answer, is_in_doubt)
+        })
+        .await;
+    if let Some(turn) = turn {
+        turn.finish(operations.iter().map(|operation| operation.result.session.as_deref()));
+    }
+    for operation in operations {
+        operation.is_in_doubt |= request.is_in_doubt;
+    }
+    sent.map(drop)
 }
 
 /// The error of operations that follow a request of which nothing could be done. `None`: the next request may fare better,

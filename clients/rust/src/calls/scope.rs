@@ -8,12 +8,14 @@ use crate::content::{Content, META_PREFIX};
 use crate::options::Options;
 use crate::sending::deadline::Deadline;
 use crate::sending::{Outgoing, Sender};
+use crate::session::{ClientSession, KeyName, SessionTurn};
 use crate::{Answer, Entry, Error, Failure, Key, Ttl};
 
 /// Where a call goes, and what it asks for.
 #[derive(Clone)]
 pub(crate) struct Scope {
     pub(crate) sender: Arc<Sender>,
+    pub(crate) session: Option<Arc<ClientSession>>,
     pub(crate) bucket: Arc<str>,
     pub(crate) options: Options,
 }
@@ -52,11 +54,39 @@ impl Condition {
 }
 
 impl Scope {
+    pub(crate) fn name_of(&self, key: &Key) -> KeyName {
+        KeyName { bucket: self.bucket.clone(), key: key.clone() }
+    }
+
+    /// Sends a request for one key, in the session if there is one.
+    pub(super) async fn send(
+        &self,
+        key: &Key,
+        request: &mut Outgoing,
+        deadline: Deadline,
+    ) -> Result<Answer, Error> {
+        match &self.session {
+            Some(session) => session.send(self.name_of(key), request, deadline).await,
+            None => self.sender.send(request, deadline).await,
+        }
+    }
+
+    /// Waits for the turn of a batch with these keys. `None` without a session.
+    pub(super) async fn turn(
+        &self,
+        keys: Vec<&Key>,
+        deadline: Deadline,
+    ) -> Result<Option<SessionTurn<'_>>, Error> {
+        let Some(session) = &self.session else { return Ok(None) };
+        let names = keys.into_iter().map(|key| self.name_of(key)).collect();
+        session.turn(names, deadline).await.map(Some)
+    }
+
     /// Reads a key.
     pub(crate) async fn read(&self, key: &Key, deadline: Deadline) -> Result<Entry, Error> {
         let path = key.path("kv", &self.bucket)?;
-        let mut request = Outgoing::new(Method::GET, path, self.options.for_reads());
-        let answer = self.sender.send(&mut request, deadline).await?;
+        let mut request = Outgoing::new(Method::GET, path, self.options.for_reads()?);
+        let answer = self.send(key, &mut request, deadline).await?;
         Entry::found(key.clone(), &answer)
     }
 
@@ -76,7 +106,7 @@ impl Scope {
             }
             request.body = data.clone();
         }
-        let answer = self.sender.send(&mut request, deadline).await?;
+        let answer = self.send(key, &mut request, deadline).await?;
         refuse_stranger(&request, &answer)?;
         Ok(written(key, change.content, &answer))
     }
@@ -89,7 +119,7 @@ impl Scope {
         deadline: Deadline,
     ) -> Result<bool, Error> {
         let mut request = self.writing(Method::PATCH, key, change)?;
-        let answer = self.sender.send(&mut request, deadline).await?;
+        let answer = self.send(key, &mut request, deadline).await?;
         if answer.is_missing() {
             return Ok(false);
         }

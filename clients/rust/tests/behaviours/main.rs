@@ -9,5 +9,6 @@ mod player;
 mod readme;
 mod scripted;
 mod servers;
+mod sessions;
 mod time;
 mod views;

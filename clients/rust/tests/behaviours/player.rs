@@ -53,6 +53,17 @@ macro_rules! with_options {
 }
 pub(crate) use with_options;
 
+/// The options of a step, for a call that also takes `max_staleness`.
+macro_rules! reading {
+    ($call:expr, $step:expr) => {{
+        let call = with_options!($call, $step);
+        match duration(&$step["options"]["max_staleness"]) {
+            Some(bound) => call.max_staleness(bound),
+            None => call,
+        }
+    }};
+}
+
 /// An entry that a step has named.
 #[derive(Clone)]
 enum Seen<V> {
@@ -260,7 +271,7 @@ impl<F: Held> Player<F> {
         let seen = self.named(&step["replaces"]);
         let bucket = &self.bucket;
         let entry = match step["call"].as_str().expect("a call") {
-            "get" => with_options!(bucket.get(key()), step).await?,
+            "get" => reading!(bucket.get(key()), step).await?,
             call @ ("put" | "create") => {
                 let value = step.get("value64").unwrap_or(&step["value"]);
                 let value = given::<F>(value)?;
@@ -328,7 +339,7 @@ impl<F: Held> Player<F> {
         let prefix = step["prefix"].as_str().unwrap_or_default();
         Ok(match step["call"].as_str().expect("a call") {
             "get_many" => {
-                let entries = with_options!(bucket.get_many(keys()), step).await?;
+                let entries = reading!(bucket.get_many(keys()), step).await?;
                 entries.iter().map(|entry| view_entry(bucket, entry)).collect()
             }
             "delete_many" => {
@@ -343,7 +354,7 @@ impl<F: Held> Player<F> {
                 Value::Null
             }
             "list" => {
-                let mut list = with_options!(bucket.list(prefix), step);
+                let mut list = reading!(bucket.list(prefix), step);
                 let mut entries = Vec::new();
                 while let Some(entry) = list.next().await? {
                     entries.push(self.view_listed(&entry));
@@ -353,11 +364,15 @@ impl<F: Held> Player<F> {
             "keys" => self.keys(step).await?.into(),
             "page" => {
                 let cursor = step["cursor"].as_str().map(str::to_owned);
-                let mut page = with_options!(bucket.page(prefix).cursor(cursor), step);
+                let mut page = reading!(bucket.page(prefix).cursor(cursor), step);
                 if let Some(limit) = step["limit"].as_u64() {
                     page = page.limit(usize::try_from(limit).expect("a number of keys"));
                 }
                 self.view_page(page.await?)?
+            }
+            "token" => bucket.token(text(&step["key"]))?.into(),
+            "resume" => {
+                bucket.resume(text(&step["key"]), &text(&step["token"])).map(Value::from)?
             }
             "configure" => bucket.configure(&step["json"]).await?.json()?,
             "atomic" => {
@@ -384,7 +399,7 @@ impl<F: Held> Player<F> {
 
     async fn keys(&self, step: &Value) -> Result<Vec<String>, Error> {
         let prefix = step["prefix"].as_str().unwrap_or_default();
-        let (mut keys, mut all) = (with_options!(self.bucket.keys(prefix), step), Vec::new());
+        let (mut keys, mut all) = (reading!(self.bucket.keys(prefix), step), Vec::new());
         while let Some(key) = keys.next().await? {
             all.push(key.to_string());
         }

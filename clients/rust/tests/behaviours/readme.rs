@@ -35,6 +35,7 @@ pub async fn run(db: &Client) -> Result<(), Error> {
     exact(db).await?;
     indexes(db).await?;
     changes(db).await?;
+    sessions_and_limits(db).await?;
     the_rest(db).await
 }
 
@@ -196,6 +197,28 @@ async fn changes(db: &Client) -> Result<(), Error> {
     news.put("today", "sun").await?;
     let changed = news.wait(&today, Duration::from_secs(30)).await?;
     assert_eq!(changed.and_then(|entry| entry.value).as_deref(), Some("sun"));
+    Ok(())
+}
+
+async fn sessions_and_limits(db: &Client) -> Result<(), Error> {
+    let profiles = db.session().text("profiles").consistency(Level::One);
+    profiles.put("ada", "likes tea").await?;
+    let cookie = profiles.token("ada")?;
+
+    let elsewhere = db.session().text("profiles").consistency(Level::One);
+    elsewhere.resume("ada", &cookie)?;
+    let profile = elsewhere.get("ada").await?; // likes tea
+    assert_eq!(profile.value.as_deref(), Some("likes tea"));
+
+    let rates = db.text("rates");
+    rates.put("euro", "1.08").await?;
+    let rate = rates.get("euro").max_staleness(Duration::from_secs(10)).await?;
+    println!("{:?} {:?}", rate.value, rate.staleness);
+    assert_eq!(rate.staleness, Some(Duration::ZERO));
+
+    let limits = serde_json::json!({"limits": {"stored_bytes": 1_000_000}});
+    let properties: serde_json::Value = rates.configure(&limits).await?.json()?;
+    assert_eq!(properties["limits"], limits["limits"]);
     Ok(())
 }
 

@@ -26,6 +26,7 @@ pub async fn play(
         builder = builder.token(token);
     }
     let client = builder.build().map_err(|error| error.to_string())?;
+    let client = if behaviour["client"]["session"] == true { client.session() } else { client };
     let options = &behaviour["bucket"];
     let steps = &behaviour["steps"];
     let stage = (script, cluster);

@@ -88,6 +88,7 @@ pub fn view_entry<F: Held>(bucket: &Bucket<F>, entry: &Entry<Option<F::Value>>) 
         "siblings": siblings.iter().map(F::view).collect::<Vec<_>>(),
         "version": entry.version,
         "revision": entry.revision, "counters": entry.counters,
+        "staleness": entry.staleness.map(|age| age.as_millis()),
         "content_type": entry.content_type(),
         "meta": entry.meta(),
         "expires": entry.expires.as_ref().map(|date| since(date).as_millis().to_string()),
