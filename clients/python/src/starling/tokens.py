@@ -26,7 +26,8 @@ class Tokens:
         return self._of_buckets.get(bucket)
 
     def of_key(self, name: Name) -> str:
-        return self.of_bucket(name[0]) or self._of_keys.get(name, NEW)
+        # The key's own token comes first: the bucket's may be from a cookie that is damaged or out of date.
+        return self._of_keys.get(name) or self.of_bucket(name[0]) or NEW
 
     def advance_bucket(self, bucket: str, token: str) -> None:
         self._of_buckets[bucket] = max(token, self._of_buckets.get(bucket, ""))

@@ -33,7 +33,8 @@ impl SessionTokens {
     }
 
     pub(crate) fn of_key(&self, name: &KeyName) -> String {
-        let token = self.of_buckets.get(&name.bucket).or_else(|| self.of_keys.peek(name));
+        // The key's own token comes first: the bucket's may be from a cookie that is damaged or out of date.
+        let token = self.of_keys.peek(name).or_else(|| self.of_buckets.get(&name.bucket));
         token.map_or(NEW, String::as_str).to_owned()
     }
 

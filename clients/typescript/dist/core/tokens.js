@@ -13,8 +13,8 @@ export class Tokens {
         return this.ofBuckets.get(bucket);
     }
     ofKey(bucket, key) {
-        const own = this.ofKeys.get(keyPath(bucket, key));
-        return this.ofBucket(bucket) ?? own ?? NEW;
+        // The key's own token comes first: the bucket's may be from a cookie that is damaged or out of date.
+        return this.ofKeys.get(keyPath(bucket, key)) ?? this.ofBucket(bucket) ?? NEW;
     }
     advanceBucket(bucket, token) {
         if (token > (this.ofBucket(bucket) ?? ""))
