@@ -220,6 +220,7 @@ impl Groups {
             held.map_err(|()| peer.id.clone())
         });
         let mut held: Option<Holdings> = None;
+        let mut silent_node = None;
         for answer in join_all(asked).await {
             match answer {
                 Ok(None) => {}
@@ -227,12 +228,14 @@ impl Groups {
                 Err(_) if self.layout.is_past(&layout.stamp) => {
                     return Err(TopologyError::EpochChanged);
                 }
-                Err(node) => return Err(TopologyError::Silent(silent(bucket, &node))),
+                Err(node) => silent_node = silent_node.or(Some(node)),
             }
         }
-        match held {
-            None => Ok(()),
-            Some(held) => Err(TopologyError::NotEmpty(self.not_empty(bucket, &held))),
+        // If the bucket has values, waiting for a silent node would not help.
+        match (held.filter(|held| held.has_values || silent_node.is_none()), silent_node) {
+            (Some(held), _) => Err(TopologyError::NotEmpty(self.not_empty(bucket, &held))),
+            (None, Some(node)) => Err(TopologyError::Silent(silent(bucket, &node))),
+            (None, None) => Ok(()),
         }
     }
 
