@@ -50,7 +50,8 @@ async fn a_join_goes_on_though_the_new_node_and_a_source_are_killed_in_it() {
         load.tolerate(victim);
         cluster.kill9(victim);
         cluster.launch(victim);
-        cluster.wait_node_ready(victim).await;
+        // Otherwise a coordinator could take two replicas to be down at once.
+        cluster.wait_ready().await;
     }
     cluster.wait_settled(0).await;
     cluster.wait_ready().await;
