@@ -46,7 +46,8 @@ async fn fetch(client: &Client, bucket: &str) -> Option<BucketView<String>> {
     timeout(PATIENCE, client.get(&format!("/v1/buckets/{bucket}"))).await.ok()?.ok()
 }
 
-/// An empty line, and a row for each bucket. A bucket has no group if none of its members has responded.
+/// An empty line, and a row for each bucket. A bucket has no group if none of its members has responded, or if the
+/// token may not see its size.
 pub(super) fn render<'a>(
     buckets: impl IntoIterator<Item = (&'a str, Option<&'a GroupView>)>,
 ) -> String {
@@ -59,7 +60,9 @@ pub(super) fn render<'a>(
     ]);
     for (bucket, group) in buckets {
         let Some(GroupView { leader, members, revision, keys, .. }) = group else {
-            table.push([bucket, "?", "?", "?", "no response"].map(Into::into));
+            table.push(
+                [bucket, "?", "?", "?", "no response, or hidden from this token"].map(Into::into),
+            );
             continue;
         };
         table.push([

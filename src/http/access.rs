@@ -124,6 +124,8 @@ pub struct Reader {
     authorization: Option<HeaderValue>,
     shown: Arc<Shown>,
     bucket: Bucket,
+    /// The prefix under which the request was allowed. A certificate can get a token with another one.
+    prefix: String,
 }
 
 impl Reader {
@@ -136,6 +138,7 @@ impl Reader {
             authorization: headers.get(AUTHORIZATION).cloned(),
             shown: extensions.get::<Arc<Shown>>().cloned().unwrap_or_default(),
             bucket: bucket.clone(),
+            prefix: prefix_of(call).unwrap_or_default().to_owned(),
         };
         (app.service.auth() == AuthMode::Enforce).then(reader)
     }
@@ -148,7 +151,8 @@ impl Reader {
 
     pub(super) fn caller(&self) -> Result<Caller, Failure> {
         let caller = identify(&*self.service, self.authorization.as_ref(), &self.shown)?;
-        allow(&caller, Right::Read, || Some(self.bucket.clone())).map(|()| caller)
+        allow(&caller, Right::Read, || Some(self.bucket.clone()))?;
+        allow_keys(&caller, self.prefix.as_bytes()).map(|()| caller)
     }
 }
 
@@ -188,6 +192,11 @@ impl App {
 pub fn bearer(value: &HeaderValue) -> Option<BearerToken> {
     let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| BearerToken::parse(token.trim()))?
+}
+
+/// The prefix of the caller's token.
+pub(super) fn prefix_of<'c>(call: &'c Call<'_>) -> Option<&'c str> {
+    call.caller.as_ref()?.entry.grant.tenancy().prefix.as_deref()
 }
 
 /// The bucket that the path names. One that is malformed is refused by whoever reads the whole path.

@@ -31,7 +31,6 @@ pub(super) async fn read(
 /// Reports a read that has ended; `None` if it has failed.
 pub(super) fn note_read(app: &App, call: &Call<'_>, path: &KeyPath, read: Option<&GetAnswer>) {
     let bytes = read.map_or(0, |read| value_bytes(&read.shown));
-    charge_bytes(app, call, &path.bucket, bytes);
     app.observer.key_used(&KeyUse {
         kind: UseKind::Read,
         bucket: &path.bucket,
@@ -42,7 +41,8 @@ pub(super) fn note_read(app: &App, call: &Call<'_>, path: &KeyPath, read: Option
     });
 }
 
-fn charge_bytes(app: &App, call: &Call<'_>, bucket: &Bucket, bytes: u64) {
+/// Charges values that a client has sent, or gets.
+pub(super) fn charge_bytes(app: &App, call: &Call<'_>, bucket: &Bucket, bytes: u64) {
     if call.may_be_limited {
         app.limiter.charge(call.caller.as_ref(), bucket, RequestCost { requests: 0, bytes });
     }

@@ -105,9 +105,9 @@ impl Node {
         for buckets in exact.chunks(GROUPS_AT_ONCE) {
             let groups = join_all(buckets.iter().map(|bucket| self.exact.group_view(bucket))).await;
             for (bucket, group) in buckets.iter().zip(groups) {
-                let silent =
-                    || format!("no member of the exact bucket {bucket} responds; try again later");
-                let group = group.ok_or_else(|| OperationError::NotReady(silent()))?;
+                // The caller may be isolated from this bucket, so the error does not name it.
+                let silent = "no member of some exact bucket responds; try again later";
+                let group = group.ok_or_else(|| OperationError::NotReady(silent.into()))?;
                 let count =
                     BucketCount { keys: group.keys, bytes: group.bytes, is_estimated: false };
                 counts.push((bucket.clone(), count));

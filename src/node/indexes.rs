@@ -193,6 +193,7 @@ impl Node {
         }
         let (mut view, moves) =
             self.cluster.topology.edit_bucket(bucket.clone(), patch, &change).await?;
+        view.used_bytes = self.bucket_view(&bucket).ok().and_then(|it| it.used_bytes);
         if before.is_empty() && view.indexes.is_empty() {
             return Ok((view, moves));
         }

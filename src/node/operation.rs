@@ -86,6 +86,12 @@ impl Freshness {
         self.session.is_none() && self.max_staleness_ms.is_none()
     }
 
+    /// Such a list has neither guarantee. It ignores the token of an exact bucket that had the name before a drop.
+    pub(crate) fn fits_ordinary_list(&self) -> bool {
+        self.max_staleness_ms.is_none()
+            && matches!(self.session.as_deref(), None | Some(Session::OfBucket(..)))
+    }
+
     /// The session, if it has seen versions of its key.
     pub(crate) fn of_key(&self) -> Option<&KeySession> {
         match self.session.as_deref()? {

@@ -160,7 +160,7 @@ impl Service for Arc<Node> {
             }),
             false => Box::pin(async move {
                 let bucket = list.selection.bucket.clone();
-                if !list.terms.freshness.is_plain() {
+                if !list.terms.freshness.fits_ordinary_list() {
                     return Err(only_in_exact_lists(&bucket).into());
                 }
                 let page = self.coordinator.list(list).await?;
@@ -201,17 +201,19 @@ impl Service for Arc<Node> {
     ) -> Result<Session, TokenFailure> {
         let layout = self.layout.serving()?;
         layout.require_sessions()?;
-        if key.is_none() && !self.exact.has(bucket) {
+        let opened = self.layout.session_seal(&layout).open(token, bucket, key);
+        if opened.is_none() && key.is_none() && !self.exact.has(bucket) {
             return Err(only_in_exact_lists(bucket).into());
         }
         let drops = layout.state.features.drops();
-        match self.layout.session_seal(&layout).open(token, bucket, key) {
-Some(Session::OfKey(seen)) if drops.has_dropped_since(bucket, seen.finished_drops) => Ok(Session::New),
-Some(session) => Ok(session),
-None => Err(TokenFailure::Invalid(
-"the session token is damaged, or belongs to another key or cluster; send the token from the last response for \
-                 this key, or begin with `new`".into())),
-}
+        let invalid = "the session token is damaged, or belongs to another key or cluster; send the token from the last \
+                       response for this key, or begin with `new`";
+        match opened {
+            Some(Session::OfKey(seen)) if drops.has_dropped_since(bucket, seen.finished_drops) => {
+                Ok(Session::New)
+            }
+            opened => opened.ok_or_else(|| TokenFailure::Invalid(invalid.into())),
+        }
     }
 
     fn has_limited_buckets(&self) -> bool {

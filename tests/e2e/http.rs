@@ -236,14 +236,12 @@ impl Connection {
     }
 
     async fn next_answer(&mut self, method: &str) -> io::Result<Answer> {
-        let head_len = loop {
-            if let Some(at) = self.buffer.windows(4).position(|w| w == b"\r\n\r\n") {
-                break at + 4;
-            }
-            self.fill().await?;
-        };
-        let head: Vec<u8> = self.buffer.drain(..head_len).collect();
+        let head = self.up_to(b"\r\n\r\n").await?;
         let mut answer = parse_head(&head)?;
+        if answer.header("Content-Type") == Some("application/x-ndjson") {
+            answer.body = self.chunks().await?;
+            return Ok(answer);
+        }
         assert_eq!(answer.header("Transfer-Encoding"), None, "answers have a known length");
         let is_bodiless = method == "HEAD" || matches!(answer.status, 100 | 204 | 304);
         let len = answer.header("Content-Length").and_then(|len| len.parse().ok()).unwrap_or(0);
@@ -253,6 +251,27 @@ impl Connection {
         }
         answer.body = self.buffer.drain(..len).collect();
         Ok(answer)
+    }
+
+    /// A chunked body of JSON lines, which never have a carriage return.
+    async fn chunks(&mut self) -> io::Result<Vec<u8>> {
+        let mut body = Vec::new();
+        loop {
+            let (length, chunk) = (self.up_to(b"\r\n").await?, self.up_to(b"\r\n").await?);
+            if length == b"0\r\n" {
+                return Ok(body);
+            }
+            body.extend(&chunk[..chunk.len() - 2]);
+        }
+    }
+
+    async fn up_to(&mut self, end: &[u8]) -> io::Result<Vec<u8>> {
+        loop {
+            if let Some(at) = self.buffer.windows(end.len()).position(|it| it == end) {
+                return Ok(self.buffer.drain(..at + end.len()).collect());
+            }
+            self.fill().await?;
+        }
     }
 
     async fn fill(&mut self) -> io::Result<()> {

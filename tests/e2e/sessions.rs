@@ -1,9 +1,12 @@
 //! Sessions and `max_staleness` over HTTP.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Request};
+use crate::process::eventually;
 
 const SESSION: &str = "Starling-Session";
 
@@ -118,4 +121,18 @@ async fn batches_have_tokens_and_staleness() {
         lines.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert_eq!([&lines[0]["key"], &lines[1]["key"]], ["a", "k"]);
     assert!(lines[2]["session"].as_str() >= session.as_str());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_ignores_the_token_of_a_dropped_exact_bucket() {
+    let cluster = with_all_kinds(1).await;
+    let list = |token| Request::get("/v1/keys/exact").header(SESSION, token);
+    let first = cluster.ask(0, list("new")).await.expect(200);
+    cluster.ask(0, Request::new("POST", "/v1/buckets/exact/drop")).await;
+    let again = list(first.header(SESSION).expect("a token"));
+    eventually("the drop has ended", Duration::from_secs(60), || async {
+        cluster.ask(0, again.clone()).await.status == 200
+    })
+    .await;
+    cluster.ask(0, list("new")).await.expect(400);
 }

@@ -89,12 +89,13 @@ async fn bulk_commands_finish_under_a_rate_limit() {
     shell.ok("bucket set b --limit requests_per_second=30").await;
     let ada = shell.ok("token create ada --rights read,write --buckets b --prefix ada/").await;
     shell.ends(&ada, 1, "put b bob/1 tea").await;
-    shell.ends(&ada, 1, "cluster status --check").await;
+    assert!(shell.ends(&ada, 1, "cluster status --check").await.contains("isolated"));
     shell.ends(&ada, 0, "import b keys.ndjson").await;
     assert_eq!(shell.ends(&ada, 0, "export b --prefix ada/").await.matches("ada/").count(), 60);
     shell.ok("backup create backups").await;
     assert_eq!(shell.json("bucket clear b --yes").await["deleted"], 60);
-    assert_eq!(shell.json("backup restore backups --keep-properties").await["keys"], 60);
+    shell.ends(&ada, 0, "backup restore backups --bucket b --prefix ada/ --yes").await;
+    assert_eq!(shell.ok("list b").await.lines().count(), 60);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

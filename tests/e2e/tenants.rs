@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Connection, Request};
+use crate::secured::Secured;
 
 /// One node that requires tokens.
 struct SharedNode {
@@ -126,11 +128,10 @@ async fn each_key_counts_as_a_request_and_a_stream_waits_instead_of_failing() {
     limit(200).await;
     let stream = Request::get("/v1/keys/own").header("Accept", "application/x-ndjson");
     assert_eq!(node.until(&node.admin, stream, 200).await.text().lines().count(), 301);
-    node.until(&node.admin, Request::get("/v1/kv/own/0"), 200).await;
-    limit(1).await;
-    node.until(&node.admin, Request::get("/v1/keys/own?limit=300"), 200).await;
-    let refused = node.get(&node.admin, "/v1/kv/own/0").await.expect(429);
-    assert!(refused.header("Retry-After").is_some_and(|it| it.len() == 3), "hundreds of seconds");
+    let page = node.until(&node.admin, Request::get("/v1/keys/own?limit=300"), 200).await;
+    assert_eq!(column(page, "keys", "key").len(), 200, "one second's worth");
+    // Far fewer than 200 requests use up the rate.
+    node.until(&node.admin, Request::get("/v1/keys/own?limit=300"), 429).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -165,7 +166,8 @@ async fn a_full_bucket_takes_only_reads_deletions_and_new_expiries() {
         .expect(200);
     let create = || Request::put("/v1/kv/own/a", "x").header("If-None-Match", "*");
     node.until(&token, create(), 403).await.expect_problem(403, "quota-exceeded");
-    node.rule("PUT", "/v1/buckets/own", json!({"ttl": "1d"})).await.expect(200);
+    let changed = node.rule("PUT", "/v1/buckets/own", json!({"ttl": "1d"})).await.expect(200);
+    assert_eq!(changed.json()["used_bytes"], 2_002);
     assert_eq!(node.get(&token, "/v1/buckets/own").await.json()["used_bytes"], 2_002);
     assert_eq!(
         column(node.ask(&token, puts(false, "own", &["c"])).await, "results", "code"),
@@ -269,4 +271,78 @@ async fn a_prefix_holds_in_every_kind_of_request_also_after_a_restart() {
         let wrong = json!({"name": "n", "rights": [rights], "buckets": ["*"], "prefix": prefix});
         node.rule("POST", "/v1/tokens", wrong).await.expect_problem(400, "invalid-request");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_returned_values_are_charged_and_a_batch_stops_at_the_rate() {
+    let node = SharedNode::start().await;
+    let (token, _) = node.token(json!({"limits": {"bytes_per_second": 1}})).await;
+    let keys: Vec<String> = (0..50).map(|it| it.to_string()).collect();
+    let keys = Vec::from_iter(keys.iter().map(String::as_str));
+    node.ask(&node.admin, puts(false, "own", &keys)).await.expect(200);
+    for target in ["/v1/kv/own/0", "/v1/kv/own/0?wait=50ms"] {
+        node.ask(&token, Request::get(target).header("If-None-Match", "*")).await.expect(304);
+    }
+    let gets = keys.iter().map(|key| json!({"method": "GET", "bucket": "own", "key": key}));
+    let batch = Request::json("POST", "/v1/batch", &json!({"operations": Vec::from_iter(gets)}));
+    let statuses = column(node.ask(&token, batch).await, "results", "status");
+    assert_eq!(statuses, [vec![200; 8], vec![429; 42]].concat());
+    node.rule("PATCH", "/v1/buckets/own", json!({"limits": {"bytes_per_second": 1}}))
+        .await
+        .expect(200);
+    for status in [200, 429] {
+        node.get(&node.admin, "/v1/kv/own/0").await.expect(status);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_content_type_carries_no_data_past_a_quota() {
+    let node = SharedNode::start().await;
+    node.rule("PATCH", "/v1/buckets/own", json!({"limits": {"stored_bytes": 100}}))
+        .await
+        .expect(200);
+    let long = "x".repeat(513);
+    for (bucket, status) in [("own", 431), ("unlimited", 204)] {
+        let put = Request::put(format!("/v1/kv/{bucket}/k"), "").header("Content-Type", &long);
+        node.ask(&node.admin, put).await.expect(status);
+        let put = json!({"method": "PUT", "bucket": bucket, "key": "k", "text": "", "content_encoding": long});
+        let batch = node.rule("POST", "/v1/batch", json!({"operations": [put]})).await;
+        assert_eq!(column(batch, "results", "status"), [status]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_prefix_has_its_own_idempotency_keys() {
+    let node = SharedNode::start().await;
+    node.rule("PUT", "/v1/buckets/own", json!({"exact": true})).await.expect(200);
+    for prefix in ["ada/", "bob/"] {
+        let (token, _) = node.token(json!({"prefix": prefix})).await;
+        for is_replay in ["false", "true"] {
+            let batch = puts(true, "own", &[prefix]).header("Idempotency-Key", "order-1");
+            let done = node.ask(&token, batch).await.expect(200);
+            assert_eq!(done.header("Starling-Replayed"), Some(is_replay));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_ends_when_its_certificate_is_narrowed_to_a_prefix() {
+    let node = Secured::start(1, "auth = \"enforce\"\n").await;
+    node.certificates.cert(&["client", "ada"]).await;
+    node.ask(0, Method::PUT, "/v1/buckets/b", r#"{"changes": true}"#).await;
+    let mut token =
+        json!({"name": "ada", "rights": ["read"], "buckets": ["b"], "certificate": "ada"});
+    let (_, wide) = node.ask(0, Method::POST, "/v1/tokens", &token.to_string()).await;
+    let wide: Value = serde_json::from_str(&wide).expect("JSON");
+    let follow = node.certificates.client(Some("ada")).get(node.url(0, "/v1/changes/b"));
+    let stream = follow.header("Accept", "text/event-stream").send().await.expect("a response");
+    assert_eq!(stream.status(), 200);
+    token["prefix"] = json!("ada/");
+    assert_eq!(node.ask(0, Method::POST, "/v1/tokens", &token.to_string()).await.0, 201);
+    let path = format!("/v1/tokens/{}", wide["id"].as_str().expect("an id"));
+    assert_eq!(node.ask(0, Method::DELETE, &path, "").await.0, 204);
+    assert_eq!(node.ask(0, Method::PUT, "/v1/kv/b/secret", "x").await.0, 204);
+    let events = tokio::time::timeout(Duration::from_secs(60), stream.text()).await;
+    let events = events.expect("it ends").expect("text");
+    assert!(events.contains("forbidden") && !events.contains("secret"), "{events}");
 }

@@ -24,7 +24,8 @@ use starling_types::{Bucket, DROPS_SINCE};
 pub(super) struct ClusterBuckets {
     /// The buckets with properties of their own.
     own: BTreeMap<Bucket, Value>,
-    defaults: Value,
+    /// `None` if an isolated token may not read them. Those of the backup count then.
+    defaults: Option<Value>,
     is_declared_only: bool,
     knows_declared: bool,
     pub finished_drops: u64,
@@ -60,9 +61,14 @@ impl ClusterBuckets {
     pub(super) async fn ask(client: &Client, unused: &Bucket) -> anyhow::Result<Self> {
         let cluster: Value = client.get_patiently("/v1/cluster").await?;
         let listed: Value = client.get_patiently("/v1/buckets").await?;
+        let defaults = client
+            .send_patiently(|| client.request("GET", &format!("/v1/buckets/{unused}")))
+            .await?;
         Ok(Self {
             own: read(&listed["buckets"])?,
-            defaults: client.get_patiently(&format!("/v1/buckets/{unused}")).await?,
+            defaults: (defaults.status != StatusCode::FORBIDDEN)
+                .then(|| json_of(&defaults))
+                .transpose()?,
             is_declared_only: cluster["declared_only"] == true,
             finished_drops: cluster["finished_drops"].as_u64().unwrap_or_default(),
             knows_declared: cluster["feature_level"].as_u64() >= Some(DROPS_SINCE.get().into()),
@@ -76,14 +82,15 @@ impl ClusterBuckets {
         plan: &BackupPlan,
         source: &Bucket,
     ) -> PropertyChange {
+        let defaults = self.defaults.as_ref().unwrap_or(&plan.defaults);
         let (present, saved) = (self.own.get(bucket), plan.buckets.get(source));
-        let mut wanted = saved.unwrap_or(&self.defaults).clone();
+        let mut wanted = saved.unwrap_or(defaults).clone();
         // A backup does not tell whether this `n` was chosen. The default of a small cluster must not follow its buckets.
-        if wanted["n"] == plan.defaults["n"] && wanted["n"].as_u64() < self.defaults["n"].as_u64() {
-            wanted["n"] = self.defaults["n"].clone();
+        if wanted["n"] == plan.defaults["n"] && wanted["n"].as_u64() < defaults["n"].as_u64() {
+            wanted["n"] = defaults["n"].clone();
         }
         if self.is_declared_only || !self.knows_declared {
-            wanted["declared"] = present.unwrap_or(&self.defaults)["declared"].clone();
+            wanted["declared"] = present.unwrap_or(defaults)["declared"].clone();
         }
         let indexes = Some(SavedIndexes { properties: wanted.clone() });
         let has_limits =
@@ -92,15 +99,15 @@ impl ClusterBuckets {
             values: wanted["limits"].clone(),
             is_declared_only: self.is_declared_only,
         });
-        if difference(present.unwrap_or(&self.defaults), &wanted).is_empty() {
+        if difference(present.unwrap_or(defaults), &wanted).is_empty() {
             return PropertyChange { indexes, limits, ..self.keep(bucket) };
         }
         if self.is_declared_only {
             wanted["declared"] = true.into();
         }
-        let mut changes = difference(present.unwrap_or(&self.defaults), &wanted);
+        let mut changes = difference(present.unwrap_or(defaults), &wanted);
         if let Some(change) = changes.get_mut("indexes") {
-            *change = indexes::patch(present.unwrap_or(&self.defaults), &wanted).into();
+            *change = indexes::patch(present.unwrap_or(defaults), &wanted).into();
         }
         let step = match saved {
             Some(_) => PropertyStep::Set(wanted),

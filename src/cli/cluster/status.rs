@@ -1,5 +1,6 @@
 //! `starling cluster status`.
 
+use anyhow::bail;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -62,7 +63,8 @@ pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
         Some(Severity::Ok | Severity::Info) => Outcome::Done,
         Some(Severity::Warn) => Outcome::Code(4),
         Some(Severity::Bad) => Outcome::Code(5),
-        Some(Severity::Unknown) | None => Outcome::Code(1),
+        Some(Severity::Unknown) => Outcome::Code(1),
+        None => bail!("the node gave no verdict; use a token that is not isolated"),
     })
 }
 
@@ -94,7 +96,8 @@ impl Page {
         let ring = if is_whole || cluster.transition.is_some() || counted(&cluster).is_some() {
             None
         } else {
-            Some(client.get("/v1/cluster/ring").await?)
+            // An isolated token may not read it.
+            client.get("/v1/cluster/ring").await.ok()
         };
         let colours = output::has_colours();
         let said = cluster.verdict.as_ref();
@@ -223,6 +226,7 @@ fn summary(cluster: &ClusterView, ring: Option<&RingView>) -> String {
             format!("{lacking} partitions have too few replicas up for a quorum")
         }
         (0, Some(_)) => "every partition has a quorum of its replicas up".to_owned(),
+        (0, None) if is_known => "the state of the partitions is not known".to_owned(),
         (0, None) if !is_whole => "replicas are changing places".to_owned(),
         (0, None) => "every partition has all its replicas in the layout".to_owned(),
         (under, _) => {

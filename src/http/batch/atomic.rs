@@ -5,6 +5,7 @@ use http::HeaderValue;
 use super::operation::{EndedOperation, OperationOutcome, Requested, Wanted, expected_by, path};
 use super::request::Operation;
 use super::results::Results;
+use crate::access::prefix_of;
 use crate::answer::Answer;
 use crate::app::{App, Call};
 use crate::error::{Code, Failure};
@@ -43,8 +44,12 @@ pub async fn run(
     let (expected, prepared): (Vec<Both<'_>>, Vec<AtomicOperation>) = prepared.into_iter().unzip();
     // A batch without writes is a read, and a read has no receipt.
     let has_writes = prepared.iter().any(|it| !matches!(it, AtomicOperation::Read(..)));
-    let intent = kv::intent_of_batch(&call.head.headers, &without_sessions(body, operations))?
-        .filter(|_| has_writes);
+    let intent = kv::intent_of_batch(
+        &call.head.headers,
+        prefix_of(call),
+        &without_sessions(body, operations),
+    )?
+    .filter(|_| has_writes);
     requested.admit(operations)?;
     for operation in &prepared {
         begun.push(match operation {

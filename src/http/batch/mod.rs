@@ -37,6 +37,9 @@ const MAX_BYTES: usize = 16 << 20;
 /// How many keys are read ahead of the answer, which takes them in their order.
 const READS_AT_ONCE: usize = 128;
 
+/// The same under a limit on bytes. A read is charged when it has ended, so this many can exceed the limit.
+const LIMITED_READS_AT_ONCE: usize = 8;
+
 /// The most writes with an `idempotency_key` of one document. The other half of its receipts is left to other clients.
 const MOST_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
 
@@ -104,12 +107,14 @@ async fn carry_out(
     operations: &[Operation<'_>],
     mut results: Results<'_>,
 ) -> Result<Answer, Failure> {
-    let mut waiting = runs(operations).into_iter().peekable();
+    let reads_at_once =
+        if requested.has_byte_rate(operations) { LIMITED_READS_AT_ONCE } else { READS_AT_ONCE };
+    let mut waiting = runs(operations, reads_at_once).into_iter().peekable();
     let mut running = FuturesOrdered::new();
     let mut reads = 0;
     loop {
         while let Some(next) =
-            waiting.next_if(|next| reads == 0 || reads + next.reads() <= READS_AT_ONCE)
+            waiting.next_if(|next| reads == 0 || reads + next.reads() <= reads_at_once)
         {
             reads += next.reads();
             running.push_back(perform(requested, next));
@@ -156,19 +161,19 @@ impl Run<'_> {
     }
 
     /// Whether an operation that waits for no other, and for which none waits, can be done with these.
-    fn takes(&self, next: &Operation<'_>) -> bool {
+    fn takes(&self, next: &Operation<'_>, reads_at_once: usize) -> bool {
         let Some(last) = self.operations.last() else { return false };
-        let is_full = next.is_read() && self.operations.len() >= READS_AT_ONCE;
+        let is_full = next.is_read() && self.operations.len() >= reads_at_once;
         let is_alone = self.before.is_some() || self.own.is_some();
         !is_alone && last.is_read() == next.is_read() && !is_full
     }
 }
 
-fn runs<'a>(operations: &'a [Operation<'a>]) -> Vec<Run<'a>> {
+fn runs<'a>(operations: &'a [Operation<'a>], reads_at_once: usize) -> Vec<Run<'a>> {
     let mut runs: Vec<Run<'a>> = Vec::new();
     for (operation, KeyOrder { before, own }) in operations.iter().zip(turns(operations)) {
         let is_alone = before.is_some() || own.is_some();
-        match runs.last_mut().filter(|run| !is_alone && run.takes(operation)) {
+        match runs.last_mut().filter(|run| !is_alone && run.takes(operation, reads_at_once)) {
             Some(run) => run.operations.push(operation),
             None => runs.push(Run { operations: vec![operation], before, own }),
         }

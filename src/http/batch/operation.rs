@@ -16,7 +16,7 @@ use starling_node::operation::{
     Freshness, Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Value};
-use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Right};
+use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Limit, Right};
 
 /// The type of a text that names none.
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
@@ -184,6 +184,15 @@ impl<'a> Requested<'a> {
         read.chain(written.into_iter().map(|answer| answer.map(OperationOutcome::Wrote))).collect()
     }
 
+    /// Whether `bytes_per_second` limits any of the operations.
+    pub(super) fn has_byte_rate(&self, operations: &[Operation<'_>]) -> bool {
+        let mut paths = operations.iter().filter_map(|operation| path(operation).ok());
+        self.call.may_be_limited
+            && paths.any(|path| {
+                self.app.limiter.lowest(self.call, &path.bucket, Limit::BytesPerSecond).is_some()
+            })
+    }
+
     /// Checks the limits for operations of one bucket together, and charges them.
     pub(super) fn admit(&self, operations: &[Operation<'_>]) -> Result<(), Failure> {
         let Some(first) = operations.first().filter(|_| self.call.may_be_limited) else {
@@ -242,6 +251,7 @@ impl<'a> Requested<'a> {
             BatchMethod::Post => (Method::POST, Content::Value(self.value(operation)?)),
             BatchMethod::Delete => (Method::DELETE, Content::Tombstone),
         };
+        self.app.limiter.check_type(self.call, &path.bucket, &content)?;
         let seen = kv::seen(self.app, said.context.as_deref(), &path)?;
         let conditions = preconditions::for_write(expected);
         let sender = kv::sender("sender", said.sender.as_deref())?;

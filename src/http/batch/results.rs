@@ -9,19 +9,18 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 
 use super::MAX_BYTES;
-use super::operation::{EndedOperation, OperationOutcome};
+use super::operation::{EndedOperation, OperationOutcome, path};
 use super::request::Operation;
 use crate::answer::{self, Answer};
 use crate::app::{App, Call};
 use crate::error::{Code, Failure};
-use crate::kv;
 use crate::late::{LateJson, encoded_bytes};
 use crate::preconditions::Both;
+use crate::{kv, usage};
 use starling_api::batch::{BatchResults, DoneOperation, FoundSiblings, FoundValue, KeyName};
 use starling_node::memory::{SMALL_BYTES, Share};
 use starling_node::operation::{GetAnswer, OperationError, WriteAnswer};
 use starling_protocol::causality::{Shown, Version};
-use starling_types::RequestId;
 
 /// About how long a result is without its value.
 const RESULT_BYTES: usize = 512;
@@ -33,7 +32,7 @@ pub struct Trouble(pub Code);
 /// See the module's head.
 pub struct Results<'a> {
     app: &'a App,
-    request_id: &'a RequestId,
+    call: &'a Call<'a>,
     json: LateJson,
     failed: usize,
     /// What has kept the first operation from being done that failed for a reason of the nodes' own.
@@ -53,7 +52,7 @@ impl<'a> Results<'a> {
         let json = LateJson::default();
         Self {
             app,
-            request_id: &call.request_id,
+            call,
             json,
             failed: 0,
             trouble: None,
@@ -81,7 +80,7 @@ impl<'a> Results<'a> {
         if let Err(failure) = added {
             if failure.code() == Code::Internal {
                 let detail = failure.detail();
-                tracing::error!(request_id = %self.request_id, detail, "internal error");
+                tracing::error!(request_id = %self.call.request_id, detail, "internal error");
             }
             self.failed += 1;
             let result = failure.as_result();
@@ -149,6 +148,9 @@ impl<'a> Results<'a> {
         // The answer has a share of its own for the values.
         drop(got.share.take());
         self.make_room(json.len())?;
+        if self.call.may_be_limited && !is_known {
+            usage::charge_bytes(self.app, self.call, &path(operation)?.bucket, bytes as u64);
+        }
         if self.json.len() == 0 {
             // The others are often as long.
             self.json.reserve((json.len() * self.count).min(SMALL_BYTES * 4));

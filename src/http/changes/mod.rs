@@ -36,7 +36,8 @@ pub async fn follow(
     body: &mut RequestBody<'_>,
 ) -> Result<Answer, Failure> {
     let is_stream = accept::preferred(&call.head.headers, &FORMS) == Some(1) && !call.is_head();
-    let (follow, wait) = options::parse(app, call)?;
+    let (mut follow, wait) = options::parse(app, call)?;
+    follow.limit = app.limiter.page_keys(call, &follow.bucket, follow.limit);
     app.judge_keys(call, &follow.prefix)?;
     let (meter, with_values) = (PageMeter::new(app, call, &follow.bucket), follow.with_values);
     let mut follower = app.service.follow(follow)?;

@@ -122,6 +122,7 @@ fn respond(
     is_version: bool,
     conditions: &Both<'_>,
 ) -> Result<Answer, Failure> {
+    let bytes = usage::value_bytes(&got.shown);
     let shown = std::mem::replace(&mut got.shown, Shown::Nothing { deleted: false });
     let mut answer = match shown {
         Shown::Nothing { deleted } => return Err(not_found(deleted, got)),
@@ -133,6 +134,9 @@ fn respond(
         }
         Shown::Siblings(versions) => several(call, &versions, conditions, &got, app)?,
     };
+    if call.may_be_limited && !call.is_head() && answer.status() != StatusCode::NOT_MODIFIED {
+        usage::charge_bytes(app, call, &call.key_path()?.bucket, bytes);
+    }
     if let Some(share) = got.share {
         answer.body_mut().keep(share);
     }

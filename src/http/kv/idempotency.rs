@@ -27,15 +27,23 @@ pub fn intent(
     key.map(|key| named(("Idempotency-Key", key), method, (content, lifespan))).transpose()
 }
 
-/// What an atomic batch with these parts of its body was sent as; `None` without a key.
+/// The intent of an atomic batch with these parts of its body; `None` without a key. The holders of different prefixes
+/// don't know one another, so they may use the same key.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
-pub fn intent_of_batch(headers: &HeaderMap, parts: &[&[u8]]) -> Result<Option<Intent>, Failure> {
+pub fn intent_of_batch(
+    headers: &HeaderMap,
+    prefix: Option<&str>,
+    parts: &[&[u8]],
+) -> Result<Option<Intent>, Failure> {
     let of = |key| {
         let mut request = Xxh3::new();
         parts.iter().for_each(|part| request.update(part));
-        Ok(Intent { key: hashed("Idempotency-Key", key)?, request: request.digest() })
+        let key = hashed("Idempotency-Key", key)?;
+        let key = prefix
+            .map_or(key, |prefix| xxh3_128(&[&key.to_be_bytes(), prefix.as_bytes()].concat()));
+        Ok(Intent { key, request: request.digest() })
     };
     key_in(headers)?.map(of).transpose()
 }

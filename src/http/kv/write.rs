@@ -89,6 +89,7 @@ pub(super) fn prepare(
     let conditions = preconditions::of_write(&head.headers)?;
     let seen = seen(app, asked.context(), &path)?;
     let (content, lifespan) = (content(&asked)?, asked.lifespan()?);
+    app.limiter.check_type(call, &path.bucket, &content)?;
     let mutation = Mutation { path, content, seen, conditions };
     let sender = sender("Starling-Sender", asked.sender())?;
     Ok(Write { sender, lifespan, ..Write::new(mutation, terms) })

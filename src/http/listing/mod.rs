@@ -7,6 +7,8 @@ pub(super) mod render;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 
+use tokio::time::Instant;
+
 use self::options::{ListOptions, Options, QueryOptions};
 use super::accept;
 use super::answer::{self, Answer};
@@ -31,14 +33,30 @@ impl Listing {
     async fn read(self, service: &dyn Service) -> Result<ListAnswer, Failure> {
         let Some(query) = self.query else { return Ok(service.list(self.list).await?) };
         let sees_all_keys = self.list.selection.prefix.is_empty();
-        service.find(self.list, query).await.map_err(|error| match error {
-FindError::Failed(index, ..) if !sees_all_keys => {
-let detail = format!("the unique index {index} has failed; a query with a token for all keys names the duplicates");
-Failure::new(Code::IndexFailed, detail)
-}
-error => error.into(),
-})
+        let deadline = self.list.terms.deadline;
+        service.find(self.list, query).await.map_err(|error| match sees_all_keys {
+            true => error.into(),
+            false => failure_under_prefix(error, deadline),
+        })
     }
+}
+
+/// The failure of a query whose token has a prefix. It names no other keys.
+fn failure_under_prefix(error: FindError, deadline: Instant) -> Failure {
+    if let FindError::Failed(index, ..) = error {
+        let detail = format!(
+            "the unique index {index} has failed; a query with a token for all keys names the duplicates"
+        );
+        return Failure::new(Code::IndexFailed, detail);
+    }
+    let failure = Failure::from(error);
+    if Instant::now() < deadline {
+        return failure;
+    }
+    failure.with_detail(
+        "the query ran out of time: replicas are slow, or it has to skip too many keys outside the token's prefix; \
+         narrow the query, or raise its timeout",
+    )
 }
 
 /// Lists keys.
@@ -91,7 +109,9 @@ pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 }
 
 /// Responds with the first page, or with all pages as lines.
-async fn respond(app: &App, call: &Call<'_>, listing: Listing) -> Result<Answer, Failure> {
+async fn respond(app: &App, call: &Call<'_>, mut listing: Listing) -> Result<Answer, Failure> {
+    let List { selection, limit, .. } = &mut listing.list;
+    *limit = app.limiter.page_keys(call, &selection.bucket, *limit);
     let first = listing.clone().read(&*app.service).await?;
     let meter = PageMeter::new(app, call, &listing.list.selection.bucket);
     let freshness =

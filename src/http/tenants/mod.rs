@@ -18,11 +18,15 @@ use crate::app::{Call, Observer};
 use crate::error::{Code, Failure};
 use crate::router::Group;
 use starling_node::operation::{Caller, Service};
+use starling_protocol::causality::Content;
 use starling_protocol::cluster::Holder;
 use starling_types::{AuthMode, Bucket, Limit, Limits};
 
 /// A client that retries at once costs almost as much as one that is served. So its refusal waits this long.
 const HOLD_BACK: Duration = Duration::from_millis(250);
+
+/// No limit counts the type and encoding of a value, so a tenant could keep its data there.
+const MAX_TYPE_BYTES: usize = 512;
 
 /// Idle accounts are removed each time that so many more have been opened.
 const PRUNE_EVERY: usize = 256;
@@ -183,6 +187,39 @@ impl Limiter {
         }
     }
 
+    /// Refuses a long content type or encoding where bytes are limited.
+    pub fn check_type(
+        &self,
+        call: &Call<'_>,
+        bucket: &Bucket,
+        content: &Content,
+    ) -> Result<(), Failure> {
+        let Content::Value(value) = content else { return Ok(()) };
+        let texts = value.content_type.iter().chain(&value.content_encoding);
+        let has = |limit| self.lowest(call, bucket, limit).is_some();
+        if texts.map(|text| text.len()).sum::<usize>() > MAX_TYPE_BYTES
+            && (has(Limit::BytesPerSecond) || has(Limit::StoredBytes))
+        {
+            let detail = format!(
+                "under a limit on bytes, the content type and encoding have at most {MAX_TYPE_BYTES} bytes together; shorten them"
+            );
+            return Err(Failure::new(Code::HeadersTooLarge, detail));
+        }
+        Ok(())
+    }
+
+    /// Shortens a page to one second's worth of keys. Otherwise the client would wait for the next page beyond its timeout.
+    pub fn page_keys(&self, call: &Call<'_>, bucket: &Bucket, asked: usize) -> usize {
+        let rate = self.lowest(call, bucket, Limit::RequestsPerSecond);
+        rate.map_or(asked, |rate| rate.min(asked as u64) as usize)
+    }
+
+    /// The lower of the limits of the request's token and of the bucket.
+    pub fn lowest(&self, call: &Call<'_>, bucket: &Bucket, limit: Limit) -> Option<u64> {
+        let tenants = self.tenants(call.caller.as_ref(), Some(bucket));
+        tenants.iter().filter_map(|(_, limits)| limits.get(limit)).min()
+    }
+
     /// Charges a cost that was not known when the request was admitted.
     pub fn charge(&self, caller: Option<&Caller>, bucket: &Bucket, cost: RequestCost) {
         for (tenant, limits) in self.tenants(caller, Some(bucket)) {
@@ -211,11 +248,14 @@ impl Limiter {
         }
         let value = limits.get(limit).unwrap_or_default();
         let (code, advice) = match limit {
-            Limit::StoredBytes => (Code::QuotaExceeded, "delete keys and wait up to 20 s"),
+            Limit::StoredBytes => (
+                Code::QuotaExceeded,
+                "expired values count until their purge. Delete keys and wait up to 20 s",
+            ),
             _ => (Code::RateLimited, "retry after a pause"),
         };
         let detail = format!(
-            "{tenant} has reached its limit {limit} = {value}, so nothing was done; {advice}, or have the limit raised"
+            "{tenant} has reached its limit {limit} = {value}, so this attempt did nothing; {advice}, or have the limit raised"
         );
         Failure::new(code, detail)
     }

@@ -79,7 +79,10 @@ impl Coordinator {
         let is_useless = matches!(plan, StalenessPlan::Proven { .. })
             && matches!(error, OperationError::SessionAhead(_) | OperationError::Timeout { .. });
         if is_useless {
-            self.recent_reads.forget(hash_of(&get.path));
+            // Perhaps only the session's demand has failed. Then the proof still serves other clients.
+            if get.terms.freshness.of_key().is_none() {
+                self.recent_reads.forget(hash_of(&get.path));
+            }
             *plan = StalenessPlan::Proving { begun: self.runtime.clock.steady() };
         }
         is_useless

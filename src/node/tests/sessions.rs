@@ -238,3 +238,27 @@ async fn sessions_and_bounds_wait_for_the_end_of_an_upgrade() {
     assert!(matches!(opened, Err(TokenFailure::NotServing(OperationError::LevelTooLow(_)))));
     assert!(matches!(read_within(&world, 1, 10).await, Err(OperationError::LevelTooLow(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_session_is_not_called_ahead_if_an_expiry_needs_the_leader() {
+    let world = started(World::new(3), json!({"exact": true})).await;
+    let mut put = world.put(1, &key(), "x");
+    put.write.lifespan = "12s".parse().unwrap();
+    put.ok().await;
+    world.settle().await;
+    isolate(&world, 3).await;
+    assert!(matches!(read(&world, 3, "new").await, Err(OperationError::Exact(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_that_is_ahead_leaves_the_proof_to_other_clients() {
+    let world = started(World::new(3), json!({})).await;
+    read_within(&world, 3, 60_000).await.unwrap();
+    isolate(&world, 3).await;
+    let token = write(&world, world.put(1, &key(), "x"), "new").await.unwrap();
+    let mut get = reading(&key(), Level::One);
+    get.terms.freshness =
+        Freshness { max_staleness_ms: NonZeroU32::new(60_000), ..session(&world, &token) };
+    assert!(world.read(3, get).await.is_err());
+    assert!(read_within(&world, 3, 60_000).await.is_ok());
+}

@@ -342,8 +342,8 @@ impl Tokens {
         found.map(|(id, entry)| AdminToken { id, hash: entry.hash })
     }
 
-    /// Adds one. Those that have expired make room: at once for its name and certificate, else after a while, in which
-    /// their holders are told why they are refused.
+    /// Adds one, and removes expired tokens that have its name or certificate. Other expired tokens stay for a while if
+    /// there is space, so that their holders are told why they are refused.
     ///
     /// # Errors
     /// [`TokenError`] if its name or certificate is taken, or if there are too many.
@@ -362,9 +362,10 @@ impl Tokens {
             other.holder == entry.holder
                 || certificate.is_some_and(|taken| entry.certificate.as_ref() == Some(taken))
         };
+        let kept_ms = if self.entries.len() < MAX_TOKENS { EXPIRED_FOR_MS } else { 0 };
         let is_over = |other: &TokenEntry| {
             other.is_expired(now_ms)
-                && (is_in_the_way(other) || other.is_expired(now_ms.saturating_sub(EXPIRED_FOR_MS)))
+                && (is_in_the_way(other) || other.is_expired(now_ms.saturating_sub(kept_ms)))
         };
         if self.entries.values().any(|other| is_over(other)) {
             self.change(|entries| entries.retain(|_, other| !is_over(other)));
@@ -543,6 +544,23 @@ mod tests {
                 |tokens: &mut Tokens| tokens.add(TokenId::new(id), entry.clone(), ACCESS_SINCE);
             features.change_tokens(add).map_err(ChangeError::from)
         })
+    }
+
+    #[test]
+    fn expired_tokens_leave_a_full_table() {
+        let mut tokens = Tokens::default();
+        let mut add = |id: usize, created_ms| {
+            let entry = TokenEntry {
+                created_ms,
+                expires_ms: Some(created_ms + 10),
+                certificate: None,
+                ..entry(&format!("t{id}"), Grant::all())
+            };
+            tokens.add(TokenId::new(id as u64), entry, ACCESS_SINCE)
+        };
+        (0..MAX_TOKENS).for_each(|id| add(id, 0).expect("there is space"));
+        assert_eq!(add(MAX_TOKENS, 5), Err(TokenError::TooMany));
+        assert_eq!(add(MAX_TOKENS, 20), Ok(()));
     }
 
     #[test]

@@ -20,6 +20,7 @@ impl BucketCall<'_> {
             bound_ms.and_then(|bound_ms| exact.recent_reads.within(hash, bound_ms.get(), begun));
         let is_planted = exact.runtime.instruments.has(PlantedBug::FollowerTrusted);
         let is_at_one = self.is_stale && bound_ms.is_none();
+        let mut is_ahead = false;
         if is_at_one || (self.is_stale && (proof.is_some() || is_planted)) {
             let (proven, age_ms) = proof.unzip();
             let page = self.read_page(query.clone()).await?;
@@ -27,10 +28,11 @@ impl BucketCall<'_> {
                 self.note_seen(page.read_to, age_ms);
                 return Ok(page);
             }
+            is_ahead = is_at_one && page.revision < self.seen_revision();
         }
         (self.is_stale, self.share) = (false, None);
         let page = self.read_page(query).await.map_err(|error| match error {
-            OperationError::Exact(ExactFailure::NoMajority(reached)) if is_at_one => {
+            OperationError::Exact(ExactFailure::NoMajority(reached)) if is_ahead => {
                 OperationError::SessionAhead(reached)
             }
             other => other,
