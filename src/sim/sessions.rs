@@ -168,7 +168,8 @@ impl SessionClient {
             bound_ms: None,
         };
         let content = Content::Value(Value {
-            body: number.to_be_bytes().to_vec().into(),
+            // The history of the other clients ignores JSON.
+            body: format!("{{\"n\":{number}}}").into(),
             ..Value::default()
         });
         let mutation = Mutation {
@@ -204,9 +205,8 @@ impl SessionClient {
             node.get(Get { path, version: None, with_bodies: true, terms }).await.ok()
         });
         let got = reading.await?;
-        let values =
-            got.shown.versions().iter().filter_map(|version| version.value()?.body.first_chunk());
-        let shown: BTreeSet<u64> = values.map(|bytes| u64::from_be_bytes(*bytes)).collect();
+        let values = got.shown.versions().iter().filter_map(|version| version.value());
+        let shown: BTreeSet<u64> = values.map(number_in).collect();
         let at_quorum = self.at_quorum.lock().unwrap_or_else(PoisonError::into_inner);
         let due = at_quorum.iter().rfind(|(at, _)| Some(*at) < horizon).map(|(_, number)| number);
         if shown.last() < due {
@@ -220,4 +220,9 @@ impl SessionClient {
         }
         Some(Ok(()))
     }
+}
+
+fn number_in(value: &Value) -> u64 {
+    let text = String::from_utf8_lossy(&value.body);
+    text.trim_matches(|it: char| !it.is_ascii_digit()).parse().expect("a session has written it")
 }

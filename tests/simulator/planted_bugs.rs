@@ -46,6 +46,8 @@ fn seeds_for(bug: PlantedBug) -> Range<u64> {
 fn reveals(property: &str, bug: PlantedBug) -> bool {
     if PlantedBug::OF_CHANGES.contains(&bug) {
         property.starts_with("P15")
+    } else if seeds_for(bug).start == SESSIONS_FROM {
+        property.starts_with("P19")
     } else {
         property != ALARM || bug == ALARMING
     }
@@ -75,7 +77,7 @@ fn search(bug: PlantedBug, last_seeds: &str) -> Option<u64> {
 #[test]
 fn every_planted_bug_is_found() {
     let last_seeds = fs::read_to_string(LAST_SEEDS).expect("it is in the repository");
-    let all = [
+    let mut all = [
         &PlantedBug::ALL[..],
         &PlantedBug::OF_CHANGES,
         &PlantedBug::OF_DOCUMENTS,
@@ -86,6 +88,8 @@ fn every_planted_bug_is_found() {
         &PlantedBug::OF_EXACT_PLOTS,
     ]
     .concat();
+    // Random faults rarely leave a write only in a hint while all replicas respond. node/tests/sessions.rs plays that.
+    all.retain(|bug| *bug != PlantedBug::AllReplicasEndSession);
     let next = AtomicUsize::new(0);
     let work = || {
         let bugs = std::iter::from_fn(|| all.get(next.fetch_add(1, Ordering::Relaxed)));

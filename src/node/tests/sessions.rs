@@ -262,3 +262,19 @@ async fn a_session_that_is_ahead_leaves_the_proof_to_other_clients() {
     assert!(world.read(3, get).await.is_err());
     assert!(read_within(&world, 3, 60_000).await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_session_waits_for_its_write_in_a_hint_although_all_replicas_respond() {
+    for bug in [None, Some(PlantedBug::AllReplicasEndSession)] {
+        let mut world = World::new(4);
+        world.bug = bug;
+        let world = started(world, json!({})).await;
+        world.put(1, &key(), "old").level(Level::All).ok().await;
+        let outside = (1..=4).find(|node| world.stored(*node, &key()).is_none()).unwrap();
+        isolate(&world, outside).await;
+        let token = write(&world, world.put(outside, &key(), "own").level(Level::Any), "new")
+            .await
+            .unwrap();
+        assert_eq!(is_ahead(&read(&world, outside % 4 + 1, &token).await), bug.is_none());
+    }
+}
