@@ -1,6 +1,7 @@
 //! Keeps tokens and buckets within their limits (correctness, section 18). Both are called *tenants* here.
 
 mod account;
+mod hold_back;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::Method;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 pub use self::account::RequestCost;
 use self::account::TenantAccount;
+use self::hold_back::HoldBack;
 use crate::access::bucket_of;
 use crate::answer::Payload;
 use crate::app::{Call, Observer};
@@ -21,9 +23,6 @@ use starling_node::operation::{Caller, Service};
 use starling_protocol::causality::Content;
 use starling_protocol::cluster::Holder;
 use starling_types::{AuthMode, Bucket, Limit, Limits};
-
-/// A client that retries at once costs almost as much as one that is served. So its refusal waits this long.
-const HOLD_BACK: Duration = Duration::from_millis(250);
 
 /// No limit counts the type and encoding of a value, so a tenant could keep its data there.
 const MAX_TYPE_BYTES: usize = 512;
@@ -82,7 +81,8 @@ impl Drop for TenantPlace {
 #[derive(Debug, Default)]
 pub struct Metered {
     places: Vec<TenantPlace>,
-    is_refused: bool,
+    /// Set by a refusal: the response waits until then.
+    held_until: Option<Instant>,
     /// The token has paid for the head of a batch. That pays for its first operation too.
     is_prepaid: bool,
 }
@@ -90,14 +90,14 @@ pub struct Metered {
 impl Metered {
     /// Whether any limit concerns the request.
     pub fn is_limited(&self) -> bool {
-        self.is_refused || !self.places.is_empty()
+        self.held_until.is_some() || !self.places.is_empty()
     }
 
     /// Holds a refusal back, or has a response keep the places while it is sent.
     pub async fn finish(self, body: &mut Payload) {
         body.keep_places(self.places);
-        if self.is_refused {
-            sleep(HOLD_BACK).await;
+        if let Some(release) = self.held_until {
+            sleep_until(release).await;
         }
     }
 }
@@ -108,6 +108,7 @@ pub struct Limiter {
     service: Arc<dyn Service>,
     observer: Arc<dyn Observer>,
     accounts: Arc<Mutex<TenantAccounts>>,
+    hold_back: Arc<Mutex<HoldBack>>,
 }
 
 impl Limiter {
@@ -116,6 +117,7 @@ impl Limiter {
             service: Arc::clone(service),
             observer: Arc::clone(observer),
             accounts: Arc::default(),
+            hold_back: Arc::default(),
         }
     }
 
@@ -158,7 +160,9 @@ impl Limiter {
                 account.debt().or(is_crowded.then_some((Limit::RequestsAtOnce, Duration::ZERO)))
             {
                 drop(accounts);
-                metered.is_refused = true;
+                metered
+                    .held_until
+                    .get_or_insert_with(|| lock(&self.hold_back).next_release(Instant::now()));
                 return Err(self.refusal(tenant, *limits, limit).with_retry_after(wait));
             }
         }
