@@ -213,7 +213,7 @@ impl<'a> Requested<'a> {
         )
     }
 
-    /// What an operation asks of the node. `session` takes the place of its own token.
+    /// Turns an operation into a read or a write. `session` takes the place of its own token.
     pub(super) fn wanted(
         &self,
         operation: &Operation<'_>,
