@@ -45,6 +45,9 @@ const SET_UP_WITHIN: Duration = Duration::from_secs(10);
 /// How soon it tries again.
 const SET_UP_EVERY: Duration = Duration::from_millis(50);
 
+/// The most epochs in which an operator's request tries to raise the level.
+const FINISH_ATTEMPTS: usize = 8;
+
 /// What a node said when it was asked what it supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Said {
@@ -208,11 +211,26 @@ impl Upgrades {
     /// # Errors
     /// What else keeps it from rising.
     pub async fn finish(self: &Arc<Self>) -> Result<(), Obstacle> {
-        let layout = self.layout.get().expect("only a serving node takes requests");
-        let said = self.ask_all(&layout).await;
+        let present = || self.layout.get().expect("only a serving node takes requests");
+        for _ in 0..FINISH_ATTEMPTS {
+            let layout = present();
+            let outcome = self.finish_in(&layout).await;
+            // Any other decision, such as a new token, ends the epoch in which the nodes were asked.
+            if outcome.is_ok() || present().stamp == layout.stamp {
+                return outcome;
+            }
+        }
+        Err(Obstacle::Decision)
+    }
+
+    async fn finish_in(self: &Arc<Self>, layout: &Arc<Layout>) -> Result<(), Obstacle> {
+        if self.is_done(layout) {
+            return Ok(());
+        }
+        let said = self.ask_all(layout).await;
         let level = self.next_level(&said);
-        match self.obstacle(&layout, level, &said) {
-            None | Some(Obstacle::Hold(_)) => self.raise(&layout, level).await,
+        match self.obstacle(layout, level, &said) {
+            None | Some(Obstacle::Hold(_)) => self.raise(layout, level).await,
             Some(obstacle) => Err(obstacle),
         }
     }
@@ -371,8 +389,7 @@ impl Upgrades {
                 tracing::info!(feature_level = %level, epoch = %state.epoch, "the cluster's feature level was raised");
                 Ok(())
             }
-            Err(ProposeError::Change(_)) => Err(Obstacle::Transition),
-            Err(ProposeError::NoMajority) => Err(Obstacle::Decision),
+            Err(ProposeError::Change(_) | ProposeError::NoMajority) => Err(Obstacle::Decision),
         }
     }
 }

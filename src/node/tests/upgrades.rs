@@ -121,6 +121,33 @@ async fn an_operator_ends_the_hold_but_not_before_all_are_upgraded() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_upgrade_finishes_although_another_change_is_decided_meanwhile() {
+    let mut world = World::new(3).running(Release::THIRD).started().await.running(Release::THIS);
+    for i in 1..=3 {
+        world.stop(i).await;
+        world.start(&[i]).await;
+        world.settle().await;
+    }
+    // The other two decide the patch while node-3 is being asked.
+    let delay = Duration::from_millis(200);
+    world.network.delay(&address(1), &address(3), delay..=delay);
+    let patch = serde_json::from_str(r#"{"resolve": "lww"}"#).unwrap();
+    let (finished, patched) = tokio::join!(
+        biased;
+        world.member(1).node.cluster.upgrades.finish(),
+        world.member(2).node.patch_bucket(path("b", "k").bucket, patch),
+    );
+    patched.expect("a majority is up");
+    assert_eq!((finished, level(&world, 1)), (Ok(()), Release::THIS.level));
+}
+
+#[tokio::test(start_paused = true)]
+async fn finishing_a_finished_upgrade_succeeds() {
+    let world = World::new(3).started().await;
+    assert_eq!(world.member(1).node.cluster.upgrades.finish().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_old_release_does_not_get_into_a_cluster_of_a_higher_level() {
     let mut world = World::new(3).started().await.running(Release::FIRST);
     world.start_candidate(4, false).await;
