@@ -77,7 +77,7 @@ fn search(bug: PlantedBug, last_seeds: &str) -> Option<u64> {
 #[test]
 fn every_planted_bug_is_found() {
     let last_seeds = fs::read_to_string(LAST_SEEDS).expect("it is in the repository");
-    let mut all = [
+    let all = [
         &PlantedBug::ALL[..],
         &PlantedBug::OF_CHANGES,
         &PlantedBug::OF_DOCUMENTS,
@@ -88,8 +88,6 @@ fn every_planted_bug_is_found() {
         &PlantedBug::OF_EXACT_PLOTS,
     ]
     .concat();
-    // Random faults rarely leave a write only in a hint while all replicas respond. node/tests/sessions.rs plays that.
-    all.retain(|bug| *bug != PlantedBug::AllReplicasEndSession);
     let next = AtomicUsize::new(0);
     let work = || {
         let bugs = std::iter::from_fn(|| all.get(next.fetch_add(1, Ordering::Relaxed)));

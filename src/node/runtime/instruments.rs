@@ -279,9 +279,8 @@ impl PlantedBug {
     pub const OF_INDEXES: [Self; 2] = [Self::UnbuiltCounts, Self::OneReplicaQueried];
 
     /// The bugs that runs with sessions meet. Tests of whole nodes aim at the other bugs of sessions.
-    pub const OF_SESSIONS: [Self; 6] = [
+    pub const OF_SESSIONS: [Self; 5] = [
         Self::MajorityEndsSession,
-        Self::AllReplicasEndSession,
         Self::WriteIgnoresSession,
         Self::ProofByOneReplica,
         Self::HitRenewsProof,
