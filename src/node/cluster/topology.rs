@@ -92,12 +92,7 @@ impl Topology {
     ) -> Result<(BucketView, bool), TopologyError> {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
-        let declared = patch.as_ref().map_or(Some(None), |patch| patch.declared);
-        let limits =
-            LimitsPatch::of_field(patch.as_ref().map_or(Some(None), |patch| patch.limits.clone()));
         check_features(&layout.state, patch.as_ref(), indexes)?;
-        let changes =
-            patch.as_ref().map_or(Some(None), |patch| patch.changes).map(|it| it == Some(true));
         // Reports what is wrong with the properties before the groups change.
         change_of(&layout.state, &bucket, patch.as_ref())?;
         // Without properties of its own, a bucket has no groups either, and is not exact.
@@ -119,18 +114,7 @@ impl Topology {
             if patch.as_ref() == Some(&BucketPatch { min_revision, ..BucketPatch::default() }) {
                 return Err(ChangeError::Nothing);
             }
-            let (change, ttl) = change_of(state, &bucket, patch.as_ref())?;
-            let is_on = changes.unwrap_or(state.features.feed(&bucket).is_some());
-            let is_declared =
-                declared.map_or(state.features.is_declared(&bucket), |it| it == Some(true));
-            let next = with_changes(state, with_ttl(state, &change, &bucket, ttl), &bucket, is_on);
-            let next = with_limits(
-                state,
-                next,
-                &bucket,
-                limits.applied_to(state.features.limits(&bucket)),
-            );
-            with_indexes(state, with_declared(state, next, &bucket, is_declared), &bucket, indexes)
+            with_patch(state, &bucket, patch.as_ref(), indexes)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
             // A transition that runs is another change's.
@@ -140,7 +124,7 @@ impl Topology {
             begun => (begun?, true),
         };
         // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
-        if (changes.is_some() && patch.is_some())
+        if patch.as_ref().is_some_and(|patch| patch.changes.is_some())
             || state.features.is_declared_only()
             || state.features.indexes(&bucket) != layout.state.features.indexes(&bucket)
             || state.features.limits(&bucket) != layout.state.features.limits(&bucket)
@@ -344,6 +328,27 @@ impl From<RecoverError> for TopologyError {
             other => Self::Wrong(other.to_string()),
         }
     }
+}
+
+/// The next state, in which a bucket has the properties of a patch. `None` returns them to their defaults.
+fn with_patch(
+    state: &ClusterState,
+    bucket: &Bucket,
+    patch: Option<&BucketPatch>,
+    indexes: &IndexChange,
+) -> Result<ClusterState, ChangeError> {
+    let features = &state.features;
+    let (change, ttl) = change_of(state, bucket, patch)?;
+    let is_on = |field: Option<Option<bool>>, was_on| field.map_or(was_on, |it| it == Some(true));
+    let has_changes = patch.is_some_and(|it| is_on(it.changes, features.feed(bucket).is_some()));
+    let is_declared = patch.is_some_and(|it| is_on(it.declared, features.is_declared(bucket)));
+    let limits = LimitsPatch::of_field(patch.map_or(Some(None), |it| it.limits.clone()));
+
+    let next = with_ttl(state, &change, bucket, ttl);
+    let next = with_changes(state, next, bucket, has_changes);
+    let next = with_limits(state, next, bucket, limits.applied_to(features.limits(bucket)));
+    let next = with_declared(state, next, bucket, is_declared);
+    with_indexes(state, next, bucket, indexes)
 }
 
 /// What a patch changes in a cluster state, and the bucket's `ttl` then. `None` returns all properties to their defaults.
