@@ -78,7 +78,7 @@ const PARTS: [(&str, &[&str]); 14] = [
         "overview",
         &[
             "below", "runtime", "layout", "disk", "replica", "peers", "repair", "transfer",
-            "cluster", "exact",
+            "cluster", "exact", "quotas",
         ],
     ),
 ];

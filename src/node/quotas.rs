@@ -52,6 +52,13 @@ impl Quotas {
         self.used.load().get(bucket).copied()
     }
 
+    /// The buckets whose last sums are over their quotas.
+    pub fn exceeded(&self, layout: &Layout) -> Vec<Bucket> {
+        let quotas = layout.state.features.quotas();
+        let exceeded = quotas.filter(|(bucket, quota)| self.used_bytes(bucket) > Some(*quota));
+        exceeded.map(|(bucket, _)| bucket.clone()).collect()
+    }
+
     /// Tells a node the sizes of buckets in some of this node's vnodes.
     pub fn answer(&self, at: &StateStamp, buckets: &[Bucket], vnodes: &[VnodeId]) -> Reply {
         let Below { layout, replica, .. } = &self.below;

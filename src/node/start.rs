@@ -183,12 +183,13 @@ impl Node {
         let exact = Arc::new(Exact::open(&below).await.map_err(DirectoryError::from)?);
         let cluster = Cluster::new(&below, &transfer, &exact);
         let coordinator = Arc::new(Coordinator::new(&below));
+        let quotas = Arc::new(Quotas::new(&below, &exact));
         let node = Arc::new(Self {
             changes: Arc::new(Changes::new(&below, &coordinator, &exact)),
             coordinator,
             handoff: Arc::new(Handoff::new(&below)),
-            overview: Overview::new(&below, &repair, &transfer, &cluster.topology, &exact),
-            quotas: Arc::new(Quotas::new(&below, &exact)),
+            overview: Overview::new(&below, &repair, &transfer, &cluster.topology, &exact, &quotas),
+            quotas,
             exact,
             repair,
             cluster,

@@ -314,6 +314,7 @@ impl Overview {
             expiring_tokens: look.expiring_tokens(self.runtime.clock.wall_ms()),
             differing_limit: look.differing_limit(),
             indexes: look.unready_indexes(),
+            over_quota: self.quotas.exceeded(look.layout),
             dropping: state.features.drops().running().cloned(),
         }
     }

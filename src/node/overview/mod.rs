@@ -27,6 +27,7 @@ use crate::disk::Disk;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::peers::Peers;
+use crate::quotas::Quotas;
 use crate::repair::Repair;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
@@ -51,6 +52,7 @@ pub struct Overview {
     transfer: Arc<Transfer>,
     topology: Arc<Topology>,
     exact: Arc<Exact>,
+    quotas: Arc<Quotas>,
     /// In ms since 1970.
     started_ms: u64,
     begun: Instant,
@@ -84,12 +86,13 @@ impl Said {
 }
 
 impl Overview {
-    pub fn new(
+    pub(crate) fn new(
         below: &Below,
         repair: &Arc<Repair>,
         transfer: &Arc<Transfer>,
         topology: &Arc<Topology>,
         exact: &Arc<Exact>,
+        quotas: &Arc<Quotas>,
     ) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         Self {
@@ -105,6 +108,7 @@ impl Overview {
             transfer: Arc::clone(transfer),
             topology: Arc::clone(topology),
             exact: Arc::clone(exact),
+            quotas: Arc::clone(quotas),
             runtime,
             layout,
             disk,

@@ -76,6 +76,21 @@ async fn the_size_follows_writes_deletions_restarts_and_a_drop() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_status_names_a_bucket_while_it_is_over_its_quota() {
+    let world = filled(quota(), 101).await;
+    let sentence =
+        async || world.member(2).node.overview().await.unwrap().verdict.unwrap().sentence;
+    assert_used(&world, &[2], Some(1_010)).await;
+    assert_eq!(
+        sentence().await,
+        "All data is safe. Bucket b is over its quota: delete keys, or raise it."
+    );
+    world.delete(1, &key(0)).ok().await;
+    assert_used(&world, &[2], Some(1_000)).await;
+    assert_eq!(sentence().await, "All data is safe. Nothing to do.");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_size_survives_a_join_and_a_change_of_n_and_stays_while_a_partition_is_away() {
     let mut world = filled(quota(), 50).await;
     world.start_candidate(4, true).await;

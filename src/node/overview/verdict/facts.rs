@@ -83,6 +83,8 @@ pub struct Facts {
     pub dropping: Option<Bucket>,
     /// The indexes that are being built, or have failed.
     pub indexes: Vec<UnreadyIndex>,
+    /// The buckets that store more than their limit.
+    pub over_quota: Vec<Bucket>,
 }
 
 /// An index that is not built on all nodes that are up.

@@ -10,6 +10,7 @@ mod facts;
 mod indexes;
 mod losses;
 mod machines;
+mod quotas;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -83,6 +84,7 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     certificates::expires,
     tokens::expires,
     troubles::overloaded,
+    quotas::exceeded,
     indexes::building,
     changes::candidate,
     changes::suspect,
