@@ -28,7 +28,8 @@ USAGE
         printf '  %-20s %-14s %s\n' "$name" "$sizes" "$text"
     done <<<"$STEPS"
     say
-    say "Environment: SIMULATOR_SEEDS (300), CLUSTER_BASE_PORT (17070)."
+    say "Environment: SIMULATOR_SEEDS (300), CLUSTER_BASE_PORT (17070), and TEST_BINARY: the absolute path of a binary for the"
+    say "steps that start nodes, except the Rust tests and upgrade."
 }
 
 wrong_usage() {

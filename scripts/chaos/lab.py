@@ -61,12 +61,13 @@ def names(nodes: Iterable[int]) -> str:
 
 def reserve_ports() -> tuple[int, socket.socket]:
     """Finds a free row of ports, below those of outgoing connections. The socket keeps other runs away."""
-    for base in random.sample(range(24_000, 32_000, 20), 100):
+    # The tests of the clients take ports below these, and may run at the same time.
+    for base in random.sample(range(26_000, 32_000, 20), 100):
         with contextlib.suppress(OSError):
             for port in range(base + 1, base + 20):
                 socket.create_server((relay.FRONT, port)).close()
             return base, socket.create_server((relay.FRONT, base))
-    raise NotProvedError("no row of 20 ports between 24000 and 32000 is free")
+    raise NotProvedError("no row of 20 ports between 26000 and 32000 is free")
 
 
 class Lab:

@@ -107,11 +107,12 @@ install_from_conda_forge() {
     hash -r
 }
 
-# Builds the binary that the Rust tests use, and sets CLUSTER_BINARY.
+# Sets CLUSTER_BINARY to TEST_BINARY. Without that, it builds the binary that the Rust tests use.
 build_binary() {
+    export CLUSTER_BINARY="${TEST_BINARY:-$CARGO_TARGET_DIR/debug/starling}"
+    [[ -z "${TEST_BINARY:-}" ]] || return 0
     ensure_build_tools
     cargo test "${ALL_CRATES[@]}" --no-run --quiet --test e2e
-    export CLUSTER_BINARY="$CARGO_TARGET_DIR/debug/starling"
 }
 
 # Starts three nodes, and sets NODE to the first. test.sh stops them after the step.
@@ -301,7 +302,8 @@ step_monitoring() {
 
 # Upgrades the cluster to a program that claims to be the next release, and finishes that.
 step_upgrade() {
-    start_cluster
+    # Only the binary of the Rust tests can make that claim.
+    TEST_BINARY="" start_cluster
     local next="$WORK/starling-next"
     printf '#!/bin/sh\nSTARLING_CLAIMS=next exec "%s" "$@"\n' "$CLUSTER_BINARY" >"$next"
     chmod +x "$next"
