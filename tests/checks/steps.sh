@@ -20,7 +20,6 @@ pages              default        the commands and the references of the manual,
 shipped            slow           clippy and rustdoc on the code without the simulator
 licenses           slow           the licences and sources of dependencies
 determinism        slow           the simulator's determinism, with more seeds
-instructions       slow           the instructions of a GET, a PUT and batches, in the release build
 openapi            slow           openapi.json, and a client that is generated from it
 monitoring         slow           the metrics, the alerts and the dashboard
 upgrade            slow           an upgrade under load
@@ -33,6 +32,7 @@ rust-cluster       slow           the Rust client against real nodes
 patterns           slow           the programs of docs/patterns.md, while nodes die
 proxies            slow           the configurations of docs/proxies.md, with nginx and HAProxy
 s3                 slow           backups in S3
+instructions       slow           the instructions of a GET, a PUT and batches, in the release build
 browser            slow           the web UI, and pages that use the TypeScript client
 processors         slow           the binary on old x86-64 processors
 packages           slow           the Debian package and the tarball, in a fresh Debian 12
