@@ -216,7 +216,7 @@ pub enum Condition {
     #[default]
     Good,
     /// Requests are outstanding and nothing at all was heard for half a second on that lane: the
-    /// process is stopped or the network swallows packets.
+    /// process is stopped or the network swallows packets. It lasts while that lane connects again.
     Stalled,
     /// Connecting fails: calls end at once with [`CallError::NotSent`].
     Failing,

@@ -3,6 +3,7 @@
 //! A link is idle, or a task runs it (`run`), which dials when the breaker admits it, watches the
 //! connection, and ends when the link was not used for long.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub(super) struct Link {
     state: watch::Sender<LinkState>,
     early: Mutex<Vec<Written>>,
     last_used: Mutex<Instant>,
+    has_fallen_silent: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
@@ -49,6 +51,7 @@ impl Link {
             state: watch::Sender::new(LinkState::Idle),
             early: Mutex::default(),
             last_used: Mutex::new(Instant::now()),
+            has_fallen_silent: AtomicBool::new(false),
         }
     }
 
@@ -146,6 +149,15 @@ impl Link {
         matches!(*self.state.borrow(), LinkState::Waiting)
     }
 
+    /// Whether the peer is silent on this link. That lasts while a silent connection is being replaced. Otherwise requests
+    /// would choose the peer again, and wait for the attempt to connect.
+    pub(super) fn is_stalled(&self, now: Instant, after: Duration) -> bool {
+        match self.standing() {
+            Some(connection) => connection.quiet_for(now) >= after,
+            None => self.has_fallen_silent.load(Ordering::SeqCst),
+        }
+    }
+
     /// Starts the task that runs the link, unless there is one.
     fn start(&self, peer: &Arc<Peer>) {
         if !self.is_idle() {
@@ -221,6 +233,7 @@ impl Link {
     fn fall(&self, peer: &Peer) {
         let mut early = self.early.lock().expect("nothing panics while it holds the messages");
         self.set(LinkState::Waiting);
+        self.has_fallen_silent.store(false, Ordering::SeqCst);
         early.drain(..).for_each(|_| peer.counters().add_dropped());
     }
 
@@ -275,6 +288,7 @@ impl Link {
         peer.counters().add_connect();
         peer.breaker().succeeded();
         self.raise(peer, &connection);
+        self.has_fallen_silent.store(false, Ordering::SeqCst);
         let running = Arc::clone(&connection);
         let mut task = tokio::spawn(async move { running.run(wire).await });
         let watched = tokio::select! {
@@ -294,6 +308,7 @@ impl Link {
             Attended::Silent => BreakReason::Silent,
             Attended::Broken | Attended::Moved | Attended::Unused => BreakReason::Closed,
         };
+        self.has_fallen_silent.store(watched == Attended::Silent, Ordering::SeqCst);
         connection.end(reason);
         task.abort();
         if connection.age(Instant::now()) > peer.options().backoff_max {

@@ -171,8 +171,7 @@ impl Peer {
             return Condition::Foreign;
         }
         let now = Instant::now();
-        let standing = || self.links.iter().filter_map(Link::standing);
-        if standing().any(|connection| connection.quiet_for(now) >= self.options.stalled_after) {
+        if self.links.iter().any(|link| link.is_stalled(now, self.options.stalled_after)) {
             return Condition::Stalled;
         }
         // One lane may stand while another was given up.

@@ -93,6 +93,20 @@ async fn a_mute_peer_is_stalled_then_given_up() {
 }
 
 #[tokio::test]
+async fn a_peer_stays_stalled_until_its_silent_connection_is_replaced() {
+    let mute = Mute::new().await;
+    let silent_after = Duration::from_millis(600);
+    let options = HttpOptions { silent_after, connect_timeout: LONG, ..HttpOptions::default() };
+    let transport = HttpTransport::new(options, 1);
+    let caught = spawned(&transport, &mute.address, "x");
+    let _silent = mute.accept().await;
+    assert_eq!(caught.await.expect("no panic"), Err(CallError::Broken(BreakReason::Silent)));
+    assert_eq!(transport.condition(&mute.address), Condition::Stalled);
+    let _next = mute.accept().await;
+    eventually("good", || transport.condition(&mute.address) == Condition::Good).await;
+}
+
+#[tokio::test]
 async fn silence_counts_on_after_a_call_was_given_up() {
     let (mute, transport) = (Mute::new().await, transport());
     let given_up = spawned(&transport, &mute.address, "x");
