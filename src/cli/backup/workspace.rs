@@ -1,13 +1,13 @@
 //! The local folder of a restore. It has the nodes' checkpoints and the progress, so that an interrupted restore continues.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use futures_util::{TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -93,15 +93,18 @@ impl Workspace {
             folders.push((node.clone(), folder));
         }
         let bar = &super::bytes_bar("read", files.iter().map(|(_, file, _)| file.bytes).sum());
-        let fetched = stream::iter(files.into_iter().map(anyhow::Ok)).try_for_each_concurrent(
-            AT_ONCE,
-            |(node, file, local)| async move {
-                fetch_file(target, node, file, &local).await?;
-                bar.inc(file.bytes);
-                Ok(())
-            },
-        );
-        fetched.await.map(|()| folders)
+        // A failure cancels no other fetch. That one could still create its file while the folder is being deleted.
+        let failure = OnceCell::new();
+        let files = files.into_iter().take_while(|_| failure.get().is_none());
+        let fetched =
+            stream::iter(files).for_each_concurrent(AT_ONCE, async |(node, file, local)| {
+                match fetch_file(target, node, file, &local).await {
+                    Ok(()) => bar.inc(file.bytes),
+                    Err(error) => drop(failure.set(error)),
+                }
+            });
+        fetched.await;
+        failure.into_inner().map_or(Ok(folders), Err)
     }
 
     /// Notes that the restore begins to change the cluster.

@@ -70,7 +70,8 @@ async fn backups_share_their_files_and_a_deletion_keeps_those_in_use() {
 
     flip(largest);
     let restore = format!("backup restore {target} --bucket bulk --as copy");
-    assert!(shell.ends(1, &restore).await.1.contains("--without node-2"));
+    let (_, why) = shell.ends(1, &restore).await;
+    assert!(why.contains("--without node-2"), "{why}");
     assert!(contents(&shell, "copy").await.is_empty());
     assert_eq!(shell.json(&format!("{restore} --without node-2")).await["keys"], 1_000);
     assert_eq!(contents(&shell, "copy").await, contents(&shell, "bulk").await);
