@@ -36,9 +36,17 @@ struct Keys {
 /// The present turn of a key, and who comes next.
 #[derive(Debug)]
 struct KeyTurn {
-    writer: RequestId,
+    writer: Writer,
     until: Instant,
-    waiting: VecDeque<(RequestId, oneshot::Sender<()>)>,
+    waiting: VecDeque<(Writer, oneshot::Sender<()>)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Writer {
+    /// Another node mints the write. The turn ends when a record of that request arrives.
+    Remote(RequestId),
+    /// This node mints it. A record of the same request is then a repair from its earlier read, and must not end the turn.
+    Own(RequestId),
 }
 
 /// A turn of a write that this node does. Dropping it ends the turn.
@@ -46,12 +54,16 @@ struct KeyTurn {
 pub struct OwnTurn {
     keys: Arc<Mutex<Keys>>,
     path: KeyPath,
-    writer: RequestId,
+    writer: Writer,
 }
 
 impl Turns {
     /// Takes a turn if nobody has one.
     pub fn take_now(&self, path: &KeyPath, writer: &RequestId) -> bool {
+        self.take_if_free(path, Writer::Remote(writer.clone()))
+    }
+
+    fn take_if_free(&self, path: &KeyPath, writer: Writer) -> bool {
         let mut keys = lock(&self.keys);
         let is_free = !keys.turns.contains_key(path);
         if is_free {
@@ -62,6 +74,10 @@ impl Turns {
 
     /// Waits for a turn, first come, first served. False if there was none before the deadline.
     pub async fn take(&self, path: &KeyPath, writer: &RequestId, deadline: Instant) -> bool {
+        self.wait_for_turn(path, Writer::Remote(writer.clone()), deadline).await
+    }
+
+    async fn wait_for_turn(&self, path: &KeyPath, writer: Writer, deadline: Instant) -> bool {
         let mut granted = {
             let mut keys = lock(&self.keys);
             let Some(turn) = keys.turns.get_mut(path) else {
@@ -69,7 +85,7 @@ impl Turns {
                 return true;
             };
             let (grant, granted) = oneshot::channel();
-            turn.waiting.push_back((writer.clone(), grant));
+            turn.waiting.push_back((writer, grant));
             granted
         };
         loop {
@@ -90,9 +106,9 @@ impl Turns {
 
     /// Like [`Turns::take_now`], for a write that this node does.
     pub fn take_own_now(&self, path: &KeyPath, writer: &RequestId) -> Option<OwnTurn> {
-        let own =
-            || OwnTurn { keys: Arc::clone(&self.keys), path: path.clone(), writer: writer.clone() };
-        self.take_now(path, writer).then(own)
+        let writer = Writer::Own(writer.clone());
+        let is_taken = self.take_if_free(path, writer.clone());
+        is_taken.then(|| OwnTurn { keys: Arc::clone(&self.keys), path: path.clone(), writer })
     }
 
     /// Like [`Turns::take`], for a write that this node does.
@@ -102,15 +118,16 @@ impl Turns {
         writer: &RequestId,
         deadline: Instant,
     ) -> Option<OwnTurn> {
-        let keys = Arc::clone(&self.keys);
+        let (keys, writer) = (Arc::clone(&self.keys), Writer::Own(writer.clone()));
         let own = OwnTurn { keys, path: path.clone(), writer: writer.clone() };
-        self.take(path, writer, deadline).await.then_some(own)
+        self.wait_for_turn(path, writer, deadline).await.then_some(own)
     }
 
-    /// Ends a writer's turn, if it has one.
+    /// Ends the turn of another node's write, if it has one.
     pub fn end(&self, path: &KeyPath, writer: Option<&RequestId>) {
         if let Some(writer) = writer {
-            lock(&self.keys).end_if(path, |turn| turn.writer == *writer);
+            lock(&self.keys)
+                .end_if(path, |turn| matches!(&turn.writer, Writer::Remote(id) if id == writer));
         }
     }
 }
@@ -122,14 +139,13 @@ impl Default for Keys {
 }
 
 impl Keys {
-    fn begin(&mut self, path: &KeyPath, writer: &RequestId) {
+    fn begin(&mut self, path: &KeyPath, writer: Writer) {
         let now = Instant::now();
         if self.turns.len() >= self.many {
             self.turns.retain(|_, turn| turn.until > now || !turn.waiting.is_empty());
             self.many = MANY.max(2 * self.turns.len());
         }
-        let turn =
-            KeyTurn { writer: writer.clone(), until: now + LONGEST, waiting: VecDeque::new() };
+        let turn = KeyTurn { writer, until: now + LONGEST, waiting: VecDeque::new() };
         self.turns.insert(path.clone(), turn);
     }
 
@@ -193,6 +209,16 @@ mod tests {
         assert_eq!((&mut third).now_or_never(), Some(true));
         turns.end(&key, Some(&writer(3)));
         assert!(lock(&turns.keys).turns.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_repair_of_the_same_request_does_not_end_an_own_turn() {
+        let (turns, key) = (Turns::default(), key("k"));
+        let own = turns.take_own_now(&key, &writer(1)).expect("nobody else is there");
+        turns.end(&key, Some(&writer(1)));
+        assert!(!turns.take_now(&key, &writer(2)));
+        drop(own);
+        assert!(turns.take_now(&key, &writer(2)));
     }
 
     #[tokio::test(start_paused = true)]
