@@ -55,8 +55,9 @@ pub(super) async fn run(args: ShowBackupArgs) -> anyhow::Result<Outcome> {
         spawn_blocking(move || count(&contents, args.keys)).await?
     };
     let counted = counted.await;
-    workspace.remove()?;
+    let removed = workspace.remove();
     let buckets = counted?;
+    removed?;
     if args.json {
         output::write_json(&json!({
             "name": backup.name, "state": state(&plan), "begun": rfc3339(plan.begun_ms),

@@ -130,7 +130,12 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     };
     let (restoring, jobs, waited) = match prepared.await {
         Ok(prepared) => prepared,
-        Err(error) => return workspace.leave().and(Err(error)),
+        Err(error) => {
+            if let Err(cleanup) = workspace.leave() {
+                tell!("starling: warning: {}", in_one_line(&cleanup));
+            }
+            return Err(error);
+        }
     };
     let restored = restoring.restore_all(&jobs, &mut workspace).await;
     let lacking = if args.part.without.is_empty() { Vec::new() } else { restoring.lacking() };
@@ -138,14 +143,14 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<Outcome> {
     if restored.failed.is_empty() && !args.is_selective() {
         workspace.remove_replaced(&own);
     }
-    if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() }?;
+    let cleaned = if restored.failed.is_empty() { workspace.remove() } else { workspace.leave() };
     report(&args, &backup.name, &restored, began.elapsed().saturating_sub(waited).as_secs_f64())?;
     ensure!(
         lacking.is_empty(),
         "keys of {} may be missing, because --without leaves too few of their replicas",
         lacking.join(", ")
     );
-    Ok(Outcome::Done)
+    cleaned.map(|()| Outcome::Done)
 }
 
 impl Restoring<'_> {
