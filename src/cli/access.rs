@@ -33,13 +33,13 @@ pub(super) struct AccessArgs {
 }
 
 impl AccessArgs {
-    /// The URL of a node as it was typed. Whoever names an authority means https.
+    pub(super) fn with_token_file(token_file: Option<PathBuf>) -> Self {
+        Self { token_file, ..Self::default() }
+    }
+
+    /// The URL of a node as it was typed.
     pub(super) fn url(&self, node: &str) -> String {
-        match (node.contains("://"), &self.ca) {
-            (true, _) => node.into(),
-            (false, Some(_)) => format!("https://{node}"),
-            (false, None) => format!("http://{node}"),
-        }
+        with_scheme(node, self.ca.is_some())
     }
 
     /// What connections with TLS trust and show.
@@ -53,7 +53,7 @@ impl AccessArgs {
     /// The token to send, if there is one.
     pub(super) fn token(&self) -> anyhow::Result<Option<String>> {
         let token = match &self.token_file {
-            Some(file) => Some(read_token(file)?),
+            Some(file) => Some(read_flag_file("--token-file", file)?),
             None => std::env::var(TOKEN).ok().filter(|token| !token.trim().is_empty()),
         };
         let token = token.map(|token| token.trim().to_owned());
@@ -64,12 +64,22 @@ impl AccessArgs {
     }
 }
 
-fn read_token(file: &Path) -> anyhow::Result<String> {
-    let shown = file.display();
-    let token = std::fs::read_to_string(file)
-        .map_err(|error| WrongUsage(format!("--token-file {shown}: {error}")))?;
-    if token.trim().is_empty() {
-        return Err(WrongUsage(format!("--token-file {shown}: it is empty")).into());
+/// Completes an address to a URL. A certificate authority implies https.
+pub(super) fn with_scheme(address: &str, has_ca: bool) -> String {
+    match (address.contains("://"), has_ca) {
+        (true, _) => address.into(),
+        (false, true) => format!("https://{address}"),
+        (false, false) => format!("http://{address}"),
     }
-    Ok(token)
+}
+
+/// Reads the file that a flag names. It must not be empty.
+pub(super) fn read_flag_file(flag: &str, file: &Path) -> Result<String, WrongUsage> {
+    let shown = file.display();
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| WrongUsage(format!("{flag} {shown}: {error}")))?;
+    if text.trim().is_empty() {
+        return Err(WrongUsage(format!("{flag} {shown}: it is empty")));
+    }
+    Ok(text)
 }

@@ -9,8 +9,9 @@ use starling_client::Request;
 
 use super::client::{NodeArgs, json, send};
 use super::exit::Outcome;
-use super::features::LIMITS;
+use super::features::{LIMITS, SITES};
 use super::limits::{self, LimitArg};
+use super::site::{self, list::SiteNames};
 use super::table::{Align, Table};
 use super::{bucket_contents, bucket_drop, exact_groups, index, level, output};
 use crate::output::tell;
@@ -28,9 +29,9 @@ pub(super) enum BucketCommand {
     Create(CreateArgs),
     /// Change some of a bucket's properties, and keep the others
     Set(SetArgs),
-    /// Return a bucket to the defaults, and drop its indexes
+    /// Return a bucket to the defaults, and drop its indexes. A shared bucket stays shared
     Reset(BucketArgs),
-    /// Delete all keys of a bucket
+    /// Delete all keys of a bucket, at all sites that share it
     Clear(bucket_contents::ClearArgs),
     /// Remove a bucket for good: its keys, its deletions and its properties
     ///
@@ -68,6 +69,9 @@ pub(super) struct BucketArgs {
 pub(super) struct SetArgs {
     #[command(flatten)]
     change: ChangeArgs,
+    /// Really end the sharing with the sites that --sites leaves out
+    #[arg(long, requires = "sites")]
+    yes: bool,
     #[command(flatten)]
     of: BucketArgs,
 }
@@ -117,6 +121,9 @@ struct ChangeArgs {
     /// requests_at_once. In the cluster: stored_bytes. Bytes take sizes such as 10MiB
     #[arg(long, value_name = "NAME=VALUE", value_parser = limits::parse)]
     limit: Vec<LimitArg>,
+    /// All other sites that share it, or `none`. Set this first at the sites that have the bucket, and last at the new site
+    #[arg(long, value_name = "SITE,...", value_parser = site::list::parse)]
+    sites: Option<SiteNames>,
     /// In an exact bucket: give later writes greater revisions than this
     #[arg(long, value_name = "REVISION")]
     min_revision: Option<u64>,
@@ -170,7 +177,7 @@ async fn list(args: &ListArgs) -> anyhow::Result<()> {
     })
 }
 
-async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow::Result<()> {
+async fn set(SetArgs { change, yes, of }: SetArgs, declared: Option<bool>) -> anyhow::Result<()> {
     let ChangeArgs {
         n,
         r,
@@ -183,8 +190,13 @@ async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow:
         ttl,
         group_by,
         limit,
+        sites,
         min_revision,
     } = change;
+    let client = of.node.client()?;
+    if let Some(wanted) = sites.as_ref().filter(|_| !yes) {
+        site::list::refuse_dropping(&client, &of.bucket, wanted).await?;
+    }
     let patch = BucketPatch {
         n: n.map(Some),
         r: r.map(Some),
@@ -198,12 +210,15 @@ async fn set(SetArgs { change, of }: SetArgs, declared: Option<bool>) -> anyhow:
         documents: documents.map(Some),
         declared: declared.map(Some),
         indexes: None,
+        sites: sites.map(Some),
         limits: limits::patch(&limit).map(Some),
         min_revision,
     };
-    let client = of.node.client()?;
-    let changed = of.change(client.request("PATCH", &of.path()).json(&patch)).await;
-    if limit.is_empty() { changed } else { LIMITS.explain(&client, changed).await }
+    match of.change(client.request("PATCH", &of.path()).json(&patch)).await {
+        changed if patch.sites.is_some() => SITES.explain(&client, changed).await,
+        changed if patch.limits.is_some() => LIMITS.explain(&client, changed).await,
+        changed => changed,
+    }
 }
 
 impl BucketArgs {
@@ -243,6 +258,7 @@ fn render<'a>(buckets: impl IntoIterator<Item = (&'a Bucket, &'a BucketView<Stri
         ("EXACT", |view| view.exact.then(|| "true".into()), "false"),
         ("DOCUMENTS", |view| view.documents.then(|| "true".into()), "false"),
         ("CHANGES", |view| view.changes.then(|| "true".into()), "false"),
+        ("SITES", |view| site::list::as_flag(&view.sites), "none"),
         ("DECLARED", |view| view.declared.then(|| "true".into()), "false"),
         ("TTL", |view| view.ttl.map(|ttl| ttl.to_string()), "none"),
         ("LIMITS", |view| limits::describe(&view.limits), "none"),

@@ -13,7 +13,8 @@ use super::exit::{Unanswered, WrongUsage, in_one_line};
 use super::import::counted;
 use super::pages::{MOST_KEYS, Pages, run_batch, send_again};
 use super::table::{Align, Table};
-use super::{level, output};
+use super::{level, output, site};
+use crate::output::tell;
 use starling_api::batch::OperationResult;
 use starling_api::buckets::{BucketContents, BucketsView};
 use starling_api::keys::KeyView;
@@ -100,6 +101,12 @@ fn render(found: &BucketsView<String>) -> String {
 
 pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
     let (client, bucket) = (args.node.client()?, &args.bucket);
+    let sites = site::list::join(site::list::fetch(&client, bucket).await?);
+    if !sites.is_empty() {
+        tell!(
+            "starling: warning: {bucket} is shared with {sites}; clearing it deletes its keys at all sites"
+        );
+    }
     if !args.yes {
         let keys = describe_keys(&client, bucket).await?;
         let why = format!(

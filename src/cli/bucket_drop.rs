@@ -12,6 +12,7 @@ use super::client::{Client, NodeArgs, json as json_of, problem, read, send};
 use super::exit::WrongUsage;
 use super::output::{self, tell};
 use super::pages::Pages;
+use super::site;
 use starling_api::buckets::{BucketView, BucketsView, DroppingView};
 use starling_types::{Bucket, NodeId};
 
@@ -46,6 +47,10 @@ pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
             Some(dropping) => format!(
                 "{}. With --yes, this command waits for the end",
                 describe(bucket, dropping)
+            ),
+            None if !before.sites.is_empty() => format!(
+                "{bucket} is shared with {}, and can't be dropped; `starling bucket clear` deletes its keys at all sites",
+                site::list::join(&before.sites)
             ),
             None => {
                 let keys = describe_keys(&client, bucket).await?;

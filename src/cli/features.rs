@@ -4,7 +4,7 @@ use anyhow::bail;
 
 use crate::client::Client;
 use crate::exit::Unanswered;
-use starling_types::{FeatureLevel, INDEXES_SINCE, LIMITS_SINCE};
+use starling_types::{FeatureLevel, INDEXES_SINCE, LIMITS_SINCE, SITES_SINCE};
 
 /// A feature of release 0.4.0.
 pub(crate) struct NewFeature {
@@ -14,6 +14,7 @@ pub(crate) struct NewFeature {
 
 pub(crate) static INDEXES: NewFeature = NewFeature { name: "indexes", since: INDEXES_SINCE };
 pub(crate) static LIMITS: NewFeature = NewFeature { name: "limits", since: LIMITS_SINCE };
+pub(crate) static SITES: NewFeature = NewFeature { name: "sites", since: SITES_SINCE };
 pub(crate) static ISOLATION: NewFeature =
     NewFeature { name: "isolated tokens", since: LIMITS_SINCE };
 

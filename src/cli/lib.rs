@@ -40,10 +40,12 @@ mod manuals;
 mod node_signals;
 mod output;
 mod pages;
+mod polling;
 mod put;
 mod readable;
 mod server;
 pub mod signals;
+mod site;
 mod table;
 mod token;
 mod top;
@@ -107,6 +109,9 @@ enum Command {
     /// Look at the cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Connect this cluster to others, to share buckets across data centres
+    #[command(subcommand)]
+    Site(site::SiteCommand),
     /// Make the cluster's authority, and certificates of nodes and clients
     #[command(subcommand)]
     Cert(cert::CertCommand),
@@ -168,6 +173,7 @@ async fn run_command(cli: Cli) -> ExitCode {
         Command::Bucket(command) => bucket::run(command).await,
         Command::Index(command) => index::run(command).await,
         Command::Cluster(command) => cluster::run(command).await,
+        Command::Site(command) => site::run(command).await,
         Command::Cert(command) => cert::run(command).await,
         Command::Token(command) => token::run(command).await,
         Command::Top(args) => top::run(args).await,

@@ -7,7 +7,7 @@ use http::StatusCode;
 
 use super::client::{MAYBE_DONE, NodeArgs, json as json_of, problem, read, send, send_write};
 use super::exit::Outcome;
-use super::features::{ISOLATION, LIMITS};
+use super::features::{ISOLATION, LIMITS, SITES};
 use super::limits::{self, LimitArg};
 use super::output;
 use super::table::{Align, Cell, Table};
@@ -37,7 +37,7 @@ pub(super) enum TokenCommand {
 pub(super) struct CreateArgs {
     /// What to call it. To renew a token, use its name again
     name: CallerName,
-    /// What its holder may do: read, write, admin (everything)
+    /// What its holder may do: read, write, replicate (for another site), admin (everything)
     #[arg(long, value_name = "RIGHT,...", value_delimiter = ',', default_value = "read")]
     rights: Vec<Right>,
     /// In which buckets: names, beginnings of names (logs-*), or * for all
@@ -124,6 +124,7 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
         json,
         node,
     } = args;
+    let is_for_site = rights.contains(&Right::Replicate);
     let rights = Rights::try_from(rights.into_iter().collect::<std::collections::BTreeSet<_>>())?;
     let buckets = (!buckets.is_empty()).then_some(buckets);
     let (client, limits) = (node.client()?, limits::patch(&limit));
@@ -132,6 +133,7 @@ async fn create(args: CreateArgs) -> anyhow::Result<()> {
     let answer = match client.post_json("/v1/tokens", &request).await {
         sent if request.limits.is_some() => LIMITS.explain(&client, sent).await?,
         sent if isolated || request.prefix.is_some() => ISOLATION.explain(&client, sent).await?,
+        sent if is_for_site => SITES.explain(&client, sent).await?,
         sent => sent?,
     };
     if json {

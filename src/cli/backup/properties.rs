@@ -146,7 +146,11 @@ impl PropertyChange {
             Some(PropertyStep::Set(saved)) => return set(client, bucket, saved).await,
             Some(PropertyStep::Reset { declares: false }) => ("DELETE", None),
             Some(PropertyStep::Reset { declares: true }) => {
-                let mut body = json!({"declared": true, "changes": false, "exact": false, "documents": false, "group_by": null});
+                let mut body =
+                    json!({"declared": true, "exact": false, "documents": false, "group_by": null});
+                if self.changes.contains_key("changes") {
+                    body["changes"] = false.into();
+                }
                 // A PUT without this field keeps the indexes, and an older node refuses the field.
                 if self.changes.contains_key("indexes") {
                     body["indexes"] = Value::Null;
@@ -261,11 +265,15 @@ pub(super) async fn raise_revisions(
 }
 
 /// The patch that turns `present` into `saved`. It leaves out fields that only describe a bucket.
+///
+/// A restore neither shares a bucket nor ends its sharing. So `sites` stays, and so does `changes` of a shared bucket.
 pub(super) fn difference(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = [present, saved].into_iter().filter_map(Value::as_object).flat_map(Map::keys);
     let is_property =
         |name: &&String| serde_json::from_value::<BucketPatch>(json!({*name: null})).is_ok();
-    let differing = names.filter(|name| present[name] != saved[name]).filter(is_property);
+    let stays = |name: &str| name == "sites" || (name == "changes" && !present["sites"].is_null());
+    let differing =
+        names.filter(|name| present[name] != saved[name] && !stays(name)).filter(is_property);
     differing.map(|name| (name.clone(), saved[name].clone())).collect()
 }
 

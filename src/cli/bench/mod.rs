@@ -100,6 +100,8 @@ async fn group_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
     // A PUT sets what it leaves out to the default, so it has to have all.
     let mut properties: Map<String, Value> = client.get(&path).await?;
+    // The list of sites stays if it is left out. An outdated list would end the sharing with a site.
+    properties.remove("sites");
     if properties.insert("group_by".into(), SEPARATOR.into()) == Some(SEPARATOR.into()) {
         return Ok(());
     }

@@ -1,23 +1,18 @@
 //! `starling cluster wait`.
+//!
+//! Other sites don't count: a rolling restart has to go on while a site is down or behind.
 
-use std::time::Duration;
-
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{bail, ensure};
 use clap::Args;
-use http::StatusCode;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
-use crate::client::{Client, NodeArgs, json, problem, read, send};
-use crate::exit::{Outcome, Unanswered, WrongUsage};
-use crate::output::{self, tell};
+use crate::client::{Client, NodeArgs, read, send};
+use crate::exit::{Outcome, WrongUsage};
+use crate::output;
+use crate::polling::{self, NotYet, PATIENCE, fetch};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, NodeView};
 use starling_api::repair::RepairView;
 use starling_types::{NodeId, Ttl};
-
-const ASK_EVERY: Duration = Duration::from_millis(500);
-
-/// A node that takes longer to respond is asked again.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Waits until a node is ready, all others see it, its replicas are equal to theirs, and it can stop without costing
 /// a quorum. Run it before and after each restart.
@@ -33,29 +28,9 @@ pub(crate) struct WaitArgs {
     node: NodeArgs,
 }
 
-/// What is still missing. Any other error ends the wait.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct NotYet(String);
-
 pub(crate) async fn run(args: WaitArgs) -> anyhow::Result<Outcome> {
     let mut wait = Wait { client: args.node.client()?, args: &args, compared_since: None };
-    let mut missing = "no node has responded".to_owned();
-    let waiting = async {
-        loop {
-            let Err(error) = wait.check().await else { return Ok(()) };
-            if !error.is::<NotYet>() && !error.is::<Unanswered>() {
-                return Err(error);
-            }
-            if missing != error.to_string() {
-                missing = error.to_string();
-                tell!("waiting: {missing}");
-            }
-            sleep(ASK_EVERY).await;
-        }
-    };
-    let waited = timeout(Duration::from_millis(args.timeout.ms()), waiting).await;
-    waited.map_err(|_| anyhow!("gave up after {}: {missing}", args.timeout))??;
+    polling::until(Some(args.timeout), async || wait.check().await).await?;
     output::write_line(&match &args.only {
         Some(id) => format!("{id} is ready, and its replicas are equal to the others"),
         None => "all nodes are ready, and their replicas are equal".to_owned(),
@@ -127,16 +102,6 @@ async fn begin_comparing(clients: &[Client]) -> anyhow::Result<Instant> {
         );
     }
     Ok(begun)
-}
-
-async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
-    let response = send(client.request("GET", path).timeout(PATIENCE)).await?;
-    if response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS {
-        // Without the request id, so that the same reason is printed once.
-        let problem = problem(&response).to_string();
-        bail!(NotYet(problem.rsplit_once(" (").map_or(&*problem, |(detail, _)| detail).to_owned()));
-    }
-    json(&response)
 }
 
 fn members(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {

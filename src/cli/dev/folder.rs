@@ -8,17 +8,24 @@ use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{NodePlan, Plan};
+use crate::site;
 use starling_config::{Overrides, Settings};
+use starling_types::SiteName;
 
 /// Only a folder with this file is ever emptied. It says what the cluster was made of, and is
 /// locked while one runs there.
 const MARKER: &str = "starling-dev.toml";
+
+/// This file exists once the sites share their bucket. No site can have its name.
+const CONNECTED: &str = ".sites-connected";
 
 /// How a cluster was made. Its nodes know each other by these values, which can't change later.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Made {
     nodes: usize,
     base_port: u16,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sites: Vec<SiteName>,
 }
 
 /// A folder that is locked until this is dropped.
@@ -59,7 +66,7 @@ impl Folder {
     }
 
     fn node(&self, node: &NodePlan) -> PathBuf {
-        self.path.join(&node.id)
+        self.path.join(node.to_string())
     }
 
     pub(super) fn log(&self, node: &NodePlan) -> PathBuf {
@@ -74,6 +81,23 @@ impl Folder {
         self.node(node).join("starling.toml")
     }
 
+    fn data_dir(&self, node: &NodePlan) -> PathBuf {
+        self.node(node).join("data")
+    }
+
+    /// The file with a node's own token. `None` if tokens are off.
+    pub(super) fn admin_token(&self, node: &NodePlan) -> Option<PathBuf> {
+        Some(self.data_dir(node).join("admin-token")).filter(|file| file.exists())
+    }
+
+    pub(super) fn has_connected_sites(&self) -> bool {
+        self.path.join(CONNECTED).exists()
+    }
+
+    pub(super) fn note_connected_sites(&self) -> anyhow::Result<()> {
+        crate::output::write_file(&self.path.join(CONNECTED), b"")
+    }
+
     /// The last line of a node's log.
     pub(super) fn last_log_line(&self, node: &NodePlan) -> Option<String> {
         let log = fs::read(self.log(node)).ok()?;
@@ -82,7 +106,7 @@ impl Folder {
 
     /// The folder and the settings of a node; settings of an earlier run are kept if they still fit.
     fn prepare_node(&self, node: &NodePlan, plan: &Plan) -> anyhow::Result<()> {
-        let data_dir = self.node(node).join("data");
+        let data_dir = self.data_dir(node);
         fs::create_dir_all(&data_dir)
             .with_context(|| format!("can't make the folder {}", data_dir.display()))?;
         let file = self.settings(node);
@@ -138,7 +162,8 @@ fn empty(path: &Path) -> anyhow::Result<()> {
 
 /// Writes how the cluster is made, or checks the plan against what an earlier run wrote.
 fn made_alike(marker: &mut File, plan: &Plan, path: &Path) -> anyhow::Result<()> {
-    let wanted = Made { nodes: plan.nodes().len(), base_port: plan.base_port };
+    let nodes = plan.nodes_of(plan.sites.first()).count();
+    let wanted = Made { nodes, base_port: plan.base_port, sites: plan.sites.clone() };
     let mut text = String::new();
     marker.read_to_string(&mut text).context("can't read the folder's marker")?;
     if text.is_empty() {
@@ -147,11 +172,17 @@ fn made_alike(marker: &mut File, plan: &Plan, path: &Path) -> anyhow::Result<()>
             .write_all(toml::to_string(&wanted)?.as_bytes())
             .context("can't write the folder's marker");
     }
-    let Made { nodes, base_port } = toml::from_str(&text)
+    let made: Made = toml::from_str(&text)
         .with_context(|| format!("{MARKER} in {} is damaged", path.display()))?;
-    if (Made { nodes, base_port }) != wanted {
+    if made != wanted {
+        let Made { nodes, base_port, sites } = made;
+        let sites = match site::list::as_flag(&sites) {
+            Some(names) => format!(" --sites {names}"),
+            None if wanted.sites.is_empty() => String::new(),
+            None => " and no --sites".into(),
+        };
         bail!(
-            "{} holds a cluster made with --nodes {nodes} --base-port {base_port}; use these, or \
+            "{} holds a cluster made with --nodes {nodes} --base-port {base_port}{sites}; use these, or \
              --fresh to delete it, or another --data-dir",
             path.display()
         );
@@ -190,7 +221,7 @@ fn settings_of(
     table.insert("data_dir".into(), data_dir.into());
     // So that the file also names the process of a node that is started again by hand.
     table.insert("pid_file".into(), pid_file.into());
-    let founders = plan.nodes().iter().map(|node| {
+    let founders = plan.nodes_of(node.site.as_ref()).map(|node| {
         let id = ("id".to_owned(), toml::Value::from(node.id.clone()));
         let peer = ("peer".to_owned(), toml::Value::from(node.peer.to_string()));
         toml::Value::Table([id, peer].into_iter().collect())

@@ -6,6 +6,7 @@
 mod folder;
 mod plan;
 mod processes;
+mod sites;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use super::exit::Outcome;
 use super::output;
 use super::signals::StopSignals;
 use crate::output::tell;
+use crate::site;
+use starling_types::SiteName;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node may take a third of it for its answer.
@@ -30,9 +33,12 @@ const ASK_TIME: Duration = Duration::from_secs(6);
 /// Runs a cluster on this machine until Ctrl-C or SIGTERM, each node a process of its own.
 #[derive(Args, Debug)]
 pub(super) struct DevArgs {
-    /// How many nodes
+    /// How many nodes, at each site
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
+    /// Run a cluster for each of these names, such as fra,nyc. They share the bucket `demo`, and their ports count on
+    #[arg(long, value_name = "SITE,...", value_delimiter = ',', value_parser = site::list::parse_name)]
+    sites: Vec<SiteName>,
     /// The HTTP port of node-1; node-2's is 10 higher, and so on. Each node's peer port is its HTTP
     /// port plus 1
     #[arg(long, default_value_t = 7070, value_name = "PORT")]
@@ -46,7 +52,7 @@ pub(super) struct DevArgs {
 }
 
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<Outcome> {
-    let plan = Plan::new(args.nodes, args.base_port)?;
+    let plan = Plan::new(args.nodes, args.base_port, args.sites)?;
     // Keeps the folder locked until the nodes are gone.
     let mut folder = Folder::claim(&args.data_dir)?;
     // Before anything is deleted or written for a cluster that could not run.
@@ -71,8 +77,7 @@ async fn serve(
     }
     for node in plan.nodes() {
         output::write_line(&format!(
-            "{}  http://{}  log {}",
-            node.id,
+            "{node}  http://{}  log {}",
             node.http,
             folder.log(node).display()
         ))?;
@@ -81,7 +86,7 @@ async fn serve(
         biased;
         () = stop.received() => return Ok(()),
         ended = processes.any_ended() => bail!(ended_too_early(&ended, folder)),
-        ready = all_ready(plan) => ready?,
+        ready = all_ready(plan, folder) => ready?,
     }
     output::write_line("ready")?;
     loop {
@@ -93,14 +98,14 @@ async fn serve(
     }
 }
 
-async fn all_ready(plan: &Plan) -> anyhow::Result<()> {
+async fn all_ready(plan: &Plan, folder: &Folder) -> anyhow::Result<()> {
     for node in plan.nodes() {
         let client = Client::new(&node.http.to_string())?;
         while !is_ready(&client).await {
             sleep(POLL_INTERVAL).await;
         }
     }
-    Ok(())
+    sites::connect(plan, folder).await
 }
 
 async fn is_ready(client: &Client) -> bool {
@@ -110,15 +115,15 @@ async fn is_ready(client: &Client) -> bool {
 fn ended_too_early(ended: &EndedProcess, folder: &Folder) -> String {
     let log = folder.log(&ended.node);
     let last_words = folder.last_log_line(&ended.node).unwrap_or_default();
-    let (id, status) = (&ended.node.id, ended.status);
-    format!("{id} ended before it was ready ({status}); see {}: {last_words}", log.display())
+    let EndedProcess { node, status } = ended;
+    format!("{node} ended before it was ready ({status}); see {}: {last_words}", log.display())
 }
 
 fn report(ended: &EndedProcess, folder: &Folder) {
     let settings = folder.settings(&ended.node);
     tell!(
         "starling: {} has ended ({}); start it again with: starling server --config {}",
-        ended.node.id,
+        ended.node,
         ended.status,
         settings.display()
     );

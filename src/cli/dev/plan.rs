@@ -1,30 +1,60 @@
 //! Which nodes are to run, and on which ports.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::{Context as _, bail};
 
 use crate::exit::WrongUsage;
+use starling_types::SiteName;
+
+/// A cluster knows at most seven others.
+const MOST_SITES: usize = 8;
 
 /// One node that is to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodePlan {
+    pub(super) site: Option<SiteName>,
     pub(super) id: String,
     pub(super) http: SocketAddr,
     pub(super) peer: SocketAddr,
+}
+
+/// The node's name among all sites, which is also the path of its folder.
+impl fmt::Display for NodePlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.site {
+            Some(site) => write!(f, "{site}/{}", self.id),
+            None => f.write_str(&self.id),
+        }
+    }
 }
 
 /// All nodes that are to run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) base_port: u16,
+    /// Empty for a single cluster.
+    pub(super) sites: Vec<SiteName>,
     nodes: Vec<NodePlan>,
 }
 
 impl Plan {
-    /// `count` nodes; node i has the HTTP port `base_port` + 10·(i−1).
-    pub(super) fn new(count: u16, base_port: u16) -> Result<Self, WrongUsage> {
+    /// Plans `per_site` nodes for each site. Their HTTP ports are 10 apart, and count on from site to site.
+    pub(super) fn new(
+        per_site: u16,
+        base_port: u16,
+        sites: Vec<SiteName>,
+    ) -> Result<Self, WrongUsage> {
+        let are_distinct = sites.iter().collect::<BTreeSet<_>>().len() == sites.len();
+        if sites.len() == 1 || sites.len() > MOST_SITES || !are_distinct {
+            let message =
+                format!("--sites takes 2 to {MOST_SITES} different names, such as fra,nyc");
+            return Err(WrongUsage(message));
+        }
+        let count = per_site * sites.len().max(1) as u16;
         let highest = u32::from(base_port) + 10 * u32::from(count - 1) + 1;
         if base_port == 0 || highest > u32::from(u16::MAX) {
             let message = format!("--base-port {base_port} leaves no room for {count} nodes");
@@ -32,33 +62,39 @@ impl Plan {
         }
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let node = |index: u16| NodePlan {
-            id: format!("node-{}", index + 1),
+            site: sites.get(usize::from(index / per_site)).cloned(),
+            id: format!("node-{}", index % per_site + 1),
             http: address(base_port + 10 * index),
             peer: address(base_port + 10 * index + 1),
         };
-        Ok(Self { base_port, nodes: (0..count).map(node).collect() })
+        Ok(Self { base_port, nodes: (0..count).map(node).collect(), sites })
     }
 
     pub(super) fn nodes(&self) -> &[NodePlan] {
         &self.nodes
     }
 
+    /// The nodes of one cluster.
+    pub(super) fn nodes_of(&self, site: Option<&SiteName>) -> impl Iterator<Item = &NodePlan> {
+        self.nodes.iter().filter(move |node| node.site.as_ref() == site)
+    }
+
     /// Finds out before anything is started whether all ports are free.
     pub(super) fn check_ports(&self) -> anyhow::Result<()> {
         for node in &self.nodes {
-            check_port(node.http, &node.id, "HTTP")?;
-            check_port(node.peer, &node.id, "peer")?;
+            check_port(node.http, node, "HTTP")?;
+            check_port(node.peer, node, "peer")?;
         }
         Ok(())
     }
 }
 
-fn check_port(address: SocketAddr, id: &str, what: &str) -> anyhow::Result<()> {
+fn check_port(address: SocketAddr, node: &NodePlan, what: &str) -> anyhow::Result<()> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
             let port = address.port();
-            bail!("port {port}, {id}'s {what} port, is taken; choose others with --base-port")
+            bail!("port {port}, {node}'s {what} port, is taken; choose others with --base-port")
         }
         Err(error) => Err(error).with_context(|| format!("can't listen on {address}")),
     }

@@ -59,7 +59,7 @@ impl Processes {
         let binary = std::env::current_exe().context("can't find the own binary")?;
         let log = folder.log(node);
         let log = File::options().append(true).create(true).open(&log);
-        let log = log.with_context(|| format!("can't open the log of {}", node.id))?;
+        let log = log.with_context(|| format!("can't open the log of {node}"))?;
         let mut command = Command::new(binary);
         command.arg("server").arg("--config").arg(folder.settings(node));
         command.arg("--parent-pid").arg(std::process::id().to_string());
@@ -70,11 +70,11 @@ impl Processes {
         // A process group for each node: Ctrl-C in a terminal reaches only this process, which
         // stops them.
         command.process_group(0).kill_on_drop(true);
-        let child = command.spawn().with_context(|| format!("can't start {}", node.id))?;
+        let child = command.spawn().with_context(|| format!("can't start {node}"))?;
         let pid = child.id().context("the node has no process id")?;
         self.running.push((node.clone(), child));
         fs::write(folder.pid(node), format!("{pid}\n"))
-            .with_context(|| format!("can't note the process id of {}", node.id))
+            .with_context(|| format!("can't note the process id of {node}"))
     }
 
     /// Waits until one of them ends; for ever where none runs.
@@ -105,15 +105,15 @@ fn signal(node: &NodePlan, child: &Child, signal: Signal) {
     // `None`: it has ended, and its id may be another process's by now.
     let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     if let Some(Err(error)) = pid.map(|pid| kill_process(pid, signal)) {
-        tell!("starling: can't signal {}: {error}", node.id);
+        tell!("starling: can't signal {node}: {error}");
     }
 }
 
 async fn end(node: &NodePlan, child: &mut Child) {
     if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        tell!("starling: {} did not stop within {STOP_TIMEOUT:?} and is killed", node.id);
+        tell!("starling: {node} did not stop within {STOP_TIMEOUT:?} and is killed");
         if let Err(error) = child.kill().await {
-            tell!("starling: can't kill {}: {error}", node.id);
+            tell!("starling: can't kill {node}: {error}");
         }
     }
 }

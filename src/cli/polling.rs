@@ -1,0 +1,57 @@
+//! Waits for a condition of the cluster, also while nodes restart.
+
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use http::StatusCode;
+use tokio::time::{sleep, timeout};
+
+use crate::client::{Client, json, problem, send};
+use crate::exit::Unanswered;
+use crate::output::tell;
+use starling_types::Ttl;
+
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// A node that takes longer to respond is asked again.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The reason to keep waiting.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NotYet(pub(crate) String);
+
+/// Repeats a check while it fails with [`NotYet`] or no node responds. Prints each new reason.
+pub(crate) async fn until<T>(
+    limit: Option<Ttl>,
+    mut check: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut missing = "no node has responded".to_owned();
+    let waiting = async {
+        loop {
+            let reason = match check().await {
+                Err(error) if error.is::<NotYet>() || error.is::<Unanswered>() => error.to_string(),
+                ended => return ended,
+            };
+            if missing != reason {
+                missing = reason;
+                tell!("waiting: {missing}");
+            }
+            sleep(ASK_EVERY).await;
+        }
+    };
+    let Some(limit) = limit else { return waiting.await };
+    let waited = timeout(Duration::from_millis(limit.ms()), waiting).await;
+    waited.map_err(|_| anyhow!("gave up after {limit}: {missing}"))?
+}
+
+/// Fetches JSON. A temporary refusal is a [`NotYet`].
+pub(crate) async fn fetch(client: &Client, path: &str) -> anyhow::Result<serde_json::Value> {
+    let response = send(client.request("GET", path).timeout(PATIENCE)).await?;
+    if response.status.is_server_error() || response.status == StatusCode::TOO_MANY_REQUESTS {
+        // Without the request id, so that the same reason is printed once.
+        let problem = problem(&response).to_string();
+        bail!(NotYet(problem.rsplit_once(" (").map_or(&*problem, |(detail, _)| detail).to_owned()));
+    }
+    json(&response)
+}

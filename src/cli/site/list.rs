@@ -1,0 +1,63 @@
+//! A bucket's list of sites on the command line.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use anyhow::ensure;
+
+use crate::client::{Client, json, read};
+use crate::exit::WrongUsage;
+use crate::pages::send_again;
+use starling_api::buckets::BucketView;
+use starling_types::{Bucket, SiteName};
+
+/// The value of `--sites` that names no site.
+const NONE: &str = "none";
+
+pub(crate) type SiteNames = BTreeSet<SiteName>;
+
+pub(crate) fn parse_name(text: &str) -> anyhow::Result<SiteName> {
+    ensure!(text != NONE, "`{NONE}` can't be the name of a site");
+    Ok(SiteName::new(text)?)
+}
+
+pub(crate) fn parse(text: &str) -> anyhow::Result<SiteNames> {
+    match text {
+        NONE => Ok(SiteNames::new()),
+        _ => text.split(',').map(str::trim).map(parse_name).collect(),
+    }
+}
+
+/// Joins names for a sentence.
+pub(crate) fn join(names: impl IntoIterator<Item = impl Display>) -> String {
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Joins names as `--sites` takes them. `None` if there are none.
+pub(crate) fn as_flag<'a>(names: impl IntoIterator<Item = &'a SiteName>) -> Option<String> {
+    let names: Vec<&str> = names.into_iter().map(SiteName::as_str).collect();
+    (!names.is_empty()).then(|| names.join(","))
+}
+
+pub(crate) async fn fetch(client: &Client, bucket: &Bucket) -> anyhow::Result<SiteNames> {
+    let path = format!("/v1/buckets/{bucket}");
+    let response = send_again(|| Ok(client.request("GET", &path))).await?;
+    Ok(read::<BucketView<String>>(&json(&response)?)?.sites)
+}
+
+/// Fails if `wanted` lacks a site that shares the bucket now.
+pub(crate) async fn refuse_dropping(
+    client: &Client,
+    bucket: &Bucket,
+    wanted: &SiteNames,
+) -> anyhow::Result<()> {
+    let dropped = join(fetch(client, bucket).await?.difference(wanted));
+    ensure!(
+        dropped.is_empty(),
+        WrongUsage(format!(
+            "nothing was changed: --sites replaces the whole list. Say --yes to end the sharing of {bucket} with {dropped} \
+             for good"
+        ))
+    );
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! `starling site wait`.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use clap::Args;
+use tokio::time::Instant;
+
+use super::{SITES_PATH, SiteArgs, find, list, require_shared, status};
+use crate::client::{Client, read};
+use crate::features::SITES;
+use crate::output;
+use crate::polling::{self, NotYet};
+use starling_api::sites::{PullState, PullView, SiteView};
+use starling_types::{SiteName, Ttl};
+
+#[derive(Args, Debug)]
+pub(crate) struct SiteWaitArgs {
+    /// Fail after this time, such as 30s or 2h [default: no limit]
+    #[arg(long, value_name = "TIME")]
+    timeout: Option<Ttl>,
+    #[command(flatten)]
+    site: SiteArgs,
+}
+
+pub(super) async fn run(args: &SiteWaitArgs) -> anyhow::Result<()> {
+    let (begun, client, name) = (Instant::now(), args.site.node.client()?, &args.site.name);
+    let site = polling::until(args.timeout, async || check(&client, name, begun).await).await?;
+    let buckets = list::join(site.buckets.keys());
+    Ok(output::write_line(&format!("caught up with {name} in {buckets}"))?)
+}
+
+/// Checks that this site has all writes that the other one had acknowledged at `begun`.
+pub(crate) async fn check(
+    client: &Client,
+    name: &SiteName,
+    begun: Instant,
+) -> anyhow::Result<SiteView> {
+    // Taken before the request: the time that a response spends on its way must not count as progress.
+    let waited = begun.elapsed();
+    let response = match polling::fetch(client, SITES_PATH).await {
+        Err(error) if error.is::<NotYet>() => return Err(error),
+        fetched => SITES.explain(client, fetched).await?,
+    };
+    let site = find(read(&response)?, name)?;
+    require_shared(name, &site)?;
+    if let Some(missing) = missing(name, &site, waited) {
+        bail!(NotYet(missing));
+    }
+    Ok(site)
+}
+
+/// Describes a pull that is more than `waited` behind. A pull that is stuck comes first.
+fn missing(name: &SiteName, site: &SiteView, waited: Duration) -> Option<String> {
+    let is_late = |pull: &PullView| pull.behind_seconds.is_none_or(|it| it > waited.as_secs_f64());
+    let is_stuck = |pull: &PullView| matches!(pull.state, PullState::Waiting | PullState::Failing);
+    let late = site.buckets.iter().filter(|(_, pull)| is_late(pull));
+    let (bucket, pull) = late.min_by_key(|(_, pull)| !is_stuck(pull))?;
+    Some(match status::trouble(name, bucket, pull) {
+        Some(trouble) if is_stuck(pull) => trouble,
+        _ if pull.state == PullState::Copying => format!("{bucket} is being copied from {name}"),
+        _ => format!("{bucket} has not caught up with {name}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn missing_after_two_seconds(pulls: [(&str, Option<f64>); 2]) -> Option<String> {
+        let [a, b] = pulls.map(
+            |(state, behind)| json!({"state": state, "behind_seconds": behind, "node": "n", "error": "cut"}),
+        );
+        let site = read(&json!({"cluster_id": "1", "urls": [], "buckets": {"a": a, "b": b}}));
+        missing(
+            &SiteName::new("nyc").expect("valid"),
+            &site.expect("a site"),
+            Duration::from_secs(2),
+        )
+    }
+
+    #[test]
+    fn every_bucket_has_to_cover_the_start_of_the_command() {
+        let done = ("following", Some(2.0));
+        for (pulls, expected) in [
+            ([done, ("failing", Some(1.0))], None),
+            ([done, ("following", Some(2.001))], Some("b has not caught up with nyc")),
+            ([("copying", None), done], Some("a is being copied from nyc")),
+            ([("copying", None), ("failing", Some(9.0))], Some("b can't be pulled from nyc: cut")),
+        ] {
+            assert_eq!(missing_after_two_seconds(pulls).as_deref(), expected);
+        }
+    }
+}
