@@ -6,7 +6,8 @@ use crate::cluster::Cluster;
 use crate::http::{Answer, Client, Request};
 
 fn touch(target: &str, ttl: &str) -> Request {
-    Request::new("PATCH", format!("{target}?ttl={ttl}"))
+    // A touch begins again after each other write, so on a busy machine it can last as long as all of them together.
+    Request::new("PATCH", format!("{target}?ttl={ttl}&timeout=30s"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
