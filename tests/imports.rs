@@ -16,7 +16,7 @@ const LAYERS: [(&str, &str); 18] = [
     ("config", "types tls protocol storage peer"),
     ("telemetry", "types tls config"),
     ("node", "types protocol storage peer api config telemetry"),
-    ("sim", "types protocol storage peer config telemetry node fuzz checkers"),
+    ("sim", "types protocol storage peer api config telemetry node fuzz checkers"),
     ("http", "types tls protocol api node"),
     ("fuzz", "types tls protocol peer api telemetry node http"),
     ("server", "types tls protocol storage rocks peer api config telemetry node http"),
@@ -30,7 +30,7 @@ const IMPURE: [&str; 5] = ["tokio", "axum", "hyper", "rocksdb", "rand"];
 
 /// Each part of a node, and those that it may call besides itself and `view`. Files in none of the
 /// parts put them together.
-const PARTS: [(&str, &[&str]); 14] = [
+const PARTS: [(&str, &[&str]); 16] = [
     ("runtime", &["memory"]),
     ("layout", &["runtime"]),
     ("disk", &["runtime"]),
@@ -58,7 +58,12 @@ const PARTS: [(&str, &[&str]); 14] = [
     ),
     ("exact", &["below", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"]),
     ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
-    ("repair", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
+    ("links", &["below", "runtime", "layout", "operation"]),
+    (
+        "sites",
+        &["below", "runtime", "layout", "peers", "links", "coordinator", "changes", "operation"],
+    ),
+    ("repair", &["below", "runtime", "layout", "disk", "replica", "peers", "reach", "links"]),
     ("transfer", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     (
         "cluster",
@@ -78,7 +83,7 @@ const PARTS: [(&str, &[&str]); 14] = [
         "overview",
         &[
             "below", "runtime", "layout", "disk", "replica", "peers", "repair", "transfer",
-            "cluster", "exact", "quotas",
+            "cluster", "exact", "quotas", "links",
         ],
     ),
 ];

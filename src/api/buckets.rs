@@ -1,6 +1,6 @@
 //! `/v1/buckets` and below.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU8;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -12,7 +12,7 @@ use super::display_as_in_json;
 use super::indexes::{IndexState, IndexView, IndexesShape};
 use super::limits::{LimitValues, LimitsPatch};
 pub use starling_protocol::causality::Resolve;
-use starling_types::{Bucket, IndexName, Level, NodeId, Separator, Ttl};
+use starling_types::{Bucket, IndexName, Level, NodeId, Separator, SiteName, Ttl};
 
 /// The buckets with properties of their own, and with `all` also those that hold keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -96,6 +96,9 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub used_bytes: Option<u64>,
+    /// The other sites that share it. Absent: it is not shared.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub sites: BTreeSet<SiteName>,
     /// Present while the bucket is being dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DroppingView")]
@@ -259,6 +262,10 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<LimitsPatch>")]
     pub limits: Option<Option<LimitsPatch>>,
+    /// All other sites that share it. A removed site can't return. Left out: as they are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Vec<SiteName>")]
+    pub sites: Option<BTreeSet<SiteName>>,
     /// Ignored, like `index_states`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
@@ -324,6 +331,10 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<LimitsPatch>")]
     pub limits: Option<Option<LimitsPatch>>,
+    /// All other sites that share it. A removed site can't return.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
+    #[schemars(with = "Option<Vec<SiteName>>")]
+    pub sites: Option<Option<BTreeSet<SiteName>>>,
     /// In an exact bucket: later writes get greater revisions than this, which is at most 2^53 - 2^50.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_revision: Option<u64>,
@@ -341,7 +352,7 @@ impl BucketPatch {
     }
 }
 
-/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents`, `declared`, `indexes` and `limits`.
+/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents`, `declared`, `indexes`, `limits` and `sites`.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
         let BucketChange {
@@ -359,6 +370,7 @@ impl From<BucketChange> for BucketPatch {
             indexes,
             index_states: _,
             limits,
+            sites,
             used_bytes: _,
         } = change;
         Self {
@@ -375,6 +387,7 @@ impl From<BucketChange> for BucketPatch {
             declared: declared.map(Some),
             indexes,
             limits: limits.map(|limits| limits.map(LimitsPatch::removing_others)),
+            sites: sites.map(Some),
             min_revision: None,
         }
     }

@@ -51,6 +51,8 @@ pub enum Code {
     NoSuchCheckpoint,
     /// The bucket has no index of this name.
     NoSuchIndex,
+    /// The cluster knows no site of this name.
+    NoSuchSite,
     /// The path takes other methods.
     MethodNotAllowed,
     /// Neither form of siblings is acceptable.
@@ -71,6 +73,8 @@ pub enum Code {
     BucketUndeclared,
     /// A token can't be made or revoked beside those there are.
     TokenConflict,
+    /// The request breaks a rule of sharing buckets.
+    SiteConflict,
     /// The cluster's feature level is too low, or can't rise yet.
     UpgradeUnfinished,
     /// The bucket does not list its changes.
@@ -117,6 +121,8 @@ pub enum Code {
     NotReady,
     /// Too few replicas have built the index.
     IndexBuilding,
+    /// Another site could not be asked.
+    SiteUnreachable,
     /// The session is ahead of the replicas.
     SessionAhead,
     /// Too many connections at once.

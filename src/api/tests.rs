@@ -62,6 +62,7 @@ fn a_change_of_a_bucket_makes_the_round_and_names_only_what_is_set() {
         index_states: None,
         limits: None,
         used_bytes: None,
+        sites: None,
     };
     let written = serde_json::to_value(&change).expect("it encodes");
     let expected = json!({"n": 2, "r": "one", "w": 2, "resolve": "lww", "ttl": "90m"});

@@ -145,7 +145,8 @@ impl Node {
                 released += more;
             }
         }
-        // This comes last, because it changes the cluster state.
+        // These steps come last, because they change the cluster state. Other sites may still have the lost records.
+        self.cluster.topology.copy_again(None).await.map_err(|error| failed(error.to_string()))?;
         Ok(released + self.cluster.founder.accept_loss().await)
     }
 

@@ -332,6 +332,7 @@ impl Node {
             Request::Holdings { bucket } => {
                 Ok(Answer::Holdings(self.replica.holdings(&at, &bucket).await?))
             }
+            Request::PullNotes => Ok(Answer::PullNotes(self.sharing.links.notes.all())),
             Request::Dropped => self.cluster.drops.answer(&at).await,
             Request::Progress => {
                 let mut progress = self.transfer.progress().await;

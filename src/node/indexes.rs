@@ -191,8 +191,12 @@ impl Node {
                 before.iter().filter(|it| builds.state_of(&bucket, it) == IndexState::Failed);
             change.failed = failed.map(|index| index.id).collect();
         }
-        let (mut view, moves) =
-            self.cluster.topology.edit_bucket(bucket.clone(), patch, &change).await?;
+        let sites = self.sharing.check_list(&bucket, patch.as_ref()).await?;
+        let (mut view, moves) = self
+            .cluster
+            .topology
+            .edit_bucket(bucket.clone(), patch, &change, sites.as_ref())
+            .await?;
         view.used_bytes = self.bucket_view(&bucket).ok().and_then(|it| it.used_bytes);
         if before.is_empty() && view.indexes.is_empty() {
             return Ok((view, moves));

@@ -7,10 +7,10 @@
 //! A node is made of parts that own what they hold. Each uses those below it, and none above:
 //!
 //! ```text
-//!                  overview
+//!    sites         overview
 //!   changes        cluster
 //! coordinator  exact  handoff  repair  transfer
-//!                   reach
+//!              reach     links
 //!            replica     peers
 //!            disk       layout
 //!                 runtime
@@ -37,6 +37,7 @@ mod indexes;
 mod inspect;
 mod keys;
 mod layout;
+mod links;
 #[cfg(any(test, feature = "sim"))]
 mod lone_writes;
 pub mod memory;
@@ -50,6 +51,7 @@ mod repair;
 mod replica;
 mod runtime;
 mod service;
+mod sites;
 mod start;
 mod transfer;
 pub mod view;
@@ -85,6 +87,7 @@ use self::quotas::Quotas;
 use self::repair::{Doubts, Repair};
 use self::replica::Replica;
 use self::runtime::Runtime;
+use self::sites::Sharing;
 use self::transfer::Transfer;
 use crate::replica::HintStore;
 
@@ -98,6 +101,7 @@ pub struct Node {
     peers: Arc<Peers>,
     coordinator: Arc<Coordinator>,
     changes: Arc<Changes>,
+    sharing: Arc<Sharing>,
     exact: Arc<Exact>,
     handoff: Arc<Handoff>,
     repair: Arc<Repair>,

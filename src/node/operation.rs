@@ -6,6 +6,7 @@ mod changes;
 mod exact;
 mod find;
 mod list;
+mod sites;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -26,11 +27,15 @@ pub use self::exact::{
 pub(crate) use self::find::FoundPage;
 pub use self::find::{FindError, IndexQuery, QueryParts};
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
+pub use self::sites::{
+    ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteAddress, SiteChange, SiteError,
+    SiteFailure, SiteIdentity, SiteOrder, SiteTransport,
+};
 use crate::memory::{Memory, Share};
 use crate::peers::calls::CallTerms;
 use crate::view::{
     BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
-    TasksView,
+    SitesView, TasksView,
 };
 use starling_api::buckets::BucketContents;
 pub use starling_api::buckets::{BucketChange, BucketPatch};
@@ -53,7 +58,7 @@ pub use starling_telemetry::usage::{KeyUse, UseKind};
 pub use starling_telemetry::{AuditEntry, AuditLog, Scope, Span, StepTime, Timeline, Tracer};
 use starling_types::{
     AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Level, Lifespan, Limits, NodeId,
-    RequestId, Serial, TokenId, Ttl,
+    RequestId, Serial, SiteName, TokenId, Ttl,
 };
 
 /// What goes with every operation on a key.
@@ -247,6 +252,9 @@ pub enum TopologyError {
     /// A node can't be invited, or an invitation not be used.
     #[error(transparent)]
     Invitation(#[from] InvitationError),
+    /// A request about sites was refused.
+    #[error(transparent)]
+    Site(#[from] SiteError),
     /// It was decided, but these nodes may still judge by the state before.
     #[error("it was decided, but {} has not confirmed it; ask again to be sure", names(.0))]
     Unconfirmed(Vec<NodeId>),
@@ -513,6 +521,34 @@ pub trait Service: Send + Sync + 'static {
     fn drop_bucket(&self, _: Bucket) -> BoxFuture<'_, Result<BucketView, TopologyError>> {
         Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
             "a bucket can be dropped".into(),
+        ))))
+    }
+
+    /// The other sites, and this site's pulls from them.
+    ///
+    /// # Errors
+    /// [`OperationError::NotReady`].
+    fn sites(&self) -> Result<SitesView, OperationError> {
+        Ok(SitesView::default())
+    }
+
+    /// Adds, changes or removes a site, or has all its keys pulled again.
+    fn change_site(
+        &self,
+        name: SiteName,
+        _: SiteOrder,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(std::future::ready(Err(SiteError::Unknown(name).into())))
+    }
+
+    /// Answers another site's question about a bucket.
+    fn answer_site(
+        &self,
+        _: Bucket,
+        _: ReplicationRequest,
+    ) -> BoxFuture<'_, Result<ReplicationResponse, TopologyError>> {
+        Box::pin(std::future::ready(Err(TopologyError::LevelTooLow(
+            "a cluster can share buckets".into(),
         ))))
     }
 

@@ -15,15 +15,19 @@ use crate::operation::{
     Tracer, Write,
 };
 use crate::operation::{FindError, Follow, FollowError, Follower, IndexQuery, KeyWatch};
+use crate::operation::{
+    ReplicationRequest, ReplicationResponse, SiteAddress, SiteChange, SiteOrder,
+};
 use crate::view::{
     BucketView, ClusterView, ExplainView, GroupView, PlanView, Readiness, RepairView, RingView,
-    TasksView,
+    SitesView, TasksView,
 };
 use starling_api::buckets::BucketContents;
-use starling_protocol::causality::{Context, ContextToken};
+use starling_protocol::causality::{Context, ContextToken, SessionSeal};
 use starling_protocol::operation::{OperationError, WriteAnswer};
 use starling_types::{
-    AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Limits, NodeId, RequestId, Serial, TokenId,
+    AuthMode, Bucket, Epoch, InvitationId, Key, KeyPath, Limits, NodeId, RequestId, Serial,
+    SiteName, TokenId,
 };
 
 /// Does the operations in exact buckets one by one, and all others together. The results have the order of the operations.
@@ -70,6 +74,14 @@ impl Node {
             )));
         }
         outcome
+    }
+
+    /// Opens a session token that another site of a shared bucket has sealed.
+    fn session_of_site(&self, token: &str, bucket: &Bucket, key: Option<&Key>) -> Option<Session> {
+        let mut of_sites = self.layout.token_keys_of_sites(bucket).into_iter();
+        of_sites.find_map(|(cluster, theirs)| {
+            SessionSeal::new(&theirs, cluster).open(token, bucket, key)
+        })
     }
 
     /// Drops the outcome of a read if its bucket is closed by now.
@@ -190,7 +202,11 @@ impl Service for Arc<Node> {
 
     fn open_context(&self, token: &str, path: &KeyPath) -> Result<Context, TokenFailure> {
         let key = self.layout.token_key()?;
-        ContextToken::open(token, path, key).map_err(|why| TokenFailure::Invalid(why.to_string()))
+        ContextToken::open(token, path, key).or_else(|why| {
+            let mut of_sites = self.layout.token_keys_of_sites(&path.bucket).into_iter();
+            let opened = of_sites.find_map(|(_, key)| ContextToken::open(token, path, &key).ok());
+            opened.ok_or_else(|| TokenFailure::Invalid(why.to_string()))
+        })
     }
 
     fn open_session(
@@ -212,7 +228,9 @@ impl Service for Arc<Node> {
             Some(Session::OfKey(seen)) if drops.has_dropped_since(bucket, seen.finished_drops) => {
                 Ok(Session::New)
             }
-            opened => opened.ok_or_else(|| TokenFailure::Invalid(invalid.into())),
+            opened => opened
+                .or_else(|| self.session_of_site(token, bucket, key))
+                .ok_or_else(|| TokenFailure::Invalid(invalid.into())),
         }
     }
 
@@ -337,6 +355,37 @@ impl Service for Arc<Node> {
             self.cluster.drops.drop_bucket(&bucket).await?;
             Ok(self.bucket_view(&bucket)?)
         })
+    }
+
+    fn sites(&self) -> Result<SitesView, OperationError> {
+        self.sharing.view()
+    }
+
+    fn change_site(
+        &self,
+        name: SiteName,
+        order: SiteOrder,
+    ) -> BoxFuture<'_, Result<(), TopologyError>> {
+        Box::pin(async move {
+            let topology = &self.cluster.topology;
+            match order {
+                SiteOrder::Put(SiteChange { urls, ca, token }) => {
+                    let address = SiteAddress { urls, ca, token };
+                    let cluster = self.sharing.identify(&name, &address).await?;
+                    topology.put_site(&name, cluster, &address).await
+                }
+                SiteOrder::Copy => topology.copy_again(Some(&name)).await,
+                SiteOrder::Remove => topology.remove_site(&name).await,
+            }
+        })
+    }
+
+    fn answer_site(
+        &self,
+        bucket: Bucket,
+        request: ReplicationRequest,
+    ) -> BoxFuture<'_, Result<ReplicationResponse, TopologyError>> {
+        Box::pin(self.sharing.answer(bucket, request))
     }
 
     fn patch_cluster(&self, patch: ClusterPatch) -> BoxFuture<'_, Result<(), TopologyError>> {

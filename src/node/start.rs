@@ -46,7 +46,9 @@ use super::exact::Exact;
 use super::forwarded::Forwarded;
 use super::handoff::Handoff;
 use super::layout::{CurrentLayout, Layout};
+use super::links::Links;
 use super::mentions;
+use super::operation::SiteTransport;
 use super::overview::Overview;
 use super::peers::{Learn, Peers};
 use super::quotas::Quotas;
@@ -61,6 +63,7 @@ use super::runtime::opened::Opened;
 use super::runtime::process::Process;
 use super::runtime::seams::{AdminFile, Clock, Randomness};
 use super::runtime::{Phase, Runtime};
+use super::sites::Sharing;
 use super::transfer::Transfer;
 use crate::replica::HintStore;
 use starling_config::Settings;
@@ -87,6 +90,8 @@ pub struct Seams {
     pub store: Arc<dyn Store>,
     /// How it reaches its peers.
     pub transport: Arc<dyn Transport>,
+    /// How it reaches other sites; `None`: it can't.
+    pub sites: Option<Arc<dyn SiteTransport>>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The source of all its random numbers.
@@ -179,16 +184,27 @@ impl Node {
         let peers = Arc::new(Peers::new(&runtime, &layout, transport, store));
         let below = Below { runtime, layout, disk, replica, peers };
         let transfer = Arc::new(Transfer::load(&below).await?);
-        let repair = Arc::new(Repair::new(&below));
+        let links = Arc::new(Links::new(&below, seams.sites));
+        let repair = Arc::new(Repair::new(&below, &links));
         let exact = Arc::new(Exact::open(&below).await.map_err(DirectoryError::from)?);
         let cluster = Cluster::new(&below, &transfer, &exact);
         let coordinator = Arc::new(Coordinator::new(&below));
         let quotas = Arc::new(Quotas::new(&below, &exact));
+        let changes = Arc::new(Changes::new(&below, &coordinator, &exact));
         let node = Arc::new(Self {
-            changes: Arc::new(Changes::new(&below, &coordinator, &exact)),
+            sharing: Arc::new(Sharing::new(&below, &links, &coordinator, &changes)),
+            changes,
             coordinator,
             handoff: Arc::new(Handoff::new(&below)),
-            overview: Overview::new(&below, &repair, &transfer, &cluster.topology, &exact, &quotas),
+            overview: Overview::new(
+                &below,
+                &repair,
+                &transfer,
+                &cluster.topology,
+                &exact,
+                &quotas,
+                &links,
+            ),
             quotas,
             exact,
             repair,
@@ -283,6 +299,7 @@ impl Node {
         self.runtime.run(IndexUpkeep::new(&self.replica));
         self.runtime.run(SizeUpkeep::new(&self.replica));
         self.quotas.start();
+        self.sharing.start();
         self.transfer.start_receiving();
         self.transfer.release.start();
         self.cluster.transitions.start();

@@ -14,6 +14,7 @@ pub use starling_api::cluster::{
 };
 pub use starling_api::explain::{ExplainReplica, ExplainVersion, ExplainView};
 pub use starling_api::repair::{HintsView, NodeRepairView, PairView, RepairView};
+pub use starling_api::sites::{PullState, PullView, SiteView, SitesView};
 pub use starling_api::status::{CopiesView, LatencyView, RequestsView, StatusView};
 pub use starling_api::tasks::{TaskState, TaskView, TasksView};
 pub use starling_api::verdict::{AdviceView, Severity, VerdictView};
@@ -71,6 +72,7 @@ pub(super) fn view_of(
         index_states: <_>::default(),
         limits: features.limits(bucket).into(),
         used_bytes: None,
+        sites: features.sites().list_of(bucket).into_keys().collect(),
         dropping: None,
         group: None,
     }

@@ -315,6 +315,8 @@ pub enum Request {
     Index(Box<IndexAsk>),
     /// How large are these buckets in these vnodes? Since version 14.
     Sizes(Vec<Bucket>, Vec<VnodeId>),
+    /// How far are the pulls from other sites? Since version 14.
+    PullNotes,
 }
 
 impl Request {
@@ -406,6 +408,8 @@ pub enum PurgeOrder {
     /// Delete these husks, if they are unchanged: all replicas have adopted this purge number and confirmed
     /// them.
     Delete(PurgeNumber, Vec<PurgeKey>),
+    /// Does each key have one of these two digests? Asked for the purge of another site. Since version 14.
+    Holds(Vec<(KeyPath, [u64; 2])>),
 }
 
 /// How much of a record is wanted.

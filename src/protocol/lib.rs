@@ -16,6 +16,7 @@ pub mod index;
 pub mod listing;
 pub mod merkle;
 pub mod operation;
+pub mod pull;
 pub mod quorum;
 pub mod ring;
 pub mod tagged;

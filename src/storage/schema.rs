@@ -102,6 +102,8 @@ pub enum MetaKey {
     Seat(GroupId),
     /// The number of the last drop of a bucket that the directory has carried out.
     Drop,
+    /// How far this cluster has pulled from other sites.
+    PullNotes,
 }
 
 impl MetaKey {
@@ -130,6 +132,7 @@ impl MetaKey {
             Self::PeerNotes => Bytes::from_static(b"peer-notes"),
             Self::Renewal => Bytes::from_static(b"renewal"),
             Self::Drop => Bytes::from_static(b"drop"),
+            Self::PullNotes => Bytes::from_static(b"pull-notes"),
             Self::Seat(group) => [SEAT_PREFIX, &group.get().to_be_bytes()].concat().into(),
         }
     }
@@ -151,6 +154,7 @@ impl MetaKey {
             b"upgraded" => Some(Self::Upgraded),
             b"probe" => Some(Self::Probe),
             b"lineage" => Some(Self::Lineage),
+            b"pull-notes" => Some(Self::PullNotes),
             b"peer-notes" => Some(Self::PeerNotes),
             b"renewal" => Some(Self::Renewal),
             b"drop" => Some(Self::Drop),
@@ -482,6 +486,7 @@ mod tests {
             MetaKey::PeerNotes,
             MetaKey::Renewal,
             MetaKey::Drop,
+            MetaKey::PullNotes,
         ];
         for key in &keys {
             assert_eq!(MetaKey::from_bytes(&key.to_bytes()).as_ref(), Some(key));

@@ -46,10 +46,12 @@ pub enum Right {
     Write,
     /// Everything, in all buckets.
     Admin,
+    /// The stored records of shared buckets, for another site.
+    Replicate,
 }
 
 impl Right {
-    /// All of them.
+    /// The rights that every feature level can store. `Admin` includes all later ones.
     pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
 
     /// As the API names it.
@@ -58,6 +60,7 @@ impl Right {
             Self::Read => "read",
             Self::Write => "write",
             Self::Admin => "admin",
+            Self::Replicate => "replicate",
         }
     }
 }
@@ -70,14 +73,18 @@ impl fmt::Display for Right {
 
 /// Why a text names no [`Right`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a right is read, write or admin")]
+#[error("a right is read, write, admin or replicate")]
 pub struct RightError;
 
 impl FromStr for Right {
     type Err = RightError;
 
     fn from_str(text: &str) -> Result<Self, RightError> {
-        Self::ALL.into_iter().find(|right| right.name() == text).ok_or(RightError)
+        Self::ALL
+            .into_iter()
+            .chain([Self::Replicate])
+            .find(|right| right.name() == text)
+            .ok_or(RightError)
     }
 }
 
@@ -89,7 +96,7 @@ pub struct Rights(BTreeSet<Right>);
 
 /// Why these are no [`Rights`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`rights` names none; give at least one of read, write and admin")]
+#[error("`rights` names none; give at least one of read, write, admin and replicate")]
 pub struct RightsError;
 
 impl Rights {

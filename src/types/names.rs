@@ -111,6 +111,11 @@ name! {
 }
 
 name! {
+    /// The name that a cluster gives another one.
+    SiteName, "name of a site"
+}
+
+name! {
     /// A node's name, unique in its cluster.
     NodeId, "node id"
 }

@@ -61,6 +61,9 @@ pub const SESSIONS_SINCE: FeatureLevel = FeatureLevel(3);
 /// From this level on, tokens and buckets can have limits, and tokens can be isolated or have a prefix.
 pub const LIMITS_SINCE: FeatureLevel = FeatureLevel(3);
 
+/// From this level on, clusters can share buckets.
+pub const SITES_SINCE: FeatureLevel = FeatureLevel(3);
+
 impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];

@@ -20,7 +20,7 @@ const fn later(about: About, seconds: u16) -> About {
 }
 
 /// One entry a code, in the order of [`Code`].
-pub static ABOUT: [About; 60] = [
+pub static ABOUT: [About; 63] = [
     about(
         Code::InvalidBucket,
         "invalid-bucket",
@@ -243,6 +243,16 @@ pub static ABOUT: [About; 60] = [
         ],
     ),
     about(
+        Code::NoSuchSite,
+        "no-such-site",
+        StatusCode::NOT_FOUND,
+        "There is no such site",
+        [
+            "This cluster knows no site of this name. Each cluster names its sites itself.",
+            "Check the name with `starling site status`, or add the site with `starling site add`.",
+        ],
+    ),
+    about(
         Code::MethodNotAllowed,
         "method-not-allowed",
         StatusCode::METHOD_NOT_ALLOWED,
@@ -346,6 +356,17 @@ pub static ABOUT: [About; 60] = [
             "Two tokens have the name already, a token with another name has the certificate, the token is the last one \
              with admin, or there are too many.",
             "Read the detail, then choose another name, or revoke or make another token first.",
+        ],
+    ),
+    about(
+        Code::SiteConflict,
+        "site-conflict",
+        StatusCode::CONFLICT,
+        "The request breaks a rule of sites",
+        [
+            "A site can join a bucket only while it holds nothing of it. A shared bucket keeps its kind and `changes`, and \
+             can't be dropped. A site's name stands for one other cluster.",
+            "Follow the advice in `detail`. Nothing was changed.",
         ],
     ),
     about(
@@ -600,6 +621,19 @@ pub static ABOUT: [About; 60] = [
             [
                 "Too few replicas have indexed all their keys, so a query could miss some.",
                 "Retry later. `starling cluster status` shows the progress.",
+            ],
+        ),
+        1,
+    ),
+    later(
+        about(
+            Code::SiteUnreachable,
+            "site-unreachable",
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Another site could not be asked",
+            [
+                "The site does not respond, refuses the token, or has a node down and can't tell whether it holds the bucket.",
+                "Check the site's URLs, certificate authority, token and nodes, and retry. Nothing was changed.",
             ],
         ),
         1,

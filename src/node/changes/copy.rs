@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lists::Asking;
+use crate::coordinator::KeyDigests;
 use crate::operation::{Follow, FollowError, KeyChange, List, ListError, ListedKey};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::ChangesAsk;
 use starling_protocol::causality::{Shown, Version};
 use starling_protocol::changes::{Coverage, FeedPhase, FeedPosition, Stamps};
+use starling_protocol::listing::CopyPoint;
 
 impl Asking<'_> {
     /// The stamps after which a new reader gets changes.
@@ -55,6 +57,26 @@ impl Asking<'_> {
         Ok(Some(
             page.keys.into_iter().map(|key| Arc::new(KeyChange::Written(Box::new(key)))).collect(),
         ))
+    }
+
+    /// Like [`Self::copy`], for another site. An expiry changes no record, so marks don't matter.
+    pub async fn copy_digests(
+        &self,
+        limit: usize,
+        position: &mut FeedPosition,
+    ) -> Result<Option<KeyDigests>, FollowError> {
+        let at = match &position.phase {
+            FeedPhase::Copying(text) => CopyPoint::parse(text),
+            FeedPhase::CaughtUp | FeedPhase::Behind => Some(CopyPoint::default()),
+        };
+        let Some(at) = at else { return Ok(None) };
+        let (digests, next) = self
+            .changes
+            .coordinator
+            .list_digests(self.layout, &self.terms, self.bucket, at, limit)
+            .await?;
+        position.phase = next.map_or(FeedPhase::Behind, |next| FeedPhase::Copying(next.to_text()));
+        Ok(Some(digests))
     }
 
     /// A replica whose clock is ahead may have listed the expiry of a value that the copy still shows. The reader has to

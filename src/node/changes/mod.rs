@@ -31,9 +31,10 @@ use crate::below::Below;
 use crate::coordinator::Coordinator;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout};
-use crate::operation::{Follow, FollowError, Follower, KeyWatch};
+use crate::operation::{Follow, FollowError, Follower, KeyWatch, Patience};
 use crate::peers::Peers;
 use crate::runtime::Runtime;
+use starling_api::replication::DigestsPage;
 use starling_protocol::changes::FeedOrigin;
 use starling_types::{Bucket, CHANGES_SINCE, KeyPath, RequestId};
 
@@ -64,6 +65,15 @@ impl Changes {
     pub fn follow(self: &Arc<Self>, follow: Follow) -> Result<Box<dyn Follower>, FollowError> {
         origin_of(&*self.layout.serving()?, &follow.bucket)?;
         Ok(Box::new(FeedReader::new(self, follow)?))
+    }
+
+    /// One page for another site.
+    pub async fn page_for_site(
+        self: &Arc<Self>,
+        follow: Follow,
+        patience: &Patience,
+    ) -> Result<DigestsPage, FollowError> {
+        FeedReader::new(self, follow)?.page_for_site(patience).await
     }
 
     /// Begins to wait for a key.

@@ -9,10 +9,12 @@ use super::hub::{Hub, MOST_KEYS, RoundAsk, SharedRound};
 use super::lists::Asking;
 use super::log::{LogPage, LogRound};
 use super::{Changes, origin_of};
+use crate::coordinator::KeyDigests;
 use crate::layout::Layout;
 use crate::operation::{
     BoxFuture, ChangesPage, Follow, FollowError, Follower, KeyChange, Patience, Since,
 };
+use starling_api::replication::{Base64Key, DigestsPage, HexDigest, KeyDigest};
 use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps, Witnesses};
 
 /// How soon a round is made again that could not read all lists.
@@ -43,10 +45,34 @@ enum Resume {
 struct Stride {
     position: FeedPosition,
     changes: Vec<Arc<KeyChange>>,
+    /// Only for another site.
+    digests: KeyDigests,
     reset: bool,
     /// The reader gets this page even if it is empty.
     is_due: bool,
     resume: Resume,
+}
+
+impl Stride {
+    const fn empty(position: FeedPosition) -> Self {
+        Self {
+            position,
+            changes: Vec::new(),
+            digests: Vec::new(),
+            reset: false,
+            is_due: false,
+            resume: Resume::AtOnce,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    Client,
+    /// A wait for a key in an exact bucket, which needs no `changes`.
+    KeyWait,
+    /// Another site. It gets digests, and its copy includes deleted keys.
+    Site,
 }
 
 /// See the module's head.
@@ -60,8 +86,7 @@ pub(super) struct FeedReader {
     rest: Option<SharedRound>,
     /// Whether the request has had a page. A stream takes larger rounds from then on.
     is_stream: bool,
-    /// It serves a wait for a key in an exact bucket, which needs no `changes`.
-    is_for_key: bool,
+    audience: Audience,
 }
 
 impl Follower for FeedReader {
@@ -70,21 +95,14 @@ impl Follower for FeedReader {
         patience: &'a Patience,
     ) -> BoxFuture<'a, Result<ChangesPage, FollowError>> {
         Box::pin(async move {
-            loop {
-                if let (false, Standpoint::At(position)) =
-                    (self.wait(patience).await, &self.standpoint)
-                {
-                    return Ok(self.page(position, Vec::new(), false));
-                }
-                let Stride { position, changes, reset, is_due, resume } = self.step().await?;
-                let is_due = is_due || !changes.is_empty() || patience.is_over();
-                let page = is_due.then(|| self.page(&position, changes, reset));
-                (self.standpoint, self.resume) = (Standpoint::At(position), resume);
-                if let Some(page) = page {
-                    self.is_stream = true;
-                    return Ok(page);
-                }
-            }
+            let Stride { position, changes, reset, .. } = self.next_stride(patience).await?;
+            let next = position.seal(&self.follow.bucket, &self.follow.prefix);
+            Ok(ChangesPage {
+                changes,
+                next,
+                reset,
+                caught_up: position.phase == FeedPhase::CaughtUp,
+            })
         })
     }
 }
@@ -107,22 +125,45 @@ impl FeedReader {
             resume: Resume::AtOnce,
             rest: None,
             is_stream: false,
-            is_for_key: false,
+            audience: Audience::Client,
         })
     }
 
     pub fn for_key(self) -> Self {
-        Self { is_for_key: true, ..self }
+        Self { audience: Audience::KeyWait, ..self }
     }
 
-    fn page(
-        &self,
-        position: &FeedPosition,
-        changes: Vec<Arc<KeyChange>>,
-        reset: bool,
-    ) -> ChangesPage {
-        let next = position.seal(&self.follow.bucket, &self.follow.prefix);
-        ChangesPage { changes, next, reset, caught_up: position.phase == FeedPhase::CaughtUp }
+    pub async fn page_for_site(mut self, patience: &Patience) -> Result<DigestsPage, FollowError> {
+        self.audience = Audience::Site;
+        let Stride { position, digests, reset, .. } = self.next_stride(patience).await?;
+        let change = |(key, digest): (_, Option<u64>)| KeyDigest {
+            key64: Base64Key(key),
+            digest: digest.map(HexDigest),
+        };
+        Ok(DigestsPage {
+            changes: digests.into_iter().map(change).collect(),
+            next: position.seal(&self.follow.bucket, &self.follow.prefix),
+            reset,
+            copying: matches!(position.phase, FeedPhase::Copying(_)),
+            caught_up: position.phase == FeedPhase::CaughtUp,
+        })
+    }
+
+    /// Takes steps until one is worth a page, or the reader's patience ends.
+    async fn next_stride(&mut self, patience: &Patience) -> Result<Stride, FollowError> {
+        loop {
+            if let (false, Standpoint::At(position)) = (self.wait(patience).await, &self.standpoint)
+            {
+                return Ok(Stride::empty(position.clone()));
+            }
+            let stride = self.step().await?;
+            (self.standpoint, self.resume) =
+                (Standpoint::At(stride.position.clone()), stride.resume);
+            if stride.is_due || !stride.changes.is_empty() || patience.is_over() {
+                self.is_stream = true;
+                return Ok(stride);
+            }
+        }
     }
 
     /// Waits until the next step is worth taking. False if the reader's patience ends first.
@@ -179,25 +220,18 @@ impl FeedReader {
         asking: &Asking<'_>,
     ) -> Result<Option<Stride>, FollowError> {
         let (layout, deadline) = (asking.layout, asking.terms.deadline);
-        let origin = match self.is_for_key && asking.is_exact() {
+        let origin = match self.audience == Audience::KeyWait && asking.is_exact() {
             true => FeedOrigin::of(&layout.state, &self.follow.bucket),
             false => origin_of(layout, &self.follow.bucket)?,
         };
-        let (mut position, reset) = match &self.standpoint {
+        let (position, reset) = match &self.standpoint {
             Standpoint::At(position) if position.origin == origin => (position.clone(), false),
             other => {
                 let stamps = asking.present_stamps().await?;
                 let (phase, witnesses) = (FeedPhase::CaughtUp, Witnesses::new());
                 let position = FeedPosition { origin, stamps, phase, witnesses };
                 if matches!(other, Standpoint::Now) {
-                    let changes = Vec::new();
-                    return Ok(Some(Stride {
-                        position,
-                        changes,
-                        reset: false,
-                        is_due: false,
-                        resume: Resume::AtOnce,
-                    }));
+                    return Ok(Some(Stride::empty(position)));
                 }
                 (position, true)
             }
@@ -205,14 +239,13 @@ impl FeedReader {
         if !reset && !matches!(position.phase, FeedPhase::Copying(_)) {
             return self.read_on(layout, position, deadline).await;
         }
-        let copied = asking.copy(&self.follow, &mut position).await?;
-        Ok(copied.map(|changes| Stride {
-            position,
-            changes,
-            reset,
-            is_due: true,
-            resume: Resume::AtOnce,
-        }))
+        let mut stride = Stride { reset, is_due: true, ..Stride::empty(position) };
+        if self.audience == Audience::Site {
+            let copied = asking.copy_digests(self.follow.limit, &mut stride.position).await?;
+            return Ok(copied.map(|digests| Stride { digests, ..stride }));
+        }
+        let copied = asking.copy(&self.follow, &mut stride.position).await?;
+        Ok(copied.map(|changes| Stride { changes, ..stride }))
     }
 
     /// Takes a page of a round. `None` if the position is lost.
@@ -252,6 +285,8 @@ impl FeedReader {
         }
         let changes =
             page.keys.iter().map(|key| finished.reads[key].clone()).collect::<Result<_, _>>()?;
+        let of_site = page.keys.iter().filter(|_| self.audience == Audience::Site);
+        let digests = of_site.map(|key| (key.clone(), finished.round.keys[key].digest())).collect();
         let listed = || layout.state.nodes.iter().chain(layout.state.joining());
         page.stamps
             .0
@@ -267,7 +302,7 @@ impl FeedReader {
         let is_due = phase != position.phase && !page.has_more;
         self.rest = page.is_full.then_some(SharedRound::Lists(finished));
         let position = FeedPosition { stamps: page.stamps, phase, ..position };
-        Ok(Some(Stride { position, changes, reset: false, is_due, resume }))
+        Ok(Some(Stride { position, changes, digests, reset: false, is_due, resume }))
     }
 
     /// `None` if the position is lost.
@@ -282,7 +317,7 @@ impl FeedReader {
         self.rest = is_full.then_some(SharedRound::Log(round));
         let is_due = phase != from.phase && !has_more;
         let position = FeedPosition { stamps: Stamps::at_revision(read_to), phase, ..from };
-        Some(Stride { position, changes, reset: false, is_due, resume })
+        Some(Stride { changes, is_due, resume, ..Stride::empty(position) })
     }
 }
 

@@ -23,7 +23,7 @@ use starling_protocol::bearer::{AdminToken, BearerToken};
 use starling_protocol::cluster::{
     ChangeError, ClusterState, Features, Holder, StateStamp, TokenEntry, TokenError, Tokens, edited,
 };
-use starling_types::{ACCESS_SINCE, LIMITS_SINCE, NodeId, TokenId};
+use starling_types::{ACCESS_SINCE, LIMITS_SINCE, NodeId, Right, SITES_SINCE, TokenId};
 
 /// How long a node that is up may take to adopt a change. One that died is known to be down by then.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
@@ -114,6 +114,12 @@ impl Access {
     pub async fn create_token(self: &Arc<Self>, new: NewToken) -> Result<MadeToken, TopologyError> {
         if new.limits.sets_any() || new.grant.tenancy().is_isolated {
             self.require_tenancies()?;
+        }
+        // A node of an earlier release could read no token at all if one had this right.
+        if new.grant.rights().iter().any(|right| right == Right::Replicate)
+            && self.layout.serving()?.state.features.level() < SITES_SINCE
+        {
+            return Err(TopologyError::LevelTooLow("a token can have the right replicate".into()));
         }
         let random = &self.runtime.random;
         let token = BearerToken::new(TokenId::new(random.u64()), random.bytes());

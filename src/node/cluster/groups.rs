@@ -19,6 +19,7 @@ use crate::runtime::runner::{Recurring, Report, Stand};
 use crate::view::rfc3339;
 use starling_peer::messages::{Answer, Holdings, Request};
 use starling_protocol::cluster::groups::{Arrangement, closed, opened, regrouped};
+use starling_protocol::cluster::sites::refuse_other_kind;
 use starling_protocol::cluster::{ChangeError, StateStamp};
 use starling_types::{Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator};
 
@@ -114,6 +115,7 @@ impl Groups {
                 is_exact: is_exact.unwrap_or(present.is_exact),
                 has_documents: has_documents.unwrap_or(present.has_documents),
             };
+            refuse_other_kind(&layout.state, bucket, &wanted)?;
             if wanted.is_exact && wanted.has_documents {
                 return Err(TopologyError::Wrong(
                     "a bucket is exact or holds documents, not both; an exact bucket takes edits as it is. Set the other \

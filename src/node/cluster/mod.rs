@@ -24,6 +24,7 @@ mod groups;
 mod own_past;
 mod recovery;
 mod register;
+mod sites;
 mod start_error;
 mod topology;
 mod transitions;

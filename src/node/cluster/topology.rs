@@ -20,6 +20,7 @@ use crate::view::view_of;
 use crate::view::{BucketView, PlanView};
 use starling_peer::messages::Candidate;
 use starling_protocol::causality::Resolve;
+use starling_protocol::cluster::sites::{SiteError, SiteListChange, with_sites};
 use starling_protocol::cluster::{
     BucketProperties, Change, ChangeError, ClusterState, Features, IndexChange, Joiner, edited,
     with_changes, with_declared, with_indexes, with_limits, with_ttl,
@@ -82,19 +83,21 @@ impl Topology {
         Ok(self.layout.serving()?.state.features.level().get())
     }
 
-    /// Changes a bucket's properties. `None` returns all of them to their defaults. `indexes` takes the place of the
+    /// Changes a bucket's properties. `None` returns all of them to their defaults. `indexes` and `sites` take the place of the
     /// patch's own. The flag says whether data has to move.
     pub async fn edit_bucket(
         self: &Arc<Self>,
         bucket: Bucket,
         patch: Option<BucketPatch>,
         indexes: &IndexChange,
+        sites: Option<&SiteListChange>,
     ) -> Result<(BucketView, bool), TopologyError> {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
         check_features(&layout.state, patch.as_ref(), indexes)?;
         // Reports what is wrong with the properties before the groups change.
         change_of(&layout.state, &bucket, patch.as_ref())?;
+        has_changes_after(&layout.state.features, &bucket, patch.as_ref())?;
         // Without properties of its own, a bucket has no groups either, and is not exact.
         let group_by = patch.as_ref().map_or(Some(None), |patch| patch.group_by.clone());
         let is_exact = patch.as_ref().map_or(Some(false), BucketPatch::is_exact);
@@ -114,7 +117,7 @@ impl Topology {
             if patch.as_ref() == Some(&BucketPatch { min_revision, ..BucketPatch::default() }) {
                 return Err(ChangeError::Nothing);
             }
-            with_patch(state, &bucket, patch.as_ref(), indexes)
+            with_sites(state, with_patch(state, &bucket, patch.as_ref(), indexes), &bucket, sites)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
             // A transition that runs is another change's.
@@ -124,7 +127,7 @@ impl Topology {
             begun => (begun?, true),
         };
         // A node without this state would refuse the client's next request. The change holds even if a node is too slow.
-        if patch.as_ref().is_some_and(|patch| patch.changes.is_some())
+        if patch.as_ref().is_some_and(|patch| patch.changes.is_some() || patch.sites.is_some())
             || state.features.is_declared_only()
             || state.features.indexes(&bucket) != layout.state.features.indexes(&bucket)
             || state.features.limits(&bucket) != layout.state.features.limits(&bucket)
@@ -180,7 +183,7 @@ impl Topology {
     }
 
     /// Changes features of the cluster state, and tells all nodes that are up.
-    async fn edit(
+    pub(super) async fn edit(
         &self,
         edit: impl Fn(&mut Features) -> Result<(), ChangeError>,
     ) -> Result<(), TopologyError> {
@@ -295,6 +298,7 @@ impl From<ChangeError> for TopologyError {
             ChangeError::NoTransition => Self::NoTransition,
             ChangeError::EpochChanged => Self::EpochChanged,
             ChangeError::Token(error) => Self::Token(error),
+            ChangeError::Site(error) => Self::Site(error),
             ChangeError::Invitation(error) => Self::Invitation(error),
             other => Self::Wrong(other.to_string()),
         }
@@ -339,8 +343,7 @@ fn with_patch(
 ) -> Result<ClusterState, ChangeError> {
     let features = &state.features;
     let (change, ttl) = change_of(state, bucket, patch)?;
-    let is_on = |field: Option<Option<bool>>, was_on| field.map_or(was_on, |it| it == Some(true));
-    let has_changes = patch.is_some_and(|it| is_on(it.changes, features.feed(bucket).is_some()));
+    let has_changes = has_changes_after(features, bucket, patch)?;
     let is_declared = patch.is_some_and(|it| is_on(it.declared, features.is_declared(bucket)));
     let limits = LimitsPatch::of_field(patch.map_or(Some(None), |it| it.limits.clone()));
 
@@ -349,6 +352,29 @@ fn with_patch(
     let next = with_limits(state, next, bucket, limits.applied_to(features.limits(bucket)));
     let next = with_declared(state, next, bucket, is_declared);
     with_indexes(state, next, bucket, indexes)
+}
+
+fn is_on(field: Option<Option<bool>>, was_on: bool) -> bool {
+    field.map_or(was_on, |it| it == Some(true))
+}
+
+/// Whether a bucket lists its changes after a patch. A shared bucket always does.
+fn has_changes_after(
+    features: &Features,
+    bucket: &Bucket,
+    patch: Option<&BucketPatch>,
+) -> Result<bool, SiteError> {
+    let is_shared = match patch.and_then(|patch| patch.sites.as_ref()) {
+        Some(sites) => sites.as_ref().is_some_and(|sites| !sites.is_empty()),
+        None => features.sites().is_shared(bucket),
+    };
+    if is_shared && patch.is_some_and(|patch| !is_on(patch.changes, true)) {
+        return Err(SiteError::Conflict(format!(
+            "other sites read the changes of a shared bucket; leave changes on for bucket {bucket}"
+        )));
+    }
+    Ok(is_shared
+        || patch.is_some_and(|patch| is_on(patch.changes, features.feed(bucket).is_some())))
 }
 
 /// What a patch changes in a cluster state, and the bucket's `ttl` then. `None` returns all properties to their defaults.
@@ -468,6 +494,7 @@ fn keeps_own(patch: &BucketPatch) -> bool {
         declared: _,
         indexes: _,
         limits: _,
+        sites: _,
         min_revision: _,
     } = patch;
     n.is_none() && r.is_none() && w.is_none() && resolve.is_none() && sloppy.is_none()

@@ -9,6 +9,7 @@ mod find;
 mod freshness;
 mod get;
 mod list;
+mod pulled;
 mod read;
 mod write;
 
@@ -18,6 +19,8 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 pub use self::changed::ChangedRecord;
+pub use self::list::KeyDigests;
+pub use self::pulled::{PulledMergeError, PurgeNumbers};
 pub use self::write::WriteOutcome;
 use self::write::{KeyQueues, WriteRound};
 use crate::below::Below;

@@ -17,7 +17,9 @@ use starling_protocol::cluster::{BucketProperties, ChangeError, StateStamp};
 use starling_protocol::merkle::Shape;
 use starling_protocol::operation::OperationError;
 use starling_protocol::view::ReadPolicy;
-use starling_types::{Bucket, KeyPath, Level, ReplicationFactor, SESSIONS_SINCE, Ttl, VnodeId};
+use starling_types::{
+    Bucket, ClusterId, KeyPath, Level, ReplicationFactor, SESSIONS_SINCE, Ttl, VnodeId,
+};
 
 /// How long a reader of a bucket's changes may be away without missing a deletion.
 const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -192,13 +194,23 @@ impl CurrentLayout {
 
     /// The key that seals context tokens in this layout's cluster.
     pub fn token_key_of(&self, layout: &Layout) -> &TokenKey {
+        self.token_key.get_or_init(|| self.token_key_for(layout.state.cluster))
+    }
+
+    /// The keys of a bucket's other sites. They open tokens only if those sites have this node's secret, or both have none.
+    pub fn token_keys_of_sites(&self, bucket: &Bucket) -> Vec<(ClusterId, TokenKey)> {
+        let Some(layout) = self.get() else { return Vec::new() };
+        let sites = layout.state.features.sites().of(bucket);
+        sites.map(|(_, site)| (site.cluster, self.token_key_for(site.cluster))).collect()
+    }
+
+    fn token_key_for(&self, cluster: ClusterId) -> TokenKey {
         let key = |secret: &Option<Secret>| match secret {
             Some(secret) => TokenKey::from_secret(secret.as_bytes()),
-            None => TokenKey::from_cluster_id(layout.state.cluster),
+            None => TokenKey::from_cluster_id(cluster),
         };
         let secrets = &self.runtime.settings.cluster_secrets;
-        let keys = || secrets.iter().map(key).reduce(TokenKey::or);
-        self.token_key.get_or_init(|| keys().unwrap_or_else(|| key(&None)))
+        secrets.iter().map(key).reduce(TokenKey::or).unwrap_or_else(|| key(&None))
     }
 
     /// Seals and opens the session tokens of this layout's cluster.

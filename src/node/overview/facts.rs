@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::copies::Copies;
 use super::groups::ReportedGroup;
-use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts, UnreadyIndex};
+use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts, PullFacts, UnreadyIndex};
 use super::{Overview, Said, clocks};
 use crate::layout::{Layout, Peer};
+use crate::links::Pull;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
 use starling_peer::messages::{Refusal, StartStage, Status};
 use starling_protocol::cluster::{ClusterNode, Moves, Role};
@@ -315,8 +316,18 @@ impl Overview {
             differing_limit: look.differing_limit(),
             indexes: look.unready_indexes(),
             over_quota: self.quotas.exceeded(look.layout),
+            pulls: self.pulls(look.layout),
             dropping: state.features.drops().running().cloned(),
         }
+    }
+
+    fn pulls(&self, layout: &Layout) -> Vec<PullFacts> {
+        let facts = |Pull { id, name, .. }| PullFacts {
+            site: name.clone(),
+            note: self.links.notes.get(&id),
+            bucket: id.bucket,
+        };
+        self.links.pulls(layout).into_iter().map(facts).collect()
     }
 
     /// The nodes that have been up for a while, and have never said how they are.

@@ -26,6 +26,7 @@ use crate::cluster::Topology;
 use crate::disk::Disk;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::links::Links;
 use crate::peers::Peers;
 use crate::quotas::Quotas;
 use crate::repair::Repair;
@@ -53,6 +54,7 @@ pub struct Overview {
     topology: Arc<Topology>,
     exact: Arc<Exact>,
     quotas: Arc<Quotas>,
+    links: Arc<Links>,
     /// In ms since 1970.
     started_ms: u64,
     begun: Instant,
@@ -93,6 +95,7 @@ impl Overview {
         topology: &Arc<Topology>,
         exact: &Arc<Exact>,
         quotas: &Arc<Quotas>,
+        links: &Arc<Links>,
     ) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         Self {
@@ -109,6 +112,7 @@ impl Overview {
             topology: Arc::clone(topology),
             exact: Arc::clone(exact),
             quotas: Arc::clone(quotas),
+            links: Arc::clone(links),
             runtime,
             layout,
             disk,

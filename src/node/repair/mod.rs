@@ -8,6 +8,7 @@ mod indexed;
 mod parcel;
 mod proofs;
 mod purge;
+mod purge_sites;
 mod purge_steps;
 mod scrub;
 mod single_keys;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::CurrentLayout;
+use crate::links::Links;
 use crate::peers::Peers;
 use crate::reach::Reach;
 use crate::replica::Disposal;
@@ -38,12 +40,13 @@ pub struct Repair {
     disposal: Disposal,
     peers: Arc<Peers>,
     reach: Reach,
+    links: Arc<Links>,
     /// How far this node's replicas agree with others.
     pub proofs: Proofs,
 }
 
 impl Repair {
-    pub fn new(below: &Below) -> Self {
+    pub fn new(below: &Below, links: &Arc<Links>) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         Self {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
@@ -54,6 +57,7 @@ impl Repair {
             replica,
             peers,
             reach: Reach::new(below),
+            links: Arc::clone(links),
         }
     }
 

@@ -16,6 +16,8 @@
 //! The husks are checked before and after the fence. Every message with an older record of such a
 //! key was read before the fence, so it carries an older number.
 //!
+//! In a shared bucket, the other sites are asked before the strip and before the fence (`purge_sites.rs`).
+//!
 //! A value that has expired goes like a tombstone. The grace counts from its date, or from the record's
 //! last change here if that is later.
 
@@ -30,6 +32,7 @@ use tokio::time::{Instant, sleep};
 use crate::layout::{Layout, Peer, Place, ReplicaSet};
 use crate::peers::calls::PeerFailure;
 use crate::repair::Repair;
+use crate::repair::purge_sites::NextStep;
 use crate::replica::imprint::{Deleted, DeletedKind, Imprint};
 use crate::runtime::Phase;
 use crate::runtime::instruments::PlantedBug;
@@ -203,7 +206,7 @@ impl Repair {
                 found.misdated.push((path, key.clone()));
                 continue;
             }
-            if found.len() >= KEYS_AT_ONCE {
+            if found.len() >= KEYS_AT_ONCE || !self.links.is_following(&layout, &path.bucket) {
                 continue;
             }
             match deleted.kind {
@@ -237,7 +240,11 @@ impl Repair {
         }
         let mut husks = candidates.husks;
         husks.extend(round.strip(candidates.tombstones).await?);
-        let husks = round.agreed(PurgeOrder::Check, husks).await?;
+        let mut husks = round.agreed(PurgeOrder::Check, husks).await?;
+        let asks_late = self.runtime.instruments.has(PlantedBug::AskedAfterFence);
+        if !asks_late {
+            husks = self.allowed_by_sites(&layout, vnode, NextStep::Fence, husks).await;
+        }
         if husks.is_empty() {
             return Err(Stop::NothingLeft);
         }
@@ -246,6 +253,9 @@ impl Repair {
         } else {
             round.fence().await?
         };
+        if asks_late {
+            husks = self.allowed_by_sites(&layout, vnode, NextStep::Fence, husks).await;
+        }
         let husks = round.agreed(PurgeOrder::Check, husks).await?;
         let gone = round.agreed(|keys| PurgeOrder::Delete(number, keys), husks).await?;
         self.runtime.metrics.purged(gone.len() as u64);
@@ -269,6 +279,8 @@ impl Round<'_> {
             return Ok(Vec::new());
         }
         let confirmed = self.agreed(PurgeOrder::Confirm, tombstones).await?;
+        let confirmed =
+            self.repair.allowed_by_sites(self.layout, self.vnode, NextStep::Strip, confirmed).await;
         let stripped = self.agreed(PurgeOrder::Strip, confirmed).await?;
         let mut husks = Vec::new();
         for (path, _) in stripped {

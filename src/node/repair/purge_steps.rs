@@ -13,7 +13,9 @@ use crate::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored};
 use crate::replica::imprint::{Deleted, Imprint};
 use crate::replica::reading::warm;
 use crate::replica::sending::Sending;
+use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Reply};
+use starling_protocol::causality::Record;
 use starling_protocol::cluster::StateStamp;
 use starling_storage::Space;
 use starling_types::{KeyPath, VnodeId};
@@ -134,6 +136,7 @@ impl Repair {
                 self.disk.store.sync().await.map_err(failed)?;
                 confirmed
             }
+            PurgeOrder::Holds(expected) => self.holds(at, vnode, &expected).await?,
             PurgeOrder::Strip(keys) => self.strip(at, vnode, &keys).await,
             PurgeOrder::Check(keys) => {
                 let held = self.idle(at, vnode, &keys).await;
@@ -223,6 +226,38 @@ impl Repair {
             }
         });
         futures_util::stream::iter(confirmed).buffered(CHANGES_AT_ONCE).collect().await
+    }
+
+    /// Whether each key has one of two digests, and is not being sent. Another site's purge relies on the result, so it is synced.
+    async fn holds(
+        self: &Arc<Self>,
+        at: &StateStamp,
+        vnode: VnodeId,
+        expected: &[(KeyPath, [u64; 2])],
+    ) -> Result<Vec<bool>, Refusal> {
+        // After a crash, the disk may be a snapshot that lacks the last writes.
+        if !self.replica.is_whole(vnode) {
+            return Err(Refusal::Incomplete);
+        }
+        let keys: Vec<PurgeKey> =
+            expected.iter().map(|(path, [digest, _])| (path.clone(), *digest)).collect();
+        let held = self.idle(at, vnode, &keys).await;
+        self.disk.store.sync().await.map_err(|_| Refusal::StoreFailed)?;
+        let is_one_of = |held, digests: &[u64; 2]| match held {
+            Imprint::Absent => {
+                digests.contains(&Record::absent().digest())
+                    || self.runtime.instruments.has(PlantedBug::AbsentConfirms)
+            }
+            Imprint::Live(digest)
+            | Imprint::Dated(digest, _)
+            | Imprint::Tombstones(digest)
+            | Imprint::Husk(digest) => digests.contains(&digest),
+        };
+        Ok(held
+            .into_iter()
+            .zip(expected)
+            .map(|(held, (_, digests))| held.is_some_and(|held| is_one_of(held, digests)))
+            .collect())
     }
 
     /// Whether a record with this imprint is the one that is meant, and has been deleted for long enough.

@@ -222,6 +222,34 @@ pub enum PlantedBug {
     RevisionTakenBeforeRead,
     /// A follower serves a read with `max_staleness` without a proof.
     FollowerTrusted,
+    /// A puller takes the purge numbers when the records arrive.
+    NumberNotedLate,
+    /// A puller merges in the epoch in which the records arrive.
+    EpochNotNoted,
+    /// A puller moves its position before it merges the page.
+    PositionStoredFirst,
+    /// A site keeps its positions after it has lost data.
+    NoteKeptAfterLoss,
+    /// A copy for another site leaves out deleted keys.
+    CopyWithoutTombstones,
+    /// A site purges without asking the others.
+    PurgeAlone,
+    /// A site without any record of a key confirms its tombstone.
+    AbsentConfirms,
+    /// A site confirms a record that a majority of its replicas holds.
+    MajorityConfirms,
+    /// A site deletes a husk without asking the others.
+    DeleteUnasked,
+    /// A site asks the others about a husk only after its fence.
+    AskedAfterFence,
+    /// A confirmation counts although its list of sites differs.
+    ListsNotCompared,
+    /// A site confirms a purge during its first copy.
+    ConfirmsWhileCopying,
+    /// Every cluster counts as new to a bucket.
+    JoinsWithData,
+    /// An empty cluster counts as new to a bucket that it has shared.
+    JoinsAgain,
 }
 
 impl PlantedBug {
@@ -289,6 +317,24 @@ impl PlantedBug {
 
     /// The bugs that sessions in an exact bucket meet.
     pub const OF_EXACT_SESSIONS: [Self; 2] = [Self::RevisionTakenBeforeRead, Self::FollowerTrusted];
+
+    /// The bugs that only several sites meet.
+    pub const OF_SITES: [Self; 14] = [
+        Self::NumberNotedLate,
+        Self::EpochNotNoted,
+        Self::PositionStoredFirst,
+        Self::NoteKeptAfterLoss,
+        Self::CopyWithoutTombstones,
+        Self::PurgeAlone,
+        Self::AbsentConfirms,
+        Self::MajorityConfirms,
+        Self::DeleteUnasked,
+        Self::AskedAfterFence,
+        Self::ListsNotCompared,
+        Self::ConfirmsWhileCopying,
+        Self::JoinsWithData,
+        Self::JoinsAgain,
+    ];
 
     /// All others.
     pub const ALL: [Self; 35] = [
@@ -448,6 +494,11 @@ impl Instruments {
     /// How much of its applied log a member of a group keeps.
     pub(crate) const fn log_limit(&self) -> LogLimit {
         LogLimit { entries: if self.is_short() { 8 } else { 200_000 }, bytes: 64 << 20 }
+    }
+
+    /// How many keys a page for another site has.
+    pub(crate) const fn site_page(&self, usual: usize) -> usize {
+        if self.is_short() { 4 } else { usual }
     }
 
     /// How much of an exact bucket is copied at once.

@@ -37,6 +37,7 @@ mod repair;
 mod replacing;
 mod rounds;
 mod sessions;
+mod sites;
 mod skipping;
 mod snapshots;
 mod strangers;

@@ -83,7 +83,7 @@ async fn the_status_names_a_bucket_while_it_is_over_its_quota() {
     assert_used(&world, &[2], Some(1_010)).await;
     assert_eq!(
         sentence().await,
-        "All data is safe. Bucket b is over its quota: delete keys, or raise it."
+        "All data is safe. Bucket b is over its quota: delete keys, or raise the quota."
     );
     world.delete(1, &key(0)).ok().await;
     assert_used(&world, &[2], Some(1_000)).await;

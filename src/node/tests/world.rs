@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::clocks::TestClock;
 use super::late_handler::LateHandler;
 use crate::operation::{
-    ChangeRequest, Freshness, Get, GetAnswer, Service, Terms, TopologyError, Write,
+    ChangeRequest, Freshness, Get, GetAnswer, Service, SiteTransport, Terms, TopologyError, Write,
 };
 use crate::view::PlanView;
 use crate::{Instruments, Node, PlantedBug, Process, Randomness, Seams, StartError};
@@ -60,6 +60,7 @@ pub(super) struct World {
     pub(super) bug: Option<PlantedBug>,
     /// Nodes that start at the address of another number.
     pub(super) places: BTreeMap<usize, usize>,
+    sites: Option<Arc<dyn SiteTransport>>,
 }
 
 pub(super) fn id(i: usize) -> NodeId {
@@ -109,6 +110,7 @@ impl World {
             joiners: BTreeMap::new(),
             bug: None,
             places: BTreeMap::new(),
+            sites: None,
         }
     }
 
@@ -122,6 +124,11 @@ impl World {
     pub(super) fn running(mut self, release: Release) -> Self {
         self.release = release;
         self
+    }
+
+    /// Makes this one of several clusters. Each number draws other ids and actors.
+    pub(super) fn into_site(self, number: u64, transport: Arc<dyn SiteTransport>) -> Self {
+        Self { starts: 1_000 * number, sites: Some(transport), ..self }
     }
 
     pub(super) fn durability(&self) -> Durability {
@@ -280,6 +287,7 @@ impl World {
                 address(place),
                 Arc::clone(&handler) as _,
             ),
+            sites: self.sites.clone(),
             clock: self.clock(i),
             random: Randomness::from_seed(1_000 * self.starts + i as u64),
             metrics: Arc::clone(&metrics),

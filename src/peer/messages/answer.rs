@@ -9,6 +9,7 @@ use starling_protocol::cluster::register::Vote;
 use starling_protocol::listing::ListedPage;
 use starling_protocol::merkle::LeafIndex;
 use starling_protocol::operation::{OperationError, WriteAnswer};
+use starling_protocol::pull::{PullId, PullNote};
 use starling_types::{HlcStamp, KeyPath, PurgeNumber, VnodeId};
 
 use super::{
@@ -128,6 +129,8 @@ pub enum Answer {
     Index(Box<super::IndexAnswer>),
     /// To [`Request::Sizes`](super::Request::Sizes): the bytes of each bucket, or `None` if some vnode is not measured. Since version 14.
     Sizes(Vec<Option<u64>>),
+    /// To [`Request::PullNotes`](super::Request::PullNotes). Since version 14.
+    PullNotes(Vec<(PullId, PullNote)>),
 }
 
 /// A node's keys in some leaves of a vnode.

@@ -42,6 +42,7 @@ impl Request {
             | Self::Inspect { .. }
             | Self::Census(_)
             | Self::Sizes(..)
+            | Self::PullNotes
             | Self::Witness(_)
             | Self::Dropped
             | Self::Index(_)

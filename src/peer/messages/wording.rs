@@ -135,7 +135,9 @@ impl Versioned for Request {
             | Self::Dropped
             | Self::MintExtended(_)
             | Self::Index(_)
-            | Self::Sizes(..) => 14,
+            | Self::Sizes(..)
+            | Self::PullNotes
+            | Self::Purge { order: super::PurgeOrder::Holds(_), .. } => 14,
             Self::Changes(_) => 13,
             Self::Learn(state) | Self::Keep(state) => state.since(),
             Self::Census(_) => 13,
@@ -200,7 +202,8 @@ impl Versioned for Reply {
                 | Answer::Dropped(_)
                 | Answer::MintedExtended(..)
                 | Answer::Index(_)
-                | Answer::Sizes(_),
+                | Answer::Sizes(_)
+                | Answer::PullNotes(_),
             ) => 14,
             Ok(Answer::State(state)) => state.since(),
             Ok(Answer::Census(_)) => 13,

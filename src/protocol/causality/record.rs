@@ -59,11 +59,12 @@ impl Survivors<Version> {
     /// The husk that is left when the versions, all tombstones, are stripped. `None` for anything
     /// else: a record that holds a live value is never purged.
     pub fn stripped(&self) -> Option<Self> {
-        let husk = || Self {
-            context: self.context.clone(),
-            receipts: self.receipts.clone(),
-            ..Self::default()
-        };
-        self.all_tombstones().then(husk)
+        self.all_tombstones().then(|| self.husk())
+    }
+
+    /// The record without its versions.
+    #[must_use]
+    pub fn husk(&self) -> Self {
+        Self { context: self.context.clone(), receipts: self.receipts.clone(), ..Self::default() }
     }
 }

@@ -51,6 +51,14 @@ impl RoundKey {
         self.holders.places.iter().position(|place| *place == (disk, entry.vnode))
     }
 
+    /// The digest of the record that was read.
+    pub const fn digest(&self) -> Option<u64> {
+        match self.read {
+            KeyRead::Shows(state) => Some(state.digest),
+            KeyRead::Skipped | KeyRead::Failed => None,
+        }
+    }
+
     /// Whether a majority had this record before the position, with this mark or a later one. The reader knows it then.
     pub fn is_known(&self, state: KeyState, position: &Stamps) -> bool {
         let present = self.holders.places.iter().zip(&self.replicas).take(self.holders.present);

@@ -124,6 +124,9 @@ pub enum ChangeError {
     /// A node can't be invited, or an invitation not be used.
     #[error(transparent)]
     Invitation(#[from] InvitationError),
+    /// A rule of sites is broken.
+    #[error(transparent)]
+    Site(#[from] super::sites::SiteError),
     /// Each change of the cluster state sends all of them.
     #[error("too many certificates are revoked; let the cluster have a new authority")]
     TooManyRevoked,

@@ -70,6 +70,7 @@ impl ClusterState {
             .chain(&self.features.documents)
             .chain(self.features.indexes.keys())
             .chain(self.features.limits.keys())
+            .chain(self.features.sites.shared())
             .chain(&self.features.declared)
     }
 

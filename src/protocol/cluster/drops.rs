@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::sites::SiteError;
 use super::{BucketProperties, Change, ChangeError, ClusterState, Features};
 use crate::exact::MOST_FIRST_REVISION;
 use starling_types::{Bucket, DROPS_SINCE};
@@ -106,10 +107,17 @@ impl Features {
 /// The state that begins a drop. The bucket is closed, and only [`confirmed`] opens it again.
 ///
 /// # Errors
-/// [`ChangeError::LevelTooLow`], [`ChangeError::TransitionRunning`], and [`ChangeError::Dropping`] while a drop runs.
+/// [`ChangeError::LevelTooLow`], [`ChangeError::TransitionRunning`], [`ChangeError::Site`] for a shared bucket, and
+/// [`ChangeError::Dropping`] while a drop runs.
 pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
     if state.features.level() < DROPS_SINCE {
         return Err(ChangeError::LevelTooLow);
+    }
+    if state.features.sites().is_shared(bucket) {
+        let why = format!(
+            "bucket {bucket} is shared with other sites; end that first with `starling bucket set {bucket} --sites none`"
+        );
+        return Err(SiteError::Conflict(why).into());
     }
     if let Some(running) = state.features.drops.running() {
         return Err(ChangeError::Dropping(running.clone()));

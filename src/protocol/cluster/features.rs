@@ -11,6 +11,7 @@ use super::drops::{DROPS, Drops};
 use super::feeds::FEEDS;
 use super::indexes::INDEXES;
 use super::limits::LIMITS;
+use super::sites::{SITES, Sites};
 use super::tokens::Tokens;
 use super::{Change, ChangeError, ClusterState};
 use crate::changes::FeedId;
@@ -62,6 +63,7 @@ pub struct Features {
     pub(super) indexes: BTreeMap<Bucket, Arc<[DeclaredIndex]>>,
     pub(super) limits: BTreeMap<Bucket, Limits>,
     pub(super) tokens: Arc<Tokens>,
+    pub(super) sites: Arc<Sites>,
     pub(super) drops: Drops,
     pub(super) declared: BTreeSet<Bucket>,
     pub(super) is_declared_only: bool,
@@ -79,6 +81,7 @@ impl From<Tagged> for Features {
             indexes: fields.get(INDEXES).unwrap_or_default(),
             limits: fields.get(LIMITS).unwrap_or_default(),
             tokens: Arc::new(Tokens::in_fields(&fields)),
+            sites: Arc::new(fields.get(SITES).unwrap_or_default()),
             drops: fields.get(DROPS).unwrap_or_default(),
             declared: fields.get(DECLARED).unwrap_or_default(),
             is_declared_only: fields.get(DECLARED_ONLY).unwrap_or_default(),
@@ -194,6 +197,10 @@ impl Features {
     pub(super) fn give_up_nodes(&mut self, accepts_loss: bool) {
         if self.level() >= ERAS_SINCE {
             self.fields.set(LOSS_ACCEPTED, &accepts_loss);
+        }
+        if accepts_loss {
+            // Other sites may still have the lost records.
+            self.change_sites(|sites| sites.copy_again(None));
         }
     }
 

@@ -4,6 +4,7 @@
 //! *closed*: it takes no writes, and every node confirms that it holds nothing of it. The second one has the change.
 //! If it were enough to ask first and change then, what is written in between would be looked for in the wrong place.
 
+use super::sites::refuse_other_kind;
 use super::{ChangeError, ClusterState};
 use crate::exact::ExactGroup;
 use crate::ring;
@@ -92,12 +93,14 @@ pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
 /// in this very state that they hold nothing of it.
 ///
 /// # Errors
-/// [`ChangeError::Nothing`] if it is not closed.
+/// [`ChangeError::Nothing`] if it is not closed, and [`ChangeError::Site`] if it is shared.
 pub fn regrouped(
     state: &ClusterState,
     bucket: &Bucket,
-    Arrangement { separator, is_exact, has_documents }: Arrangement,
+    wanted: Arrangement,
 ) -> Result<ClusterState, ChangeError> {
+    refuse_other_kind(state, bucket, &wanted)?;
+    let Arrangement { separator, is_exact, has_documents } = wanted;
     let mut next = opened(state, bucket)?;
     next.features.group(bucket, separator);
     next.features.set_documents(bucket, has_documents);

@@ -23,6 +23,7 @@ mod moves;
 pub mod register;
 pub mod renewal;
 mod revoked;
+pub mod sites;
 mod state;
 mod tokens;
 mod written;

@@ -164,6 +164,8 @@ pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     state.features.clone_from(&base.features);
     // Every directory is a new one, so the groups of exact buckets have lost all their voters.
     state.features.give_up_nodes(true);
+    // The other sites share their buckets with the old cluster, which may still run.
+    state.features.change_sites(std::mem::take);
     let former =
         state.nodes.iter().filter_map(|node| Some(to_push(state, node, folders.get(&node.id)?)));
     let mut former: Vec<Former> = former.flatten().collect();

@@ -8,6 +8,7 @@
 //!
 //! A page ends early if it has looked at many keys, or has used half of its time: the client goes on from there.
 
+mod digests;
 mod pages;
 mod skip;
 
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+pub use self::digests::KeyDigests;
 use self::pages::PageJob;
 use crate::coordinator::Coordinator;
 use crate::coordinator::fetched::ReadRecord;

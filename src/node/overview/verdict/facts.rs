@@ -2,7 +2,8 @@
 
 use starling_peer::messages::{ExactTrouble, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
-use starling_types::{Bucket, NodeId, TokenId};
+use starling_protocol::pull::PullNote;
+use starling_types::{Bucket, NodeId, SiteName, TokenId};
 
 /// The cluster as one node knows it. What is empty, or `None`, is not the case.
 #[derive(Clone, Debug, Default)]
@@ -85,6 +86,15 @@ pub struct Facts {
     pub indexes: Vec<UnreadyIndex>,
     /// The buckets that store more than their limit.
     pub over_quota: Vec<Bucket>,
+    pub pulls: Vec<PullFacts>,
+}
+
+/// The pull of a bucket from another site.
+#[derive(Clone, Debug)]
+pub struct PullFacts {
+    pub site: SiteName,
+    pub bucket: Bucket,
+    pub note: PullNote,
 }
 
 /// An index that is not built on all nodes that are up.

@@ -11,6 +11,7 @@ mod indexes;
 mod losses;
 mod machines;
 mod quotas;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -19,7 +20,7 @@ mod words;
 
 pub use facts::{
     Away, Change, CopiesLeft, DifferingLimit, ExpiringToken, Facts, GroupFacts, OfferedCopy,
-    UnreadyIndex,
+    PullFacts, UnreadyIndex,
 };
 
 use crate::view::{AdviceView, Severity, VerdictView};
@@ -85,6 +86,8 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     tokens::expires,
     troubles::overloaded,
     quotas::exceeded,
+    sites::stuck,
+    sites::behind,
     indexes::building,
     changes::candidate,
     changes::suspect,

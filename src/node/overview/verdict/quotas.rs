@@ -7,9 +7,9 @@ use crate::view::Severity;
 pub fn exceeded(facts: &Facts) -> Option<Finding> {
     let first = facts.over_quota.first()?;
     let act = match &facts.over_quota[..] {
-        [_] => format!("Bucket {first} is over its quota: delete keys, or raise it."),
+        [_] => format!("Bucket {first} is over its quota: delete keys, or raise the quota."),
         all => format!(
-            "Buckets {} are over their quotas: delete keys, or raise them.",
+            "Buckets {} are over their quotas: delete keys, or raise the quotas.",
             list(all, "and")
         ),
     };

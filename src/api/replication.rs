@@ -1,0 +1,162 @@
+//! `POST /v1/replication/{bucket}`, the route by which sites read from each other.
+//!
+//! Sites are upgraded one by one, so requests too are read leniently.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use starling_types::{ClusterId, Key};
+
+/// The most keys in a request or a response.
+pub const MOST_KEYS: usize = 1_000;
+
+/// A question of another site about a shared bucket.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicationRequest {
+    /// The id of the cluster that asks.
+    pub from: HexClusterId,
+    /// The id of the cluster that is asked.
+    pub to: HexClusterId,
+    /// The feature level of the cluster that asks.
+    pub feature_level: u8,
+    /// The question.
+    #[serde(flatten)]
+    pub ask: ReplicationAsk,
+}
+
+/// The questions that sites ask.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "ask", rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum ReplicationAsk {
+    /// Is this cluster new to the bucket?
+    Describe,
+    /// Which keys have changed? The response waits up to a second for a change.
+    Changes {
+        /// The field `next` of the last page. Without it, a copy of all keys begins.
+        #[serde(default)]
+        since: Option<String>,
+    },
+    /// Which records do these keys have at quorum?
+    Records {
+        /// The keys.
+        keys64: Vec<Base64Key>,
+    },
+    /// Does every replica hold one of two records?
+    Holds {
+        /// The keys and their records.
+        keys: Vec<ExpectedRecord>,
+    },
+}
+
+/// The response to another site. Each question has its own field.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicationResponse {
+    /// The id of this cluster, and the ids of the bucket's other sites.
+    pub sites: BTreeSet<HexClusterId>,
+    /// Whether the bucket holds documents.
+    pub documents: bool,
+    /// For `describe`: this cluster holds nothing of the bucket, and has never shared it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub is_new: Option<bool>,
+    /// For `changes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "DigestsPage")]
+    pub page: Option<DigestsPage>,
+    /// For `records`: the records of the first keys, at least one. `null` for a key without versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub records: Vec<Option<Base64Record>>,
+    /// For `holds`: one result for each key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held: Vec<bool>,
+}
+
+/// A page of changes, or of a copy. It includes deleted keys.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct DigestsPage {
+    /// Each key once at most.
+    pub changes: Vec<KeyDigest>,
+    /// The position after this page.
+    pub next: String,
+    /// This page begins a copy of all keys.
+    pub reset: bool,
+    /// The next page belongs to a copy.
+    pub copying: bool,
+    /// The pages up to this one cover all writes that were acknowledged before the request.
+    pub caught_up: bool,
+}
+
+/// A key that has changed.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct KeyDigest {
+    /// The key.
+    pub key64: Base64Key,
+    /// The digest of its record; `null` if its replicas differ.
+    pub digest: Option<HexDigest>,
+}
+
+/// A key that the other site is purging.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct ExpectedRecord {
+    /// The key.
+    pub key64: Base64Key,
+    /// The digests of the record before and after a step of the purge.
+    pub digests: [HexDigest; 2],
+}
+
+/// Defines a wrapper that is a string in JSON.
+macro_rules! as_text {
+    ($name:ident($inner:ty), $form:literal, $write:expr, $read:expr) => {
+        #[doc = concat!("A ", $form, ".")]
+        #[derive(
+            Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+        )]
+        #[serde(try_from = "String", into = "String")]
+        #[schemars(inline)]
+        pub struct $name(pub $inner);
+
+        impl From<$name> for String {
+            fn from(wrapper: $name) -> Self {
+                let write: fn($inner) -> Self = $write;
+                write(wrapper.0)
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = &'static str;
+
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                let read: fn(&str) -> Option<$inner> = $read;
+                read(&text).map(Self).ok_or(concat!("expected a ", $form))
+            }
+        }
+    };
+}
+
+as_text!(HexClusterId(ClusterId), "cluster id in hex", |id| id.to_string(), |text| {
+    u128::from_str_radix(text, 16).ok().map(ClusterId::new)
+});
+as_text!(HexDigest(u64), "digest in hex", |digest| format!("{digest:016x}"), |text| {
+    u64::from_str_radix(text, 16).ok()
+});
+as_text!(
+    Base64Key(Key),
+    "key in base64url",
+    |key| URL_SAFE_NO_PAD.encode(key.as_bytes()),
+    |text| { Key::new(URL_SAFE_NO_PAD.decode(text).ok()?).ok() }
+);
+as_text!(
+    Base64Record(Bytes),
+    "stored record in base64",
+    |record| STANDARD.encode(record),
+    |text| { STANDARD.decode(text).ok().map(Bytes::from) }
+);

@@ -1,0 +1,95 @@
+//! `/v1/sites` and below.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::display_as_in_json;
+use starling_types::{Bucket, NodeId, SiteName};
+
+/// The way to reach another cluster.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SiteChange {
+    /// The HTTP ports of some of its nodes, or of a proxy in front of them.
+    #[schemars(length(min = 1, max = 32))]
+    pub urls: Vec<String>,
+    /// The certificate authorities of those ports, in PEM. Absent: those of the system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub ca: Option<String>,
+    /// A token of that cluster with the right `replicate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub token: Option<String>,
+}
+
+impl std::fmt::Debug for SiteChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SiteChange").field("urls", &self.urls).finish_non_exhaustive()
+    }
+}
+
+/// The other sites, and this site's pulls from them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Sites")]
+pub struct SitesView {
+    /// By their names.
+    pub sites: BTreeMap<SiteName, SiteView>,
+}
+
+/// Another cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Site")]
+pub struct SiteView {
+    /// Its id, 32 hex digits.
+    pub cluster_id: String,
+    /// Where this site calls it.
+    pub urls: Vec<String>,
+    /// The buckets that are shared with it.
+    pub buckets: BTreeMap<Bucket, PullView>,
+}
+
+/// The pull of one bucket from one site.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Pull")]
+pub struct PullView {
+    /// The first state that applies.
+    pub state: PullState,
+    /// This site has all writes that the other one had acknowledged at `quorum` so long ago. `null` until the first copy ends.
+    pub behind_seconds: Option<f64>,
+    /// The node that pulls.
+    pub node: NodeId,
+    /// The cause of the state `failing`.
+    pub error: Option<String>,
+}
+
+/// The state of a pull.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub enum PullState {
+    /// The bucket at the other site does not name this one.
+    Waiting,
+    /// The last attempt has failed.
+    Failing,
+    /// The two lists of sites differ. Changes flow, and purges wait.
+    Differs,
+    /// All keys are being compared. Later changes wait.
+    Copying,
+    /// Changes flow.
+    Following,
+    /// A state of a later release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
+}
+
+impl PullState {
+    /// The states of this release.
+    pub const ALL: [Self; 5] =
+        [Self::Waiting, Self::Failing, Self::Differs, Self::Copying, Self::Following];
+}
+
+display_as_in_json!(PullState);

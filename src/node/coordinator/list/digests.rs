@@ -1,0 +1,75 @@
+//! Lists the digests of all records of a bucket for another site, deleted and expired keys included.
+
+use std::collections::BTreeMap;
+
+use super::MOST_PARTITIONS;
+use super::pages::PageJob;
+use crate::coordinator::Coordinator;
+use crate::layout::Layout;
+use crate::peers::calls::CallTerms;
+use crate::runtime::instruments::PlantedBug;
+use starling_peer::messages::Part;
+use starling_protocol::causality::{Liveness, Summary};
+use starling_protocol::listing::{CopyPoint, FoundRecord, MergedPage, merge};
+use starling_protocol::operation::OperationError;
+use starling_types::{Bucket, Key, KeyRange, Level, Order, PartitionId};
+
+/// A replica reads at most so many bytes of records at once.
+const READ_BYTES: u32 = 4 << 20;
+
+/// Keys with the digests of their records; `None` where replicas differ.
+pub type KeyDigests = Vec<(Key, Option<u64>)>;
+
+impl Coordinator {
+    /// Lists up to `limit` keys at quorum. Also returns where the list goes on; `None` at its end.
+    pub async fn list_digests(
+        &self,
+        layout: &Layout,
+        terms: &CallTerms,
+        bucket: &Bucket,
+        mut at: CopyPoint,
+        limit: usize,
+    ) -> Result<(KeyDigests, Option<CopyPoint>), OperationError> {
+        let end = layout.state.partitions.get();
+        let mut listed = KeyDigests::new();
+        // The rest of one partition, and then whole ones: a request has one range for all its partitions.
+        for count in [u32::from(!at.start.is_empty()), MOST_PARTITIONS] {
+            let job = PageJob {
+                bucket: bucket.clone(),
+                range: KeyRange::all().resume_at(at.start.clone()),
+                order: Order::Ascending,
+                level: Level::Quorum,
+                part: Part::Outline,
+                max_records: (limit - listed.len()).max(1) as u32,
+                max_bytes: READ_BYTES,
+                terms: terms.clone(),
+            };
+            let partitions = (at.partition..end).take(count as usize);
+            let sets = partitions.map(|number| layout.set_in(bucket, PartitionId::new(number)));
+            for pages in self.read_pages(&job, sets.collect()).await? {
+                let pages = pages?;
+                let records = pages.iter().flat_map(|page| &page.records);
+                let digests: BTreeMap<Key, u64> =
+                    records.map(|record| (record.key.clone(), record.digest)).collect();
+                let MergedPage { mut keys, rest } = merge(pages, Order::Ascending);
+                if self.runtime.instruments.has(PlantedBug::CopyWithoutTombstones) {
+                    keys.retain(|(_, found)| found.as_ref().is_none_or(has_value));
+                }
+                let mut keys = keys.into_iter();
+                let fitting = keys.by_ref().take(limit - listed.len());
+                listed.extend(
+                    fitting.map(|(key, agreed)| (key.clone(), agreed.map(|_| digests[&key]))),
+                );
+                if let Some(start) = keys.next().map(|(key, _)| key.into()).or(rest) {
+                    return Ok((listed, Some(CopyPoint { start, ..at })));
+                }
+                at = CopyPoint { partition: at.partition + 1, ..CopyPoint::default() };
+            }
+        }
+        Ok((listed, (at.partition < end).then_some(at)))
+    }
+}
+
+fn has_value(found: &FoundRecord) -> bool {
+    Summary::from_stored_bytes(&found.record).is_ok_and(|record| record.has_live_value())
+}

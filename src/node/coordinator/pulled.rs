@@ -1,0 +1,178 @@
+//! Brings the records of another site to a write quorum, unchanged.
+//!
+//! No hints and no fallbacks are used: a hint passes the fence of a purge, and the record may be older than that purge.
+//! Anti-entropy fills the replicas that were missed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::coordinator::{Coordinator, FAIL_OVER_AFTER};
+use crate::layout::{Layout, ReplicaSet};
+use crate::peers::calls::{CallTerms, PeerFailure};
+use crate::reach::Calls;
+use starling_peer::messages::{Answer, Carried, Part, Refusal, Request};
+use starling_protocol::quorum::{Group, Places, ReplicaIndex};
+use starling_types::{KeyPath, Level, PurgeNumber, VnodeId};
+
+/// The purge numbers that vnodes had reached before a fetch.
+pub type PurgeNumbers = BTreeMap<VnodeId, PurgeNumber>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum PulledMergeError {
+    /// These keys have to be fetched again. All others are merged.
+    #[error("purges at this site keep overtaking the pull")]
+    Overtaken(Vec<KeyPath>),
+    #[error("too few replicas at this site take the records ({0}); see `starling cluster status`")]
+    NoQuorum(String),
+}
+
+/// The replicas of one key that have the record, and those that may still say so.
+struct KeyQuorum {
+    path: KeyPath,
+    set: ReplicaSet,
+    holders: Places,
+    others: Places,
+}
+
+impl KeyQuorum {
+    fn new(layout: &Layout, path: KeyPath) -> Self {
+        let (set, mut others) = (layout.replica_set(&path), Places::default());
+        set.indices()
+            .filter(|replica| !set.is_up(*replica))
+            .for_each(|replica| others.insert(replica));
+        Self { path, set, holders: Places::default(), others }
+    }
+
+    fn live(&self) -> impl Iterator<Item = ReplicaIndex> {
+        self.set.indices().filter(|replica| !self.others.has(*replica))
+    }
+
+    fn is_met(&self) -> bool {
+        self.set
+            .write_groups(Level::Quorum)
+            .iter()
+            .all(|group| group.members.among(self.holders).count() >= group.required)
+    }
+
+    fn is_decided(&self) -> bool {
+        let is_lost = |group: &Group| {
+            group.members.count() - group.members.among(self.others).count() < group.required
+        };
+        self.is_met() || self.set.write_groups(Level::Quorum).iter().any(is_lost)
+    }
+
+    /// Counts a replica's response. Returns whether that has decided the key.
+    fn count(&mut self, replica: ReplicaIndex, has_record: bool) -> bool {
+        let was_decided = self.is_decided();
+        if has_record {
+            self.holders.insert(replica)
+        } else {
+            self.others.insert(replica)
+        }
+        !was_decided && self.is_decided()
+    }
+}
+
+impl Coordinator {
+    /// The keys for which no write quorum confirms a record with the given digest.
+    pub async fn lacking(
+        &self,
+        layout: &Layout,
+        terms: &CallTerms,
+        expected: Vec<(KeyPath, Option<u64>)>,
+    ) -> Vec<KeyPath> {
+        let mut calls = Calls::new(&self.peers, terms.clone(), expected.len());
+        let (mut keys, mut open) = (Vec::with_capacity(expected.len()), 0);
+        for (path, digest) in expected {
+            let key = KeyQuorum::new(layout, path);
+            if let Some(digest) = digest.filter(|_| !key.is_decided()) {
+                open += 1;
+                for replica in key.live() {
+                    let (path, table) = (key.path.clone(), key.set.vnode_at(replica).table);
+                    let request = Request::Read { path, table, part: Part::Digest, hinted: false };
+                    calls.ask(key.set.peer(replica), (keys.len(), replica, digest), request);
+                }
+            }
+            keys.push(key);
+        }
+        // A needless fetch is quicker than a wait for a silent replica.
+        let until = Instant::now() + 4 * FAIL_OVER_AFTER;
+        while open > 0
+            && let Some(((index, replica, digest), answer)) = calls.next_until(until).await
+        {
+            let has_record = matches!(answer, Ok(Answer::Digest(held)) if held == digest);
+            open -= usize::from(keys[index].count(replica, has_record));
+        }
+        keys.into_iter().filter(|key| !key.is_met()).map(|key| key.path).collect()
+    }
+
+    /// Raises the numbers of these keys' vnodes to the ones that this node knows. A fence tells every node its number.
+    pub fn note_purge_numbers(
+        &self,
+        layout: &Layout,
+        paths: &[KeyPath],
+        numbers: &mut PurgeNumbers,
+    ) {
+        for vnode in paths.iter().map(|path| layout.state.vnode_of(path)) {
+            raise(numbers, vnode, self.replica.vnodes.purge_number(vnode));
+        }
+    }
+
+    /// Merges records that were fetched under these purge numbers. Adds the newer numbers that replicas report.
+    pub async fn merge_pulled(
+        &self,
+        layout: &Layout,
+        terms: &CallTerms,
+        records: Vec<(KeyPath, Bytes)>,
+        numbers: &mut PurgeNumbers,
+    ) -> Result<(), PulledMergeError> {
+        let mut calls = Calls::new(&self.peers, terms.clone(), records.len());
+        let mut keys = Vec::with_capacity(records.len());
+        for (path, record) in records {
+            let key = KeyQuorum::new(layout, path);
+            let carried =
+                Carried { record, purge: numbers.get(&key.set.vnode).copied().unwrap_or_default() };
+            key.live().for_each(|replica| {
+                calls.give(
+                    (&key.set, replica),
+                    (keys.len(), replica),
+                    key.path.clone(),
+                    carried.clone(),
+                )
+            });
+            keys.push(key);
+        }
+        let mut open = keys.iter().filter(|key| !key.is_decided()).count();
+        let (mut is_overtaken, mut cause) = (false, None);
+        while open > 0
+            && let Some(((index, replica), answer)) = calls.next_until(terms.deadline).await
+        {
+            let key = &mut keys[index];
+            open -= usize::from(key.count(replica, matches!(answer, Ok(Answer::Merged(_)))));
+            match answer {
+                Ok(_) => {}
+                Err(PeerFailure::Refused(Refusal::StalePurge(number))) => {
+                    raise(numbers, key.set.vnode, number);
+                    is_overtaken = true;
+                }
+                Err(failure) => cause = Some(format!("{}: {failure}", key.set.peer(replica).id)),
+            }
+        }
+        let unmet: Vec<KeyPath> =
+            keys.into_iter().filter(|key| !key.is_met()).map(|key| key.path).collect();
+        match (unmet.is_empty(), is_overtaken) {
+            (true, _) => Ok(()),
+            (false, true) => Err(PulledMergeError::Overtaken(unmet)),
+            (false, false) => Err(PulledMergeError::NoQuorum(
+                cause.unwrap_or_else(|| "nodes are down or silent".into()),
+            )),
+        }
+    }
+}
+
+fn raise(numbers: &mut PurgeNumbers, vnode: VnodeId, number: PurgeNumber) {
+    let known = numbers.entry(vnode).or_default();
+    *known = number.max(*known);
+}

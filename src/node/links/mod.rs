@@ -1,0 +1,203 @@
+//! Calls other sites, and knows how far this site has pulled from each (correctness, section 19).
+
+mod notes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+pub use self::notes::PullNotes;
+use crate::below::Below;
+use crate::layout::{Layout, Peer};
+use crate::operation::{
+    ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteFailure, SiteTransport,
+};
+use crate::runtime::Runtime;
+use crate::runtime::instruments::PlantedBug;
+use starling_api::replication::{ExpectedRecord, HexClusterId};
+use starling_protocol::cluster::groups::partition_of_exact;
+use starling_protocol::cluster::sites::Site;
+use starling_protocol::pull::{PullId, PullNote};
+use starling_types::{Bucket, ClusterId, SiteName};
+
+/// How long a node of another site has for a response without records. It is longer than that node waits for its replicas.
+const ASK_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long a response with records may take, at least.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The pull of one bucket from one site.
+pub struct Pull<'a> {
+    pub id: PullId,
+    pub name: &'a SiteName,
+    pub site: &'a Site,
+}
+
+pub struct Links {
+    runtime: Arc<Runtime>,
+    transport: Option<Arc<dyn SiteTransport>>,
+    pub notes: PullNotes,
+    /// For each site, the index of the URL to try first.
+    first_urls: Mutex<BTreeMap<ClusterId, usize>>,
+}
+
+/// The ids of all sites of a bucket, this one included.
+pub fn sites_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<HexClusterId> {
+    let others = layout.state.features.sites().of(bucket).map(|(_, site)| site.cluster);
+    others.chain([layout.state.cluster]).map(HexClusterId).collect()
+}
+
+/// The node that pulls a bucket: the first live replica of the partition of its name, otherwise the first live node.
+pub fn puller_of(layout: &Layout, bucket: &Bucket) -> Arc<Peer> {
+    let set = layout.set_in(bucket, partition_of_exact(&layout.state, bucket));
+    let mut nodes = set.peers.iter().chain(&layout.peers);
+    Arc::clone(nodes.find(|peer| layout.is_up(peer)).unwrap_or(layout.this()))
+}
+
+impl Links {
+    pub fn new(below: &Below, transport: Option<Arc<dyn SiteTransport>>) -> Self {
+        Self {
+            runtime: Arc::clone(&below.runtime),
+            transport,
+            notes: PullNotes::new(below),
+            first_urls: Mutex::default(),
+        }
+    }
+
+    pub fn transport(&self) -> Result<&dyn SiteTransport, SiteFailure> {
+        self.transport
+            .as_deref()
+            .ok_or_else(|| SiteFailure::Failed("this node can't call other sites".into()))
+    }
+
+    pub fn pulls_of<'a>(&self, layout: &'a Layout, bucket: &Bucket) -> Vec<Pull<'a>> {
+        let keeps_notes = self.runtime.instruments.has(PlantedBug::NoteKeptAfterLoss);
+        let pull = |(name, site): (_, &'a Site)| {
+            let (copies, recovery) =
+                if keeps_notes { <_>::default() } else { (site.copies, layout.state.recovery) };
+            Pull {
+                id: PullId { bucket: bucket.clone(), cluster: site.cluster, copies, recovery },
+                name,
+                site,
+            }
+        };
+        layout.state.features.sites().of(bucket).map(pull).collect()
+    }
+
+    pub fn pulls<'a>(&self, layout: &'a Layout) -> Vec<Pull<'a>> {
+        layout
+            .state
+            .features
+            .sites()
+            .shared()
+            .flat_map(|bucket| self.pulls_of(layout, bucket))
+            .collect()
+    }
+
+    /// Whether the notes of all pulls of a bucket pass a test. True for a bucket that is not shared.
+    pub fn all_notes(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        test: impl Fn(&PullNote) -> bool,
+    ) -> bool {
+        self.pulls_of(layout, bucket).iter().all(|pull| test(&self.notes.get(&pull.id)))
+    }
+
+    /// Whether it is worth asking the other sites to confirm a purge.
+    pub fn is_following(&self, layout: &Layout, bucket: &Bucket) -> bool {
+        self.runtime.instruments.has(PlantedBug::ListsNotCompared)
+            || self.runtime.instruments.has(PlantedBug::PurgeAlone)
+            || self.all_notes(layout, bucket, |note| note.trouble.is_none() && !note.is_copying())
+    }
+
+    /// Asks a site, at one URL after the other. A stop of this node ends the call.
+    pub async fn ask(
+        &self,
+        layout: &Layout,
+        site: &Site,
+        bucket: &Bucket,
+        ask: ReplicationAsk,
+    ) -> Result<ReplicationResponse, SiteFailure> {
+        let (from, to) = (HexClusterId(layout.state.cluster), HexClusterId(site.cluster));
+        let request = ReplicationRequest {
+            from,
+            to,
+            feature_level: layout.state.features.level().get(),
+            ask,
+        };
+        tokio::select! {
+            biased;
+            () = self.runtime.phase.wait_for(|phase| phase.is_over()) => Err(SiteFailure::Failed("this node is stopping".into())),
+            response = self.ask_any_url(site, bucket, &request) => response,
+        }
+    }
+
+    async fn ask_any_url(
+        &self,
+        site: &Site,
+        bucket: &Bucket,
+        request: &ReplicationRequest,
+    ) -> Result<ReplicationResponse, SiteFailure> {
+        let limit = match request.ask {
+            ReplicationAsk::Records { .. } => self.runtime.time_for_records(RECORDS_TIMEOUT),
+            _ => ASK_TIMEOUT,
+        };
+        let urls = &site.address.urls;
+        let first = *self
+            .first_urls()
+            .entry(site.cluster)
+            .or_insert_with(|| self.runtime.random.u64() as usize % urls.len().max(1));
+        let (mut conflict, mut failures) = (None, BTreeMap::new());
+        for (index, url) in urls.iter().enumerate().cycle().skip(first).take(urls.len()) {
+            match timeout(limit, self.transport()?.ask(&site.address, url, bucket, request)).await {
+                Ok(Ok(response)) => {
+                    self.first_urls().insert(site.cluster, index);
+                    return Ok(response);
+                }
+                // That node may lag behind its cluster's state, or another cluster may have taken its address.
+                Ok(Err(SiteFailure::Conflict(why))) => conflict = Some(format!("{url}: {why}")),
+                Ok(Err(SiteFailure::Failed(why))) => drop(failures.entry(why).or_insert(url)),
+                Err(_) => drop(
+                    failures
+                        .entry(format!("no response within {} s", limit.as_secs()))
+                        .or_insert(url),
+                ),
+            }
+        }
+        let failures: Vec<String> =
+            failures.iter().map(|(why, url)| format!("{url}: {why}")).collect();
+        Err(conflict
+            .map_or_else(|| SiteFailure::Failed(failures.join(". ")), SiteFailure::Conflict))
+    }
+
+    /// For each key, whether every replica at every other site holds one of its two records.
+    pub async fn held_elsewhere(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        keys: Vec<ExpectedRecord>,
+    ) -> Vec<bool> {
+        let sites = layout.state.features.sites().of(bucket);
+        let asked = sites.map(|(_, site)| {
+            self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() })
+        });
+        // With another list, that site may still receive the key from a site that is not asked here.
+        let counts = |response: &ReplicationResponse| {
+            response.sites == sites_of(layout, bucket)
+                || self.runtime.instruments.has(PlantedBug::ListsNotCompared)
+        };
+        let held = |response: Result<_, _>| {
+            response.ok().filter(counts).map(|it| it.held).unwrap_or_default()
+        };
+        let all: Vec<Vec<bool>> = join_all(asked).await.into_iter().map(held).collect();
+        (0..keys.len()).map(|at| all.iter().all(|held| held.get(at) == Some(&true))).collect()
+    }
+
+    fn first_urls(&self) -> MutexGuard<'_, BTreeMap<ClusterId, usize>> {
+        self.first_urls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

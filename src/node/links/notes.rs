@@ -1,0 +1,112 @@
+//! This node's copy of the notes of all pulls.
+//!
+//! A node asks for notes, and counts their ages from the moment of its question. So a slow message never makes a pull look
+//! less behind than it is.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::below::Below;
+use crate::layout::{Layout, Peer};
+use starling_peer::messages::{Answer, Request};
+use starling_protocol::pull::{PullId, PullNote};
+use starling_storage::schema::MetaKey;
+use starling_storage::{Batch, Space, Syncing, frame};
+
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+
+const FORMAT: u8 = 1;
+
+/// The wall time of storing, in ms since 1970, and the notes at that time.
+type StoredNotes = (u64, Vec<(PullId, PullNote)>);
+
+/// A note, and the time of the steady clock at which its ages were true.
+struct DatedNote {
+    note: PullNote,
+    at: Duration,
+}
+
+pub struct PullNotes {
+    below: Below,
+    notes: Mutex<BTreeMap<PullId, DatedNote>>,
+}
+
+impl PullNotes {
+    pub fn new(below: &Below) -> Self {
+        Self { below: below.clone(), notes: Mutex::default() }
+    }
+
+    /// A pull's note with its present ages.
+    pub fn get(&self, id: &PullId) -> PullNote {
+        self.lock().get(id).map(|dated| self.present(dated)).unwrap_or_default()
+    }
+
+    pub fn all(&self) -> Vec<(PullId, PullNote)> {
+        self.lock().iter().map(|(id, dated)| (id.clone(), self.present(dated))).collect()
+    }
+
+    /// Keeps a note if it is the newest of its pull. Its ages were true at the steady time `at`.
+    pub fn offer(&self, id: PullId, note: PullNote, at: Duration) {
+        let mut notes = self.lock();
+        if notes.get(&id).is_none_or(|known| note.is_newer_than(&known.note)) {
+            notes.insert(id, DatedNote { note, at });
+        }
+    }
+
+    pub fn retain(&self, is_needed: impl Fn(&PullId) -> bool) {
+        self.lock().retain(|id, _| is_needed(id));
+    }
+
+    /// Takes the newer notes of another node, if it responds.
+    pub async fn learn_from(&self, layout: &Layout, peer: &Peer) {
+        let (asked_at, deadline) =
+            (self.below.runtime.clock.steady(), Instant::now() + ASK_TIMEOUT);
+        let answer = self
+            .below
+            .peers
+            .call_until_stop(&layout.stamp, peer, Request::PullNotes, deadline)
+            .await;
+        if let Ok(Answer::PullNotes(notes)) = answer {
+            notes.into_iter().for_each(|(id, note)| self.offer(id, note, asked_at));
+        }
+    }
+
+    /// Reads the stored notes. Unreadable notes are skipped: at worst, all keys are compared again.
+    pub async fn load(&self) {
+        let Below { runtime, disk, .. } = &self.below;
+        let stored =
+            disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await.ok().flatten();
+        let (stored_ms, notes): StoredNotes =
+            stored.and_then(|bytes| frame::decode(&bytes, FORMAT).ok()).unwrap_or_default();
+        let away_ms = runtime.clock.wall_ms().abs_diff(stored_ms);
+        notes
+            .into_iter()
+            .for_each(|(id, note)| self.offer(id, note.aged(away_ms), runtime.clock.steady()));
+    }
+
+    /// Stores the notes without an fsync. A lost note only repeats work.
+    pub async fn store(&self) {
+        let Below { runtime, disk, .. } = &self.below;
+        if disk.refusal().is_some() {
+            return;
+        }
+        let (mut batch, notes): (_, StoredNotes) =
+            (Batch::default(), (runtime.clock.wall_ms(), self.all()));
+        batch.put(Space::Meta, MetaKey::PullNotes.to_bytes(), frame::encode(FORMAT, &notes));
+        if let Err(error) = disk.commit(batch, Syncing::Later).await {
+            tracing::debug!(%error, "the positions of pulls were not stored");
+        }
+    }
+
+    fn present(&self, DatedNote { note, at }: &DatedNote) -> PullNote {
+        let passed = self.below.runtime.clock.steady().saturating_sub(*at);
+        note.clone().aged(passed.as_nanos().div_ceil(1_000_000) as u64)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PullId, DatedNote>> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,63 @@
+//! The border between a node and other sites.
+
+use super::BoxFuture;
+pub use starling_api::replication::{ReplicationAsk, ReplicationRequest, ReplicationResponse};
+pub use starling_api::sites::SiteChange;
+pub use starling_protocol::cluster::sites::{SiteAddress, SiteError};
+use starling_types::{Bucket, ClusterId, FeatureLevel};
+
+/// Calls the nodes of other sites. Each call is one attempt at one of a site's URLs, and the caller sets its deadline.
+pub trait SiteTransport: Send + Sync + 'static {
+    /// Checks the form of URLs, certificates and token.
+    ///
+    /// # Errors
+    /// A sentence that names the mistake.
+    fn check(&self, address: &SiteAddress) -> Result<(), String>;
+
+    /// Asks which cluster a URL leads to.
+    fn identify<'a>(
+        &'a self,
+        address: &'a SiteAddress,
+        url: &'a str,
+    ) -> BoxFuture<'a, Result<SiteIdentity, SiteFailure>>;
+
+    /// Calls [`super::Service::answer_site`] of the node at a URL.
+    fn ask<'a>(
+        &'a self,
+        address: &'a SiteAddress,
+        url: &'a str,
+        bucket: &'a Bucket,
+        request: &'a ReplicationRequest,
+    ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>>;
+}
+
+/// The cluster behind a URL.
+#[derive(Clone, Copy, Debug)]
+pub struct SiteIdentity {
+    /// Its id.
+    pub cluster: ClusterId,
+    /// Its feature level.
+    pub level: FeatureLevel,
+}
+
+/// A failed call to another site, with a sentence for operators.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SiteFailure {
+    /// The response was `site-conflict`.
+    #[error("{0}")]
+    Conflict(String),
+    /// Any other error, or no response.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// An operator's decision about a site.
+#[derive(Clone, Debug)]
+pub enum SiteOrder {
+    /// Add it, or change its address.
+    Put(SiteChange),
+    /// Pull all keys again.
+    Copy,
+    /// End all sharing with it.
+    Remove,
+}

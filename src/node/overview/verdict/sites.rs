@@ -1,0 +1,72 @@
+//! Pulls from other sites that are stuck or behind.
+
+use super::words::span;
+use super::{Facts, Finding, PullFacts};
+use crate::view::Severity;
+use starling_protocol::pull::PullTrouble;
+
+const WARN_AFTER_MS: u64 = 60_000;
+
+/// This site can't speak for writes that only the other one has.
+const SAFE_HERE: &str = "The data of this site is safe.";
+
+const STATUS: &str = "starling site status";
+
+pub fn stuck(facts: &Facts) -> Option<Finding> {
+    let troubled = facts.pulls.iter().filter_map(|pull| Some((pull, pull.note.trouble.as_ref()?)));
+    let (PullFacts { site, bucket, .. }, (trouble, age_ms)) = troubled
+        .filter(|(_, (_, age_ms))| *age_ms >= WARN_AFTER_MS)
+        .max_by_key(|(_, (_, age_ms))| *age_ms)?;
+    let (act, advice) = match trouble {
+        PullTrouble::Waiting => (
+            format!(
+                "Site {site} does not share bucket {bucket} with this site: set its sites there."
+            ),
+            format!(
+                "At {site}, add this site to the bucket's sites. If {site} has ended the sharing, end it here too."
+            ),
+        ),
+        PullTrouble::Failing(_) => (
+            format!(
+                "Bucket {bucket} gets no changes from site {site}: check that site and the link."
+            ),
+            format!(
+                "Fix the error, and the pull catches up by itself. Remove {site} only if it is lost for good: it can't return."
+            ),
+        ),
+        PullTrouble::Differs => (
+            format!("Bucket {bucket} has another list of sites at {site}: make the lists equal."),
+            "At every site, name all other sites in the bucket's property `sites`.".into(),
+        ),
+    };
+    let why = format!(
+        "This has lasted {}. Meanwhile no site purges the bucket's deleted keys.",
+        span(age_ms / 1_000)
+    );
+    Some(
+        Finding::new(Severity::Warn, "site-stuck", SAFE_HERE, act)
+            .because(why)
+            .advise("First", "See the state and the error of each pull.", Some(STATUS.into()))
+            .advise("Then", advice, None),
+    )
+}
+
+pub fn behind(facts: &Facts) -> Option<Finding> {
+    let is_stuck = |pull: &PullFacts| {
+        pull.note.trouble.as_ref().is_some_and(|(_, age_ms)| *age_ms >= WARN_AFTER_MS)
+    };
+    let flowing = facts.pulls.iter().filter(|pull| !pull.note.is_copying() && !is_stuck(pull));
+    let PullFacts { site, bucket, note } = flowing.max_by_key(|pull| pull.note.behind_ms)?;
+    let behind = span(note.behind_ms.filter(|ms| *ms >= WARN_AFTER_MS)? / 1_000);
+    let act =
+        format!("Bucket {bucket} is {behind} behind site {site}: check that site and the link.");
+    Some(
+        Finding::new(Severity::Warn, "site-behind", SAFE_HERE, act)
+            .because(format!("Newer writes may exist only at {site}, and would be lost with it."))
+            .advise(
+                "First",
+                "See whether the pull catches up. After an outage it does so by itself.",
+                Some(STATUS.into()),
+            ),
+    )
+}

@@ -1,0 +1,87 @@
+//! The two questions that a purge asks the other sites of a shared bucket (correctness, section 19).
+
+use std::collections::BTreeMap;
+
+use crate::layout::{Layout, Place};
+use crate::repair::Repair;
+use crate::runtime::instruments::PlantedBug;
+use starling_api::replication::{Base64Key, ExpectedRecord, HexDigest, MOST_KEYS};
+use starling_peer::messages::PurgeKey;
+use starling_protocol::causality::Record;
+use starling_types::{Bucket, VnodeId};
+
+/// The step of a purge that comes next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextStep {
+    /// Every replica has to hold exactly this record, or its husk. Then no site can send the value again.
+    Strip,
+    /// Every replica has to hold exactly this husk, or nothing. A site that has not stripped yet still needs this husk.
+    Fence,
+}
+
+impl Repair {
+    /// The keys for which all other sites allow the next step. Keys of buckets that are not shared always pass.
+    pub(super) async fn allowed_by_sites(
+        &self,
+        layout: &Layout,
+        vnode: VnodeId,
+        step: NextStep,
+        mut keys: Vec<PurgeKey>,
+    ) -> Vec<PurgeKey> {
+        let has = |bug| self.runtime.instruments.has(bug);
+        if has(PlantedBug::PurgeAlone)
+            || (step == NextStep::Fence && has(PlantedBug::DeleteUnasked))
+        {
+            return keys;
+        }
+        let mut shared: BTreeMap<Bucket, Vec<PurgeKey>> = BTreeMap::new();
+        for key in
+            keys.extract_if(.., |(path, _)| layout.state.features.sites().is_shared(&path.bucket))
+        {
+            shared.entry(key.0.bucket.clone()).or_default().push(key);
+        }
+        for (bucket, of_bucket) in &shared {
+            for asked in of_bucket.chunks(MOST_KEYS) {
+                // Otherwise a site that has just become silent would hold up the purge of every vnode.
+                if !self.links.is_following(layout, bucket) {
+                    break;
+                }
+                let mut expected = Vec::with_capacity(asked.len());
+                for key in asked {
+                    expected.push(self.expected_record(vnode, step, key).await);
+                }
+                let held = self.links.held_elsewhere(layout, bucket, expected).await;
+                keys.extend(
+                    asked
+                        .iter()
+                        .zip(held)
+                        .filter(|(_, is_held)| *is_held)
+                        .map(|(key, _)| key.clone()),
+                );
+            }
+        }
+        keys
+    }
+
+    async fn expected_record(
+        &self,
+        vnode: VnodeId,
+        step: NextStep,
+        (path, digest): &PurgeKey,
+    ) -> ExpectedRecord {
+        let after = match step {
+            NextStep::Fence => Record::absent().digest(),
+            NextStep::Strip => {
+                let record = self.replica.inspect(&Place::new(vnode, path.clone())).await;
+                // If the record has changed meanwhile, its husk is unknown, and only the record itself counts.
+                record
+                    .filter(|record| record.digest() == *digest)
+                    .map_or(*digest, |record| record.husk().digest())
+            }
+        };
+        ExpectedRecord {
+            key64: Base64Key(path.key.clone()),
+            digests: [*digest, after].map(HexDigest),
+        }
+    }
+}

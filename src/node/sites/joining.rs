@@ -1,0 +1,254 @@
+//! Checks a site before it is added to the cluster, or to a bucket.
+//!
+//! Of two sites that begin to share a bucket, one has to be *new* to it. Otherwise one may hold a value whose deletion the
+//! other has purged.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout};
+
+use super::{LOCAL_TIMEOUT, Sharing};
+use crate::layout::Layout;
+use crate::operation::{
+    BucketPatch, ReplicationAsk, ReplicationResponse, SiteAddress, SiteError, SiteFailure,
+    SiteIdentity, TopologyError,
+};
+use crate::runtime::instruments::PlantedBug;
+use starling_api::replication::HexClusterId;
+use starling_peer::messages::{Answer, Request};
+use starling_protocol::cluster::sites::SiteListChange;
+use starling_types::{Bucket, ClusterId, SITES_SINCE, SiteName};
+
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long an operator's request waits for a site, at all its URLs together.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
+
+const MOST_URLS: usize = 32;
+
+/// Each change of the cluster state sends all addresses.
+const MOST_ADDRESS_BYTES: usize = 32 << 10;
+
+impl Sharing {
+    /// Finds out which cluster an address leads to. One URL has to respond, and all that respond have to agree.
+    pub async fn identify(
+        &self,
+        name: &SiteName,
+        address: &SiteAddress,
+    ) -> Result<ClusterId, TopologyError> {
+        let layout = self.below.layout.serving()?;
+        require_level(&layout)?;
+        let transport =
+            self.links.transport().map_err(|failure| unreachable(name, &failure.to_string()))?;
+        check_size(address)
+            .and_then(|()| transport.check(address))
+            .map_err(TopologyError::Wrong)?;
+        let asked = address
+            .urls
+            .iter()
+            .map(|url| timeout(IDENTIFY_TIMEOUT, transport.identify(address, url)));
+        let (mut found, mut failures) = (Vec::<SiteIdentity>::new(), Vec::new());
+        for (outcome, url) in join_all(asked).await.into_iter().zip(&address.urls) {
+            match outcome {
+                Ok(Ok(identity)) => found.push(identity),
+                Ok(Err(failure)) => failures.push(format!("{url}: {failure}")),
+                Err(_) => failures.push(format!("{url}: no response")),
+            }
+        }
+        let cluster = found.first().ok_or_else(|| unreachable(name, &failures.join(". ")))?.cluster;
+        if found.iter().any(|it| it.cluster == layout.state.cluster) {
+            return Err(conflict(format!(
+                "a URL leads to this cluster; name the nodes of site {name}"
+            )));
+        }
+        if found.iter().any(|it| it.cluster != cluster) {
+            return Err(conflict(format!(
+                "the URLs lead to different clusters; name only nodes of site {name}"
+            )));
+        }
+        if found.iter().all(|it| it.level < SITES_SINCE) {
+            return Err(TopologyError::LevelTooLow(format!(
+                "site {name} needs release 0.4.0 or later, and can share buckets"
+            )));
+        }
+        Ok(cluster)
+    }
+
+    /// Checks the sites of a patch, and asks each added one. `None` if the patch leaves the list alone.
+    pub async fn check_list(
+        &self,
+        bucket: &Bucket,
+        patch: Option<&BucketPatch>,
+    ) -> Result<Option<SiteListChange>, TopologyError> {
+        let Some((patch, names)) = patch.and_then(|patch| Some((patch, patch.sites.as_ref()?)))
+        else {
+            return Ok(None);
+        };
+        let layout = self.below.layout.serving()?;
+        let features = &layout.state.features;
+        let has_documents = patch.has_documents().unwrap_or(features.has_documents(bucket));
+        let mut change = SiteListChange {
+            before: features.sites().list_of(bucket),
+            after: <_>::default(),
+            has_documents,
+        };
+        for name in names.iter().flatten() {
+            require_level(&layout)?;
+            change.after.insert(name.clone(), features.sites().named(name)?.cluster);
+        }
+        if !change.after.is_empty() && patch.is_exact().unwrap_or(features.exact(bucket).is_some())
+        {
+            return Err(conflict(
+                "an exact bucket can't be shared; protect it with backups".into(),
+            ));
+        }
+        let added = change.after.keys().filter(|name| !change.before.contains_key(name));
+        let checks: Vec<_> =
+            added.map(|name| self.check_added(&layout, bucket, name, &change)).collect();
+        join_all(checks).await.into_iter().collect::<Result<(), _>>()?;
+        Ok(Some(change))
+    }
+
+    async fn check_added(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        name: &SiteName,
+        change: &SiteListChange,
+    ) -> Result<(), TopologyError> {
+        let theirs = self.describe(layout, bucket, name).await?;
+        if theirs.is_new == Some(true) {
+            return Ok(());
+        }
+        if !self.is_new(bucket).await? {
+            let advice = match layout.state.features.sites().has_ever_shared(bucket) {
+                true => format!(
+                    "If {name} has never shared it, export and drop it there. Otherwise use a new bucket or a new cluster"
+                ),
+                false => "Export it here, drop it here, share it, and import the keys again".into(),
+            };
+            return Err(conflict(format!(
+                "neither this site nor {name} is new to bucket {bucket}: each holds keys or deletions of it, or has shared it before. {advice}"
+            )));
+        }
+        let own: BTreeSet<_> = change
+            .after
+            .values()
+            .chain([&layout.state.cluster])
+            .copied()
+            .map(HexClusterId)
+            .collect();
+        if theirs.sites != own {
+            return Err(conflict(format!(
+                "site {name} has bucket {bucket} with another list of sites. Every site has to name all others: set the list at {name} \
+                 first, and here last"
+            )));
+        }
+        if theirs.documents != change.has_documents {
+            let documents = theirs.documents;
+            return Err(conflict(format!(
+                "bucket {bucket} has documents = {documents} at site {name}; set the same here (--documents {documents})"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn describe(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        name: &SiteName,
+    ) -> Result<ReplicationResponse, TopologyError> {
+        let site = layout.state.features.sites().named(name)?;
+        match timeout(
+            DESCRIBE_TIMEOUT,
+            self.links.ask(layout, site, bucket, ReplicationAsk::Describe),
+        )
+        .await
+        {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(SiteFailure::Conflict(why))) => Err(conflict(why)),
+            Ok(Err(SiteFailure::Failed(why))) => Err(unreachable(name, &why)),
+            Err(_) => Err(unreachable(name, "no response")),
+        }
+    }
+
+    /// Whether this cluster holds nothing of a bucket, and has never shared it.
+    pub(super) async fn is_new(&self, bucket: &Bucket) -> Result<bool, TopologyError> {
+        let deadline = Instant::now() + LOCAL_TIMEOUT;
+        loop {
+            let layout = self.below.layout.serving()?;
+            match self.is_new_in(&layout, bucket, deadline).await {
+                Err(_) if self.below.layout.is_past(&layout.stamp) && Instant::now() < deadline => {
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn is_new_in(
+        &self,
+        layout: &Layout,
+        bucket: &Bucket,
+        deadline: Instant,
+    ) -> Result<bool, TopologyError> {
+        let features = &layout.state.features;
+        if self.has(PlantedBug::JoinsWithData) {
+            return Ok(true);
+        }
+        let has_shared =
+            features.sites().has_ever_shared(bucket) && !self.has(PlantedBug::JoinsAgain);
+        if has_shared || features.exact(bucket).is_some() {
+            return Ok(false);
+        }
+        let request = Request::Holdings { bucket: bucket.clone() };
+        let asked = layout.peers.iter().map(|peer| {
+            self.below.peers.call_until_stop(&layout.stamp, peer, request.clone(), deadline)
+        });
+        let mut silent = None;
+        for (answer, peer) in join_all(asked).await.into_iter().zip(&layout.peers) {
+            match answer {
+                Ok(Answer::Holdings(Some(_))) => return Ok(false),
+                Ok(Answer::Holdings(None)) => {}
+                _ => silent = Some(&peer.id),
+            }
+        }
+        silent.map_or(Ok(true), |node| {
+            let why = format!("{node} does not respond, so its cluster can't tell whether it is new to bucket {bucket}; retry once the node is back");
+            Err(SiteError::Unreachable(why).into())
+        })
+    }
+}
+
+fn check_size(SiteAddress { urls, ca, token }: &SiteAddress) -> Result<(), String> {
+    if !(1..=MOST_URLS).contains(&urls.len()) {
+        return Err(format!("a site has 1 to {MOST_URLS} URLs"));
+    }
+    if urls.iter().chain(ca).chain(token).map(String::len).sum::<usize>() > MOST_ADDRESS_BYTES {
+        let kib = MOST_ADDRESS_BYTES >> 10;
+        return Err(format!(
+            "urls, ca and token have at most {kib} KiB together; send only the site's own certificate authority"
+        ));
+    }
+    Ok(())
+}
+
+fn require_level(layout: &Layout) -> Result<(), TopologyError> {
+    match layout.state.features.level() >= SITES_SINCE {
+        true => Ok(()),
+        false => Err(TopologyError::LevelTooLow("a cluster can have sites".into())),
+    }
+}
+
+fn conflict(why: String) -> TopologyError {
+    SiteError::Conflict(why).into()
+}
+
+fn unreachable(name: &SiteName, why: &str) -> TopologyError {
+    SiteError::Unreachable(format!(
+        "site {name} could not be asked, and nothing was changed. {why}"
+    ))
+    .into()
+}

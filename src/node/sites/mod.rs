@@ -1,0 +1,76 @@
+//! Shares buckets with other clusters (correctness, section 19).
+//!
+//! ```text
+//! joining     checks a site before it is added to the cluster or to a bucket
+//! upkeep      starts this node's pullers, and passes notes on
+//! puller      asks for changes, fetches the records that differ, and merges them
+//! responses   serves the pullers and the purges of other sites
+//! status      shows the pulls to operators
+//! ```
+
+mod joining;
+mod puller;
+mod responses;
+mod status;
+mod upkeep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use self::status::FetchCounts;
+use self::upkeep::SiteUpkeep;
+use crate::below::Below;
+use crate::changes::Changes;
+use crate::coordinator::Coordinator;
+use crate::layout::Layout;
+use crate::links::Links;
+use crate::peers::calls::CallTerms;
+use crate::runtime::instruments::PlantedBug;
+
+/// How long this site's replicas have for one step.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub struct Sharing {
+    below: Below,
+    pub links: Arc<Links>,
+    coordinator: Arc<Coordinator>,
+    changes: Arc<Changes>,
+    fetched: FetchCounts,
+}
+
+impl Sharing {
+    pub fn new(
+        below: &Below,
+        links: &Arc<Links>,
+        coordinator: &Arc<Coordinator>,
+        changes: &Arc<Changes>,
+    ) -> Self {
+        Self {
+            below: below.clone(),
+            links: Arc::clone(links),
+            coordinator: Arc::clone(coordinator),
+            changes: Arc::clone(changes),
+            fetched: FetchCounts::default(),
+        }
+    }
+
+    pub fn start(self: &Arc<Self>) {
+        let (runtime, sharing) = (&self.below.runtime, Arc::downgrade(self));
+        runtime
+            .metrics
+            .register_samples(move || sharing.upgrade().map(|it| it.samples()).unwrap_or_default());
+        runtime.run(SiteUpkeep::new(self));
+    }
+
+    /// The terms of a step that moves records between this site's nodes.
+    fn record_terms(&self, layout: &Layout) -> CallTerms {
+        let deadline = Instant::now() + self.below.runtime.time_for_records(LOCAL_TIMEOUT);
+        CallTerms { at: layout.stamp, deadline, request_id: None }
+    }
+
+    fn has(&self, bug: PlantedBug) -> bool {
+        self.below.runtime.instruments.has(bug)
+    }
+}

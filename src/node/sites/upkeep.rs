@@ -1,0 +1,93 @@
+//! Once a second, a node learns the notes of the pullers, stores them, and starts the pulls that are its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::Sharing;
+use super::puller::Puller;
+use crate::layout::Layout;
+use crate::links::puller_of;
+use crate::runtime::runner::{Recurring, Report, Stand};
+use starling_protocol::cluster::StateStamp;
+use starling_protocol::pull::PullId;
+use starling_types::NodeId;
+
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) struct SiteUpkeep {
+    sharing: Arc<Sharing>,
+    seen: Option<StateStamp>,
+    has_pulls: bool,
+    /// Counts the rounds with pulls.
+    rounds: usize,
+    pullers: BTreeMap<PullId, JoinHandle<()>>,
+}
+
+impl Recurring for SiteUpkeep {
+    const NAME: &'static str = "sites";
+    const GIVES_WAY: bool = false;
+
+    async fn due(&mut self) {
+        tokio::select! {
+            biased;
+            () = self.sharing.below.layout.present.wait_for(|present| *present != self.seen) => {}
+            () = sleep(ROUND_EVERY), if self.has_pulls => {}
+        }
+    }
+
+    async fn round(&mut self, _: &Report) -> Stand {
+        let sharing = Arc::clone(&self.sharing);
+        let Some(layout) = sharing.below.layout.get() else { return Stand::Done };
+        let pulls: BTreeSet<PullId> =
+            sharing.links.pulls(&layout).into_iter().map(|pull| pull.id).collect();
+        (self.seen, self.has_pulls) = (Some(layout.stamp), !pulls.is_empty());
+        let notes = &sharing.links.notes;
+        notes.retain(|id| pulls.contains(id));
+        if self.has_pulls {
+            if self.rounds == 0 {
+                notes.load().await;
+            }
+            self.rounds += 1;
+            self.follow(&layout, pulls).await;
+            notes.store().await;
+        }
+        Stand::Done
+    }
+}
+
+impl SiteUpkeep {
+    pub fn new(sharing: &Arc<Sharing>) -> Self {
+        Self {
+            sharing: Arc::clone(sharing),
+            seen: None,
+            has_pulls: false,
+            rounds: 0,
+            pullers: BTreeMap::new(),
+        }
+    }
+
+    /// Learns the notes of these pulls, and starts this node's missing pullers.
+    async fn follow(&mut self, layout: &Layout, pulls: BTreeSet<PullId>) {
+        self.pullers.retain(|_, task| !task.is_finished());
+        let node_of = |id: &PullId| puller_of(layout, &id.bucket).id.clone();
+        let mut asked: BTreeSet<NodeId> = pulls.iter().map(node_of).collect();
+        let is_missing =
+            |id: &PullId| node_of(id) == layout.this().id && !self.pullers.contains_key(id);
+        let missing: Vec<PullId> = pulls.into_iter().filter(is_missing).collect();
+        // One more node in turn: the puller may be out of reach, or another node may have pulled while this one was cut off.
+        asked.insert(layout.peers[self.rounds % layout.peers.len()].id.clone());
+        let peers = layout
+            .others()
+            .filter(|peer| peer.is_up() && (!missing.is_empty() || asked.contains(&peer.id)));
+        join_all(peers.map(|peer| self.sharing.links.notes.learn_from(layout, peer))).await;
+        for id in missing {
+            let puller = Puller::new(&self.sharing, id.clone());
+            self.pullers.insert(id, self.sharing.below.runtime.tasks.spawn(puller.run()));
+        }
+    }
+}

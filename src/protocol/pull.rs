@@ -1,0 +1,149 @@
+//! The progress of a site's pulls, as its nodes pass it on and store it (correctness, section 19).
+
+use serde::{Deserialize, Serialize};
+
+use starling_types::{Bucket, ClusterId, RecoveryNumber};
+
+/// Names the pull of one bucket from one site. After a loss of data the pull has another name, so no earlier note applies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PullId {
+    /// The shared bucket.
+    pub bucket: Bucket,
+    /// The other site.
+    pub cluster: ClusterId,
+    /// See [`crate::cluster::sites::Site::copies`].
+    pub copies: u64,
+    /// A forced recovery can go back to an earlier count of copies.
+    pub recovery: RecoveryNumber,
+}
+
+/// A state of a pull that an operator may have to end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PullTrouble {
+    /// The other site does not name this one.
+    Waiting,
+    /// The last attempt has failed with this error.
+    Failing(String),
+    /// The lists of sites differ.
+    Differs,
+}
+
+/// The progress of a pull. Its times are ages in ms, so they don't depend on any node's wall clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullNote {
+    pages: u64,
+    /// Failed attempts since the last page.
+    failures: u64,
+    /// The position in the other site's changes. A write quorum has all records before it.
+    pub position: Option<String>,
+    /// The age of the running copy.
+    copy_ms: Option<u64>,
+    /// This site has all writes that the other one had acknowledged so long ago. `None` until the first copy ends.
+    pub behind_ms: Option<u64>,
+    /// The present trouble, and the time since the pull last had none.
+    pub trouble: Option<(PullTrouble, u64)>,
+}
+
+/// A page whose records are merged.
+#[derive(Clone, Debug)]
+pub struct PulledPage {
+    /// The position after it.
+    pub next: String,
+    /// It began a copy.
+    pub is_reset: bool,
+    /// The copy goes on.
+    pub is_copying: bool,
+    /// No write is missing that was acknowledged before the page was asked for.
+    pub is_caught_up: bool,
+    /// Both sites have the same list of sites.
+    pub has_same_sites: bool,
+}
+
+impl PullNote {
+    /// Whether all keys are being compared.
+    pub const fn is_copying(&self) -> bool {
+        self.copy_ms.is_some() || self.behind_ms.is_none()
+    }
+
+    /// Orders the notes of a pull. Every note is safe to go on from; an older one only repeats work.
+    pub fn is_newer_than(&self, other: &Self) -> bool {
+        (self.pages, self.failures) > (other.pages, other.failures)
+    }
+
+    /// The same note, some time later.
+    #[must_use]
+    pub fn aged(mut self, by_ms: u64) -> Self {
+        let trouble_ms = self.trouble.as_mut().map(|(_, age_ms)| age_ms);
+        for age_ms in
+            [self.copy_ms.as_mut(), self.behind_ms.as_mut(), trouble_ms].into_iter().flatten()
+        {
+            *age_ms = age_ms.saturating_add(by_ms);
+        }
+        self
+    }
+
+    /// The note after a page. The ages of both notes count up to the moment when the page was asked for.
+    #[must_use]
+    pub fn after_page(mut self, page: PulledPage) -> Self {
+        (self.pages, self.failures, self.position) = (self.pages + 1, 0, Some(page.next));
+        if page.is_reset {
+            self.copy_ms = Some(0);
+        }
+        let finished_copy_ms = self.copy_ms.take_if(|_| !page.is_copying);
+        self.behind_ms = page.is_caught_up.then_some(0).or(finished_copy_ms).or(self.behind_ms);
+        self.with_trouble((!page.has_same_sites).then_some(PullTrouble::Differs))
+    }
+
+    /// The note after an attempt that brought no page.
+    #[must_use]
+    pub fn after_failure(mut self, trouble: PullTrouble) -> Self {
+        self.failures += 1;
+        self.with_trouble(Some(trouble))
+    }
+
+    fn with_trouble(mut self, trouble: Option<PullTrouble>) -> Self {
+        let age_ms = self.trouble.take().map_or(0, |(_, age_ms)| age_ms);
+        self.trouble = trouble.map(|trouble| (trouble, age_ms));
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page() -> PulledPage {
+        PulledPage {
+            next: "p".into(),
+            is_reset: false,
+            is_copying: false,
+            is_caught_up: false,
+            has_same_sites: true,
+        }
+    }
+
+    #[test]
+    fn a_finished_copy_covers_only_the_writes_before_its_start() {
+        let begun = PullNote::default()
+            .after_page(PulledPage { is_reset: true, is_copying: true, ..page() })
+            .aged(700);
+        assert_eq!((begun.is_copying(), begun.behind_ms), (true, None));
+        let copied = begun.after_page(page()).aged(50).after_page(page());
+        assert_eq!((copied.is_copying(), copied.behind_ms), (false, Some(750)));
+        assert_eq!(
+            copied.after_page(PulledPage { is_caught_up: true, ..page() }).behind_ms,
+            Some(0)
+        );
+    }
+
+    #[test]
+    fn failures_keep_their_age_and_never_outrank_a_page() {
+        let failed = PullNote::default()
+            .after_failure(PullTrouble::Failing("x".into()))
+            .aged(9)
+            .after_failure(PullTrouble::Waiting);
+        assert_eq!(failed.trouble, Some((PullTrouble::Waiting, 9)));
+        assert!(PullNote::default().after_page(page()).is_newer_than(&failed));
+        assert_eq!(failed.after_page(page()).trouble, None);
+    }
+}
