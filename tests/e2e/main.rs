@@ -52,6 +52,8 @@ mod sessions;
 mod settings;
 mod siblings;
 mod signals;
+mod site_commands;
+mod sites;
 mod tables;
 mod tenant_commands;
 mod tenants;
