@@ -180,6 +180,19 @@ impl App {
         self.enforce(allow_keys(caller, begin), self.service.auth(), || RefusedCall::of(call))
     }
 
+    /// Refuses a token with a prefix.
+    pub(super) fn judge_whole_bucket(&self, call: &Call<'_>) -> Result<(), Failure> {
+        let Some(caller) = call.caller.as_ref().filter(|_| prefix_of(call).is_some()) else {
+            return Ok(());
+        };
+        let detail = format!(
+            "token {caller} has a prefix, but a site reads whole buckets; use another token"
+        );
+        self.enforce(Err(Failure::new(Code::Forbidden, detail)), self.service.auth(), || {
+            RefusedCall::of(call)
+        })
+    }
+
     /// The caller's grant, if other buckets are hidden from it.
     pub(super) fn isolated<'c>(&self, call: &'c Call<'_>) -> Option<&'c Grant> {
         let grant = &call.caller.as_ref()?.entry.grant;
@@ -204,7 +217,12 @@ pub(super) fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
     let names_one = |group| {
         matches!(
             group,
-            Group::Keys | Group::Lists | Group::Queries | Group::Changes | Group::Explain
+            Group::Keys
+                | Group::Lists
+                | Group::Queries
+                | Group::Changes
+                | Group::Explain
+                | Group::Replication
         )
     };
     call.route.filter(|route| names_one(route.group))?;

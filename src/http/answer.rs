@@ -231,6 +231,13 @@ pub fn freshness(read: &ReadFreshness) -> impl Iterator<Item = (HeaderName, Head
     session.into_iter().chain(read.staleness_ms.map(|ms| (headers::STALENESS.clone(), ms.into())))
 }
 
+/// A response with status 204.
+pub fn no_content() -> Answer {
+    let mut answer = Answer::new(Payload::default());
+    *answer.status_mut() = StatusCode::NO_CONTENT;
+    answer
+}
+
 /// 200 with a JSON body.
 pub fn json(body: &impl Serialize) -> Answer {
     let bytes = serde_json::to_vec(body).expect("views have string keys only");

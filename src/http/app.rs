@@ -363,8 +363,8 @@ impl App {
     fn admit(&self, group: Group) -> Result<Option<Permit<'_>>, Failure> {
         let idle = self.service.memory().waiting();
         let admitted = match group {
-            // An overloaded node must still report its health and metrics.
-            Group::Operations => return Ok(None),
+            // An overloaded node must still report its health and metrics, and pass its writes on.
+            Group::Operations | Group::Replication => return Ok(None),
             _ if group.is_for_data() => self.admission.admit(idle),
             // The node must stay manageable while requests for keys are refused.
             _ => self.admission.admit_first(idle),
@@ -570,6 +570,7 @@ fn operation(group: Option<Group>, method: &Method) -> &'static str {
         Some(Group::Buckets) => "buckets",
         Some(Group::Cluster) => "cluster",
         Some(Group::Repair) => "repair",
+        Some(Group::Replication) => "replication",
         Some(Group::Access) => "access",
         Some(Group::Operations) => "operations",
         Some(Group::Documents) => "documents",

@@ -118,9 +118,7 @@ pub async fn revoke(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     // Nobody trusts a certificate for longer than its authority.
     let until = app.credentials.as_ref().and_then(|credentials| credentials.authority_ends());
     app.service.revoke(serial, until).await?;
-    let mut answer = Answer::default();
-    *answer.status_mut() = StatusCode::NO_CONTENT;
-    Ok(answer)
+    Ok(answer::no_content())
 }
 
 fn credentials(app: &App) -> Result<&Credentials, Failure> {

@@ -1,9 +1,9 @@
 //! `/v1/holds`, `/v1/checkpoints` and `/v1/backups`.
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method};
 
-use super::answer::{self, Answer, Payload};
+use super::answer::{self, Answer, no_content};
 use super::app::{App, Call};
 use super::error::{Code, Failure};
 use super::query;
@@ -149,10 +149,4 @@ fn checkpoints_of(app: &App) -> Result<&dyn Checkpoints, Failure> {
 fn id_of(text: &str) -> Result<BackupId, Failure> {
     let wrong = || Failure::new(Code::InvalidRequest, "the id of a backup is 32 hex digits");
     BackupId::parse_hex(text).ok_or_else(wrong)
-}
-
-fn no_content() -> Answer {
-    let mut answer = Answer::new(Payload::default());
-    *answer.status_mut() = StatusCode::NO_CONTENT;
-    answer
 }

@@ -30,11 +30,23 @@ pub async fn parse<T: DeserializeOwned>(
     call: &Call<'_>,
     body: &mut RequestBody<'_>,
 ) -> Result<T, Failure> {
+    parse_up_to(MAX_JSON_BYTES, call, body).await
+}
+
+/// The same with another limit on the body's size.
+///
+/// # Errors
+/// Those of [`parse`].
+pub async fn parse_up_to<T: DeserializeOwned>(
+    max_bytes: usize,
+    call: &Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<T, Failure> {
     if !media_type(&call.head.headers).eq_ignore_ascii_case(JSON) {
         let detail = "this call takes JSON; send it with Content-Type: application/json";
         return Err(Failure::new(Code::UnsupportedMediaType, detail));
     }
-    parse_any(body).await
+    parse_any(max_bytes, body).await
 }
 
 /// The same for a call that takes a JSON merge patch.
@@ -50,11 +62,14 @@ pub async fn parse_patch<T: DeserializeOwned>(
         let detail = "this call takes a JSON merge patch; send it with Content-Type: application/merge-patch+json";
         return Err(Failure::new(Code::UnsupportedMediaType, detail));
     }
-    parse_any(body).await
+    parse_any(MAX_JSON_BYTES, body).await
 }
 
-async fn parse_any<T: DeserializeOwned>(body: &mut RequestBody<'_>) -> Result<T, Failure> {
-    let bytes = body.read(MAX_JSON_BYTES).await?;
+async fn parse_any<T: DeserializeOwned>(
+    max_bytes: usize,
+    body: &mut RequestBody<'_>,
+) -> Result<T, Failure> {
+    let bytes = body.read(max_bytes).await?;
     // serde would accept a list as the object's fields in their order.
     if bytes.trim_ascii_start().first() == Some(&b'[') {
         let detail = "the body is a list, and this call takes an object; see /openapi.json";

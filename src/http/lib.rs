@@ -61,6 +61,7 @@ mod server;
 #[doc(hidden)]
 pub mod shedding;
 mod shown;
+mod sites;
 mod slow;
 #[doc(hidden)]
 pub mod target;

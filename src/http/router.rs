@@ -20,8 +20,8 @@ use super::body::RequestBody;
 use super::error::Failure;
 use super::target::KeyForm;
 use super::{
-    batch, buckets, certificates, changes, checkpoints, cluster, kv, listing, openapi, ops, tokens,
-    ui,
+    batch, buckets, certificates, changes, checkpoints, cluster, kv, listing, openapi, ops, sites,
+    tokens, ui,
 };
 use starling_node::operation::BoxFuture;
 use starling_types::Right;
@@ -57,6 +57,9 @@ pub(super) enum Group {
     Cluster,
     /// Anti-entropy.
     Repair,
+    /// The questions of other sites. They take no place among the requests in flight: each puller asks one at a time, and
+    /// a busy site must still pass its writes on.
+    Replication,
     /// Who may do what.
     Access,
     /// Monitoring of the node. Such requests are answered even while clients are refused: a monitor that takes a busy
@@ -108,6 +111,7 @@ const POST: &[Method] = &[Method::POST];
 
 const TO_READ: Need = Need::Right(Right::Read);
 const TO_WRITE: Need = Need::Right(Right::Write);
+const TO_REPLICATE: Need = Need::Right(Right::Replicate);
 const TO_RULE: Need = Need::Right(Right::Admin);
 
 const KEY: &[Operation] = &[
@@ -140,9 +144,13 @@ const TOKENS: &[Operation] = &[
     (READ, Need::AdminAlways, |app, call, _| Box::pin(tokens::list(app, call))),
     (POST, Need::AdminAlways, |app, call, body| Box::pin(tokens::create(app, call, body))),
 ];
+const SITE: &[Operation] = &[
+    (PUT, TO_RULE, |app, call, body| Box::pin(sites::put(app, call, body))),
+    (DELETE, TO_RULE, |app, call, _| Box::pin(sites::remove(app, call))),
+];
 
 /// All routes.
-pub static ROUTES: [Route; 42] = [
+pub static ROUTES: [Route; 46] = [
     with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
     with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
     route(
@@ -245,6 +253,22 @@ pub static ROUTES: [Route; 42] = [
         "/v1/backups",
         Group::Cluster,
         &[(POST, TO_RULE, |app, call, _| Box::pin(checkpoints::note_backup(app, call)))],
+    ),
+    route(
+        "/v1/sites",
+        Group::Cluster,
+        &[(READ, Need::Known, |app, call, _| Box::pin(sites::list(app, call)))],
+    ),
+    route("/v1/sites/{name}", Group::Cluster, SITE),
+    route(
+        "/v1/sites/{name}/copy",
+        Group::Cluster,
+        &[(POST, TO_RULE, |app, call, _| Box::pin(sites::copy(app, call)))],
+    ),
+    route(
+        "/v1/replication/{bucket}",
+        Group::Replication,
+        &[(POST, TO_REPLICATE, |app, call, body| Box::pin(sites::replicate(app, call, body)))],
     ),
     route("/v1/tokens", Group::Access, TOKENS),
     route(

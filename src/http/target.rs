@@ -8,7 +8,7 @@ use base64::engine::GeneralPurpose;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::error::{Code, Failure};
-use starling_types::{Bucket, IndexName, Key, KeyPath};
+use starling_types::{Bucket, IndexName, Key, KeyPath, NameError, SiteName};
 
 /// How the key is written in the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,12 @@ pub fn bucket(segment: &str) -> Result<Bucket, Failure> {
     let decoded = percent_decode(segment.as_bytes()).ok_or_else(|| invalid(bad_escape()))?;
     let name = std::str::from_utf8(&decoded).unwrap_or_default();
     Bucket::new(name).map_err(|error| invalid(error.to_string()))
+}
+
+/// Reads a site's name from its segment of the path.
+pub(super) fn site(segment: &str) -> Result<SiteName, NameError> {
+    let decoded = percent_decode(segment.as_bytes()).unwrap_or_default();
+    SiteName::new(std::str::from_utf8(&decoded).unwrap_or_default())
 }
 
 /// Reads an index's name from its segment of the path.

@@ -5,7 +5,7 @@ use http::{HeaderValue, StatusCode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::answer::{self, Answer, Payload};
+use super::answer::{self, Answer};
 use super::app::{App, Call};
 use super::body::RequestBody;
 use super::error::{Code, Failure};
@@ -61,9 +61,7 @@ pub async fn create(
 pub async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let id = id_in_path(app, call)?;
     app.service.revoke_token(id).await?;
-    let mut answer = Answer::new(Payload::default());
-    *answer.status_mut() = StatusCode::NO_CONTENT;
-    Ok(answer)
+    Ok(answer::no_content())
 }
 
 /// `PATCH /v1/tokens/{id}`: changes the limits of all tokens with that token's name.

@@ -17,6 +17,7 @@ mod pid_file;
 mod samples;
 mod security;
 mod service_manager;
+mod sites;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -42,6 +43,7 @@ use self::samples::{
     register_samples, register_time_samples,
 };
 use self::security::{open_credentials, peer_options, warn_of_open_ports};
+use self::sites::HttpSites;
 use starling_config::Settings;
 use starling_http::{HttpLimits, Observer, Opening, Origins, Port};
 use starling_node::operation::Service;
@@ -346,6 +348,7 @@ impl Running {
             doubts: store.doubts().to_vec(),
             store: Arc::clone(store) as Arc<dyn Store>,
             transport: Arc::clone(&transport) as Arc<dyn Transport>,
+            sites: Some(Arc::new(HttpSites::new(settings))),
             clock: clock_of(settings),
             random,
             metrics: Arc::clone(&metrics),

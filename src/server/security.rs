@@ -39,7 +39,7 @@ pub(super) fn peer_options(
 
 /// A record holds at most `max_siblings` values and one more, each with its metadata; one frame
 /// holds one record, or a page of small ones.
-fn max_frame_bytes(settings: &Settings) -> usize {
+pub(super) fn max_frame_bytes(settings: &Settings) -> usize {
     let record = (settings.max_value_bytes + (16 << 10)) * (settings.max_siblings + 1);
     record.clamp(64 << 20, u32::MAX as usize)
 }

@@ -16,6 +16,8 @@ pub enum Source {
     File(PathBuf),
     /// The response of a node to an invitation.
     Response,
+    /// A field of a request.
+    Field(&'static str),
 }
 
 impl From<&Path> for Source {
@@ -29,6 +31,7 @@ impl fmt::Display for Source {
         match self {
             Self::File(path) => path.display().fmt(f),
             Self::Response => f.write_str("the response to the invitation"),
+            Self::Field(name) => f.write_str(name),
         }
     }
 }

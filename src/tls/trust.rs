@@ -13,6 +13,7 @@ use rustls::{
 use super::error::TlsError;
 use super::files::{Pair, PairFiles, certificates, read, roots};
 use super::provider;
+use super::source::Source;
 
 /// What a client trusts and shows. Blocks.
 ///
@@ -46,6 +47,15 @@ pub fn client(
         )
     });
     Ok(config(trusted, shown.transpose()?))
+}
+
+/// Trusts only the certificate authorities in a field of a request.
+///
+/// # Errors
+/// The field holds no certificate, or a damaged one.
+pub fn authorities(field: &'static str, pem: &str) -> Result<ClientConfig, TlsError> {
+    let source = Source::Field(field);
+    Ok(config(roots(&source, &certificates(&source, pem.as_bytes())?)?, None))
 }
 
 /// Trusts nobody: for clients that connect without TLS, but whose library wants to know.

@@ -16,6 +16,8 @@ async fn wrong_paths_methods_and_types_say_what_is_right() {
         ("BREW", "/v1/kv/b/k", "GET, HEAD, PUT, DELETE, PATCH, POST"),
         ("PUT", "/v1/cluster", "GET, HEAD, PATCH"),
         ("GET", "/v1/cluster/plan", "POST"),
+        ("GET", "/v1/sites/nyc", "PUT, DELETE"),
+        ("GET", "/v1/replication/b", "POST"),
         ("DELETE", "/healthz", "GET, HEAD"),
         ("POST", "/metrics", "GET, HEAD"),
     ] {

@@ -15,7 +15,7 @@ use crate::client::{Client, Reply, head};
 use crate::node::Server;
 
 /// Those who call, by the id of their tokens: what they may do, and where.
-const CALLERS: [(&str, Option<u64>, &[Right], &str); 8] = [
+const CALLERS: [(&str, Option<u64>, &[Right], &str); 10] = [
     ("nobody", None, &[], ""),
     ("a stranger", Some(99), &[], ""),
     ("somebody whose token has expired", Some(1), &[Right::Admin], "*"),
@@ -24,6 +24,8 @@ const CALLERS: [(&str, Option<u64>, &[Right], &str); 8] = [
     ("a reader of some", Some(4), &[Right::Read], "b*"),
     ("a user of another bucket", Some(5), &[Right::Read, Right::Write], "other"),
     ("an administrator", Some(6), &[Right::Admin], "*"),
+    ("a site", Some(7), &[Right::Replicate], "b"),
+    ("a site of another bucket", Some(8), &[Right::Replicate], "other"),
 ];
 
 fn token(id: u64) -> BearerToken {
@@ -73,6 +75,7 @@ fn needed(method: &Method, template: &str) -> &'static str {
             "read"
         }
         "/v1/changes/{bucket}" | "/v1/index/{bucket}/{name}" => "read",
+        "/v1/replication/{bucket}" => "replicate",
         "/v1/batch" => "a token",
         // It shows keys of all buckets.
         "/v1/top" => "admin",
@@ -92,6 +95,7 @@ fn refusal(needed: &str, auth: AuthMode, caller: usize) -> Option<&'static str> 
         _ if caller < 3 => return Some("unauthenticated"),
         "read" => [3, 5, 7].contains(&caller),
         "write" => [4, 7].contains(&caller),
+        "replicate" => [7, 8].contains(&caller),
         "a token" => true,
         _ => caller == 7,
     };

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use serde_json::json;
 use starling_http::HttpLimits;
 use tokio::time::sleep;
 
@@ -318,6 +319,18 @@ async fn requests_beyond_the_limit_are_429_and_health_is_exempt() {
     server.script.go_on.notify_one();
     assert_eq!(busy.reply("GET").await.status, 200);
     assert_eq!(other.ask("GET", "/v1/kv/b/k", &[]).await.status, 200);
+}
+
+#[tokio::test]
+async fn the_largest_request_of_another_site_reaches_a_busy_node() {
+    let (server, _busy) = busy_server().await;
+    let (digest, longest_key) = ("f".repeat(16), "A".repeat(2_731));
+    let keys = vec![json!({"key64": longest_key, "digests": [digest, digest]}); 1_000];
+    let body = json!({"from": "1", "to": "2", "feature_level": 3, "ask": "holds", "keys": keys});
+    let (mut site, headers) = (server.client().await, [("Content-Type", "application/json")]);
+    let reply = site.ask_with(("POST", "/v1/replication/b"), &headers, body.to_string()).await;
+    // The scripted node gives this response to all sites.
+    assert_eq!(reply.problem(), "upgrade-unfinished");
 }
 
 /// A simple request is refused before it is parsed as others are.

@@ -408,6 +408,7 @@ impl Service for Script {
             r: LevelView::Name("quorum".into()),
             w: LevelView::Count(2),
             resolve: Resolve::Siblings,
+            sites: <_>::default(),
             sloppy: false,
             changes: false,
             ttl: None,

@@ -15,7 +15,7 @@ pub use starling_api::codes::{ABOUT, About, Code};
 use starling_api::problem::{Problem, ReplicaView};
 use starling_node::operation::{
     Acks, EtagSet, ExactFailure, FindError, InvitationError, ListError, OperationError, Reached,
-    ReadFreshness, ReplicaReport, TopologyError,
+    ReadFreshness, ReplicaReport, SiteError, TopologyError,
 };
 use starling_protocol::cluster::TokenError;
 use starling_protocol::document::DocumentError;
@@ -327,6 +327,9 @@ impl From<TopologyError> for Failure {
             TopologyError::Token(TokenError::Grant(_)) => Code::InvalidRequest,
             TopologyError::Token(TokenError::Unknown(_)) => Code::NoSuchToken,
             TopologyError::Token(_) => Code::TokenConflict,
+            TopologyError::Site(SiteError::Unknown(_)) => Code::NoSuchSite,
+            TopologyError::Site(SiteError::Conflict(_)) => Code::SiteConflict,
+            TopologyError::Site(SiteError::Unreachable(_)) => Code::SiteUnreachable,
         };
         let is_open = matches!(error, TopologyError::NoMajority(_) | TopologyError::Unconfirmed(_));
         let failure = Self::new(code, error.to_string());

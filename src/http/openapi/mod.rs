@@ -12,6 +12,7 @@ mod lists;
 mod operators;
 mod parts;
 mod schemas;
+mod sites;
 
 use std::sync::OnceLock;
 
@@ -48,6 +49,7 @@ pub fn describe() -> Value {
         bucket_drop(),
         cluster(),
         upkeep(),
+        sites::sites(),
         certificates::certificates(),
         access::tokens(),
         operations(),
@@ -163,7 +165,7 @@ fn buckets() -> Paths {
     );
     put["requestBody"] = json_body("BucketChange");
     put["description"] =
-        "A property that is left out returns to its default, except group_by, changes, exact and declared".into();
+        "A property that is left out returns to its default, except group_by, changes, exact, documents, declared, indexes, limits and sites".into();
     let mut patch = operation(
         "buckets",
         "patchBucket",

@@ -266,6 +266,7 @@ fn single_parameters() -> Map<String, Value> {
     let query = |name: &str, description: &str, schema: Value| json!({"name": name, "in": "query", "description": description, "schema": schema});
     let bucket_name = json!({"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"});
     let entries = [
+        ("SiteName", path("name", "This cluster's name for the site", bucket_name.clone())),
         ("Bucket", path("bucket", "The namespace; needs not be created", bucket_name)),
         (
             "Key",

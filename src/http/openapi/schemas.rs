@@ -3,7 +3,7 @@
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use starling_api::batch::{Batch, BatchOperation, BatchResults};
 use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
@@ -22,7 +22,9 @@ use starling_api::keys::KeysView;
 use starling_api::log::{LogChange, LogView};
 use starling_api::problem::{ErrorPage, Problem};
 use starling_api::repair::{RepairBegun, RepairView};
+use starling_api::replication::{ReplicationRequest, ReplicationResponse};
 use starling_api::siblings::Siblings;
+use starling_api::sites::{SiteChange, SitesView};
 use starling_api::status::Acknowledged;
 use starling_api::tasks::TasksView;
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokensView};
@@ -40,18 +42,35 @@ pub fn schemas() -> Value {
     let mut requests: SchemaGenerator = settings.clone().for_deserialize().into();
     define!(requests:
         Batch<'_>, BatchOperation<'_>, BucketChange, BucketPatch, ChangeRequest, NewInvitation, RecoverRequest, Redemption,
-        ClusterPatch, EditBody, LogChange, TokenPatch, TokenRequest,
+        ClusterPatch, EditBody, LogChange, TokenPatch, TokenRequest, ReplicationRequest, SiteChange,
     );
     let mut answers: SchemaGenerator = settings.for_serialize().into();
     define!(answers:
         Accepted, BatchResults<'_>, BucketView, BucketsView, Certified, ChangesView, ClusterView, ErrorPage, ExplainView, Index,
         InvitationView, KeysView, MadeToken, PlanView, Problem<'_>, RepairBegun, RepairView, RevokedView, RingView,
         Acknowledged, LogView, Siblings, Status, TasksView, TokensView, TopView, Upgraded,
-        CheckpointView, HoldView, Edited,
+        CheckpointView, HoldView, Edited, ReplicationResponse, SitesView,
     );
     let mut all = requests.take_definitions(true);
+    join_variants(&mut all["ReplicationRequest"], "ask");
     all.extend(answers.take_definitions(true));
     all.into()
+}
+
+/// Describes a struct with a flattened enum as one object with optional fields. Generators drop the fields beside a `oneOf`.
+fn join_variants(schema: &mut Value, tag: &str) {
+    let variants = schema.as_object_mut().and_then(|schema| schema.remove("oneOf"));
+    let mut names = Vec::new();
+    for variant in variants.iter().filter_map(Value::as_array).flatten() {
+        names.push(&variant["properties"][tag]["const"]);
+        for (name, field) in variant["properties"].as_object().into_iter().flatten() {
+            schema["properties"][name] = field.clone();
+        }
+    }
+    schema["properties"][tag] = json!({"type": "string", "enum": names});
+    if let Some(required) = schema["required"].as_array_mut() {
+        required.push(tag.into());
+    }
 }
 
 /// Brings a schema into the form that generators of clients know best: an enum is a list of values, and any element is `{}`.

@@ -1,0 +1,82 @@
+//! `/v1/sites`, and `/v1/replication` for the other sites themselves.
+
+use super::answer::{self, Answer};
+use super::app::{App, Call};
+use super::body::RequestBody;
+use super::error::{Code, Failure};
+use super::{audit, json, query, target};
+use starling_node::operation::{SiteChange, SiteOrder};
+use starling_types::SiteName;
+
+/// Enough for 1,000 of the longest keys in base64, each with two digests.
+const MAX_QUESTION_BYTES: usize = 4 << 20;
+
+/// `GET /v1/sites`.
+///
+/// # Errors
+/// `invalid-parameter`, `not-ready`.
+pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
+    query::none(call.head.uri.query())?;
+    Ok(answer::json(&app.service.sites()?))
+}
+
+/// `PUT /v1/sites/{name}`: adds a site, or changes its address.
+///
+/// # Errors
+/// `invalid-parameter`, `invalid-request`, `site-conflict`, `site-unreachable`, `upgrade-unfinished`, `unavailable`.
+pub async fn put(
+    app: &App,
+    call: &mut Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let name = name_in_path(call, Code::InvalidParameter)?;
+    let change: SiteChange = json::parse(call, body).await?;
+    let subject = format!("site {name}: {}", audit::whole(&change.urls));
+    app.service.change_site(name, SiteOrder::Put(change)).await?;
+    // Refused URLs are not logged, because they may contain a password.
+    call.subject = Some(subject);
+    Ok(answer::no_content())
+}
+
+/// `DELETE /v1/sites/{name}`.
+///
+/// # Errors
+/// `no-such-site`, `unavailable`.
+pub async fn remove(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    app.service.change_site(name_in_path(call, Code::NoSuchSite)?, SiteOrder::Remove).await?;
+    Ok(answer::no_content())
+}
+
+/// `POST /v1/sites/{name}/copy`.
+///
+/// # Errors
+/// `no-such-site`, `unavailable`.
+pub async fn copy(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
+    app.service.change_site(name_in_path(call, Code::NoSuchSite)?, SiteOrder::Copy).await?;
+    Ok(answer::no_content())
+}
+
+/// `POST /v1/replication/{bucket}`.
+///
+/// # Errors
+/// `forbidden`, `invalid-bucket`, `invalid-request`, `site-conflict`, `upgrade-unfinished`, and those of a read.
+pub async fn replicate(
+    app: &App,
+    call: &Call<'_>,
+    body: &mut RequestBody<'_>,
+) -> Result<Answer, Failure> {
+    let bucket = target::bucket(call.rest())?;
+    query::none(call.head.uri.query())?;
+    app.judge_whole_bucket(call)?;
+    let request = json::parse_up_to(MAX_QUESTION_BYTES, call, body).await?;
+    Ok(answer::json(&app.service.answer_site(bucket, request).await?))
+}
+
+/// Also names the site for the log.
+fn name_in_path(call: &mut Call<'_>, if_malformed: Code) -> Result<SiteName, Failure> {
+    query::none(call.head.uri.query())?;
+    let name = target::site(call.rest().split('/').next().unwrap_or_default());
+    let name = name.map_err(|error| Failure::new(if_malformed, error.to_string()))?;
+    call.subject = Some(format!("site {name}"));
+    Ok(name)
+}

@@ -1,0 +1,254 @@
+//! Calls the HTTP ports of other sites.
+
+use std::collections::VecDeque;
+use std::error::Error;
+use std::iter::successors;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::StatusCode;
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, Url};
+use serde_json::Value;
+
+use super::security::max_frame_bytes;
+use starling_api::codes::Code;
+use starling_api::problem::Problem;
+use starling_api::replication::HexClusterId;
+use starling_config::Settings;
+use starling_node::operation::{
+    BoxFuture, ReplicationRequest, ReplicationResponse, SiteAddress, SiteFailure, SiteIdentity,
+    SiteTransport,
+};
+use starling_protocol::cluster::sites::MOST_SITES;
+use starling_tls::trust;
+use starling_types::{Bucket, FeatureLevel};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Shorter than the usual idle timeouts of nodes and proxies, so that no request meets a closing connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Each site may have an old and a new certificate authority.
+const MOST_CLIENTS: usize = 2 * MOST_SITES;
+
+/// The limit for errors, and for `GET /v1/cluster`.
+const MOST_STATUS_BYTES: usize = 16 << 20;
+
+/// The text of a failure goes to all nodes once a second.
+const MOST_FAILURE_CHARS: usize = 500;
+
+const NO_NODE: &str = "check that the URL names the HTTP port of a Starling node";
+
+/// Advice for failed connections, by a part of the cause's text.
+const ADVICE: [(&str, &str); 5] = [
+    ("UnknownIssuer", OTHER_CA),
+    ("BadSignature", OTHER_CA),
+    ("not valid for name", "use a name or address that the node's certificate has"),
+    ("certificate", "check the node's certificate, and the clocks of both sites"),
+    ("InvalidContentType", "this port speaks no TLS, so begin the URL with http://"),
+];
+const OTHER_CA: &str = "name the site's certificate authority with `starling site add --site-ca`";
+
+/// Clients with their open connections, by the certificate authorities that they trust. The oldest comes first.
+type ClientsByCa = VecDeque<(Option<String>, Client)>;
+
+pub(super) struct HttpSites {
+    clients: Mutex<ClientsByCa>,
+    most_response_bytes: usize,
+}
+
+impl HttpSites {
+    pub(super) fn new(settings: &Settings) -> Self {
+        // A response can have some small records and then the largest one, all in base64.
+        Self { clients: Mutex::default(), most_response_bytes: 2 * max_frame_bytes(settings) }
+    }
+
+    async fn client(&self, address: &SiteAddress) -> Result<Client, SiteFailure> {
+        if let Some((_, client)) = self.clients().iter().find(|(ca, _)| *ca == address.ca) {
+            return Ok(client.clone());
+        }
+        let ca = address.ca.clone();
+        let built = tokio::task::spawn_blocking(move || new_client(ca.as_deref())).await;
+        let client = built
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| SiteFailure::Failed(format!("{error:#}")))?;
+        let mut clients = self.clients();
+        clients.retain(|(ca, _)| *ca != address.ca);
+        if clients.len() == MOST_CLIENTS {
+            clients.pop_front();
+        }
+        clients.push_back((address.ca.clone(), client.clone()));
+        Ok(client)
+    }
+
+    fn clients(&self) -> MutexGuard<'_, ClientsByCa> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SiteTransport for HttpSites {
+    fn check(&self, SiteAddress { urls, ca, token }: &SiteAddress) -> Result<(), String> {
+        for (url, number) in urls.iter().zip(1..) {
+            // The URL is not quoted, because it may contain a password.
+            check_url(url)
+                .map_err(|flaw| format!("URL {number} {flaw}; write it as https://HOST:PORT"))?;
+        }
+        if let Some(pem) = ca {
+            if pem.contains("PRIVATE KEY-----") {
+                return Err("ca holds a private key; send only certificates".into());
+            }
+            trust::authorities("ca", pem).map_err(|error| error.to_string())?;
+        }
+        let is_word =
+            |token: &str| !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
+        match token.as_deref().is_none_or(is_word) {
+            true => Ok(()),
+            false => Err("a token is one word of printable ASCII; send the secret that `starling token create` has printed".into()),
+        }
+    }
+
+    fn identify<'a>(
+        &'a self,
+        address: &'a SiteAddress,
+        url: &'a str,
+    ) -> BoxFuture<'a, Result<SiteIdentity, SiteFailure>> {
+        Box::pin(async move {
+            let url = format!("{}/v1/cluster", url.trim_end_matches('/'));
+            let body =
+                send(self.client(address).await?.get(url), address, MOST_STATUS_BYTES).await?;
+            identity_in(&body).ok_or_else(unreadable)
+        })
+    }
+
+    fn ask<'a>(
+        &'a self,
+        address: &'a SiteAddress,
+        url: &'a str,
+        bucket: &'a Bucket,
+        request: &'a ReplicationRequest,
+    ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>> {
+        Box::pin(async move {
+            let url = format!("{}/v1/replication/{bucket}", url.trim_end_matches('/'));
+            let request = self.client(address).await?.post(url).json(request);
+            let body = send(request, address, self.most_response_bytes).await?;
+            serde_json::from_slice(&body).map_err(|_| unreadable())
+        })
+    }
+}
+
+/// Blocks while it reads the system's certificate authorities.
+fn new_client(ca: Option<&str>) -> anyhow::Result<Client> {
+    let tls = ca.map_or_else(|| trust::client(None, None), |pem| trust::authorities("ca", pem))?;
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls)
+        .user_agent(concat!("starling-site/", env!("CARGO_PKG_VERSION")))
+        .no_proxy()
+        .redirect(Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(IDLE_TIMEOUT);
+    Ok(builder.build()?)
+}
+
+/// A path is allowed, because a proxy may serve the site below one.
+fn check_url(text: &str) -> Result<(), &'static str> {
+    if !text.starts_with("http://") && !text.starts_with("https://") {
+        return Err("begins with neither http:// nor https://");
+    }
+    // The parser would drop some of these silently.
+    let has_blank = text.contains(|c: char| c.is_whitespace() || c.is_control());
+    let url = Url::parse(text).ok().filter(|_| !has_blank).ok_or("is malformed")?;
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err("has a user or a password");
+    }
+    if url.query().is_some() || url.fragment().is_some() {
+        return Err("has a query or a fragment");
+    }
+    Ok(())
+}
+
+/// Sends a request with the site's token, and returns the body of a successful response.
+async fn send(
+    mut request: RequestBuilder,
+    address: &SiteAddress,
+    most_bytes: usize,
+) -> Result<Vec<u8>, SiteFailure> {
+    if let Some(token) = &address.token {
+        request = request.bearer_auth(token);
+    }
+    let mut response = request.send().await.map_err(|error| no_response(&error))?;
+    let (status, mut body) = (response.status(), Vec::new());
+    let most_bytes = if status.is_success() { most_bytes } else { MOST_STATUS_BYTES };
+    while let Some(chunk) = response.chunk().await.map_err(|error| no_response(&error))? {
+        if body.len() + chunk.len() > most_bytes {
+            return Err(SiteFailure::Failed(format!(
+                "the response is above {} MiB; give all sites the same max_value_bytes and max_siblings",
+                most_bytes >> 20
+            )));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    if status.is_success() { Ok(body) } else { Err(refusal(status, &body, address)) }
+}
+
+/// Reads only two fields, because the site may run any release. The first release has no feature level.
+fn identity_in(body: &[u8]) -> Option<SiteIdentity> {
+    let view: Value = serde_json::from_slice(body).ok()?;
+    let cluster = HexClusterId::try_from(view["cluster_id"].as_str()?.to_owned()).ok()?.0;
+    let level = u8::try_from(view["feature_level"].as_u64().unwrap_or(0)).ok()?;
+    Some(SiteIdentity { cluster, level: FeatureLevel::new(level) })
+}
+
+fn unreadable() -> SiteFailure {
+    SiteFailure::Failed(format!("the response can't be read; {NO_NODE}"))
+}
+
+fn no_response(error: &reqwest::Error) -> SiteFailure {
+    let causes = successors(Some(error as &dyn Error), |&error| error.source());
+    let cause = match error.is_timeout() {
+        true => "the connection timed out".to_owned(),
+        false => shortened(&causes.last().unwrap_or(error).to_string()),
+    };
+    let advice = ADVICE.iter().find(|(sign, _)| cause.contains(sign));
+    let advice = advice.map_or("check the node, the URL and the network", |(_, advice)| advice);
+    SiteFailure::Failed(format!("{cause}; {advice}"))
+}
+
+fn refusal(status: StatusCode, body: &[u8], address: &SiteAddress) -> SiteFailure {
+    let Ok(Problem { code, detail, .. }) = serde_json::from_slice(body) else {
+        return SiteFailure::Failed(match status {
+            _ if body.starts_with(b"This port speaks TLS") => {
+                "this port speaks TLS; begin the URL with https://".into()
+            }
+            _ if status.is_redirection() => {
+                format!("status {status}; redirects are not followed, so use the final URL")
+            }
+            _ => format!("status {status}; {NO_NODE}"),
+        });
+    };
+    // A gateway may quote the token, and every user can read this text.
+    let quoted = |text: &str| match &address.token {
+        Some(token) => shortened(&text.replace(token, "[token]")),
+        None => shortened(text),
+    };
+    if code == Code::SiteConflict.name() {
+        return SiteFailure::Conflict(quoted(&detail));
+    }
+    if !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        return SiteFailure::Failed(quoted(&format!("{detail} ({code})")));
+    }
+    // The advice after the semicolon is for clients.
+    let cause = match address.token {
+        Some(_) => {
+            format!("refuses the token ({})", quoted(detail.split(';').next().unwrap_or_default()))
+        }
+        None => "requires a token".to_owned(),
+    };
+    SiteFailure::Failed(format!(
+        "the site {cause}; create one there with the right replicate, and pass it to `starling site add --site-token-file`"
+    ))
+}
+
+fn shortened(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(MOST_FAILURE_CHARS).collect()
+}
