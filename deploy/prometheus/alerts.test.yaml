@@ -729,3 +729,43 @@ tests:
                 `starling cluster status` says whether nodes are down or partitions have no quorum: start these
                 nodes first.
               runbook_url: docs/alerts.md#starlingrequestsfailing
+
+  - name: A bucket falls behind a site, but a copy or one node with old figures does not count
+    interval: 1m
+    input_series:
+      - {series: 'starling_site_behind_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="carts"}', values: 0+60x20}
+      - {series: 'starling_site_behind_seconds{job="starling",instance="node-2:7070",site="nyc",bucket="carts"}', values: 0+60x20}
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="carts",state="copying"}', values: 0x20}
+      - {series: 'starling_site_behind_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="logs"}', values: 0+60x20}
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="logs",state="copying"}', values: 1x20}
+      - {series: 'starling_site_behind_seconds{job="starling",instance="node-1:7070",site="nyc",bucket="users"}', values: 0+60x20}
+      - {series: 'starling_site_behind_seconds{job="starling",instance="node-2:7070",site="nyc",bucket="users"}', values: 2x20}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: StarlingSiteBehind, exp_alerts: []}
+      - eval_time: 12m
+        alertname: StarlingSiteBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, site: nyc, bucket: carts}
+            exp_annotations:
+              summary: The bucket carts is 12m 0s behind the site nyc
+              description: "`starling site status` shows whether the pull fails. Newer writes would be lost with that site."
+              runbook_url: docs/alerts.md#starlingsitebehind
+
+  - name: A pull is stuck for an hour in changing states
+    interval: 1m
+    input_series:
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="carts",state="failing"}', values: 1x20 0x50}
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="carts",state="waiting"}', values: 0x20 1x20 0x29}
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="carts",state="differs"}', values: 0x41 1x29}
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="logs",state="failing"}', values: 1x20 0x50}
+      - {series: 'starling_site_state{job="starling",instance="node-1:7070",site="nyc",bucket="logs",state="copying"}', values: 0x20 1x50}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: StarlingSiteStuck, exp_alerts: []}
+      - eval_time: 61m
+        alertname: StarlingSiteStuck
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: starling, site: nyc, bucket: carts}
+            exp_annotations:
+              summary: The pull of the bucket carts from the site nyc is stuck
+              description: "`starling site status` shows the state and the error. Meanwhile deleted keys are not purged."
+              runbook_url: docs/alerts.md#starlingsitestuck

@@ -395,7 +395,7 @@ groups:
         expr: >-
           sum by (cluster, job) (rate(starling_requests_total{outcome=~"overloaded|too-many-connections"}[3m]))
           / sum by (cluster, job) (rate(starling_requests_total{
-            operation!="operations", outcome!~"rate-limited|quota-exceeded"
+            operation!~"operations|replication", outcome!~"rate-limited|quota-exceeded"
           }[3m]))
           > 0.05
         for: 10m
@@ -455,3 +455,29 @@ groups:
           summary: "{{ $labels.instance }} loses lines of its audit log"
           description: Check the disk of `audit.file`. Writes go on, and are not recorded.
           runbook_url: docs/alerts.md#starlingauditlineslost
+
+  - name: starling-sites
+    rules:
+      # The lowest value counts, because a node that is cut off from the puller has old figures.
+      - alert: StarlingSiteBehind
+        expr: >-
+          min by (cluster, job, site, bucket) (starling_site_behind_seconds) > 300
+          unless on (cluster, job, site, bucket) starling_site_state{state="copying"} == 1
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The bucket {{ $labels.bucket }} is {{ $value | humanizeDuration }} behind the site {{ $labels.site }}"
+          description: "`starling site status` shows whether the pull fails. Newer writes would be lost with that site."
+          runbook_url: docs/alerts.md#starlingsitebehind
+
+      # Without the label `state`, so that a change between these states does not restart the hour.
+      - alert: StarlingSiteStuck
+        expr: max by (cluster, job, site, bucket) (starling_site_state{state=~"waiting|failing|differs"}) == 1
+        for: 1h
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The pull of the bucket {{ $labels.bucket }} from the site {{ $labels.site }} is stuck"
+          description: "`starling site status` shows the state and the error. Meanwhile deleted keys are not purged."
+          runbook_url: docs/alerts.md#starlingsitestuck

@@ -23,6 +23,7 @@ PAGE, METRICS_PAGE = "docs/alerts.md", "docs/monitoring.md"
 BOARD = ROOT / "deploy/grafana/starling.json"
 METRICS_IN = (
     "src/node/quotas.rs",
+    "src/node/sites/status.rs",
     "src/server/census.rs",
     "src/server/samples.rs",
     "src/telemetry/audit/mod.rs",
