@@ -43,6 +43,7 @@ pub(crate) fn changes_nothing(patch: &Map<String, Value>, current: &Map<String, 
             Some(named) => named.iter().all(|(name, limit)| *limit == limits[name]),
             None => wanted.is_null() && limits.as_object().is_none_or(Map::is_empty),
         },
+        ("sites", sites) => are_same_sites(wanted, sites),
         ("group_by", separator) => separator == wanted,
         ("exact" | "documents" | "changes" | "declared", Value::Null | Value::Bool(false)) => {
             matches!(wanted, Value::Null | Value::Bool(false))
@@ -82,6 +83,13 @@ fn is_same_index(wanted: &Value, current: &Value) -> bool {
         index
     };
     complete(wanted) == complete(current)
+}
+
+/// Compares two lists in any order. `null` stands for an empty one.
+fn are_same_sites(wanted: &Value, current: &Value) -> bool {
+    let current = current.as_array().map_or(&[][..], Vec::as_slice);
+    let Some(named) = wanted.as_array() else { return wanted.is_null() && current.is_empty() };
+    named.iter().all(|it| current.contains(it)) && current.iter().all(|it| named.contains(it))
 }
 
 /// The length of a duration such as `"1h30m"`.

@@ -32,6 +32,8 @@ export interface Properties {
     readonly limits?: Limits | null;
     /** The size that counts towards `stored_bytes`, once it is known. Only in results. */
     readonly used_bytes?: number;
+    /** All other sites that share the bucket. `configure` replaces the list, and a dropped site can't return. */
+    readonly sites?: readonly string[] | null;
     readonly [other: string]: unknown;
 }
 /** Changes the given properties, and keeps the others. Only a real change needs the right `admin`. */

@@ -75,6 +75,8 @@ function changesNothing(patch, current) {
             return hasIndexes(current, patch.indexes ?? null);
         if (name === "limits")
             return hasLimits(current, patch.limits ?? null);
+        if (name === "sites")
+            return hasSites(current, patch.sites ?? []);
         return name in has && has[name] === (value ?? DEFAULTS[name]);
     };
     // A drop removes all properties.
@@ -94,6 +96,12 @@ function hasLimits(current, named) {
     if (typeof named !== "object" || Array.isArray(named))
         return false;
     return Object.entries(named).every(([name, wanted]) => wanted === undefined || wanted === (limits.get(name) ?? null));
+}
+function hasSites(current, named) {
+    const sites = current.sites ?? [];
+    if (!Array.isArray(named))
+        return false;
+    return named.every((site) => sites.includes(site)) && sites.every((site) => named.includes(site));
 }
 /** The milliseconds of a duration such as `"1h30m"`. Anything else is returned as it is. */
 function length(duration) {

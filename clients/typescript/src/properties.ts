@@ -56,6 +56,8 @@ export interface Properties {
   readonly limits?: Limits | null;
   /** The size that counts towards `stored_bytes`, once it is known. Only in results. */
   readonly used_bytes?: number;
+  /** All other sites that share the bucket. `configure` replaces the list, and a dropped site can't return. */
+  readonly sites?: readonly string[] | null;
   readonly [other: string]: unknown;
 }
 
@@ -115,6 +117,7 @@ function changesNothing(patch: Properties, current: Properties): boolean {
     if (name === "ttl") return length(value) === length(has[name]);
     if (name === "indexes") return hasIndexes(current, patch.indexes ?? null);
     if (name === "limits") return hasLimits(current, patch.limits ?? null);
+    if (name === "sites") return hasSites(current, patch.sites ?? []);
     return name in has && has[name] === (value ?? DEFAULTS[name]);
   };
   // A drop removes all properties.
@@ -136,6 +139,12 @@ function hasLimits(current: Properties, named: Limits | null): boolean {
   return Object.entries(named).every(
     ([name, wanted]) => wanted === undefined || wanted === (limits.get(name) ?? null),
   );
+}
+
+function hasSites(current: Properties, named: readonly string[]): boolean {
+  const sites = current.sites ?? [];
+  if (!Array.isArray(named)) return false;
+  return named.every((site) => sites.includes(site)) && sites.every((site) => named.includes(site));
 }
 
 /** The milliseconds of a duration such as `"1h30m"`. Anything else is returned as it is. */

@@ -74,6 +74,8 @@ def _changes_nothing(patch: Mapping[str, Any], current: Mapping[str, Any]) -> bo
             return _are_same_indexes(value, has.get(name, {}))
         if name == "limits":
             return _are_same_limits(value, has.get(name, {}))
+        if name == "sites":
+            return _are_same_sites(value, has.get(name, []))
         return name in has and has[name] == (_DEFAULTS.get(name) if value is None else value)
 
     # A drop removes all properties.
@@ -90,6 +92,12 @@ def _are_same_limits(named: Any, current: Mapping[str, Any]) -> bool:
     if not isinstance(named, dict):
         return named is None and not current
     return all(wanted == current.get(name) for name, wanted in named.items())
+
+
+def _are_same_sites(named: Any, current: list[str]) -> bool:
+    if not isinstance(named, list):
+        return named is None and not current
+    return all(site in current for site in named) and all(site in named for site in current)
 
 
 def _length(duration: str | None) -> int | str | None:
