@@ -130,6 +130,12 @@ impl Client {
         }
     }
 
+    /// Takes a step at some site, with the contexts from all sites that it has used.
+    pub async fn step_in(&mut self, world: &Arc<World>, step: &Step) {
+        self.world = Arc::clone(world);
+        self.step(step).await;
+    }
+
     async fn step(&mut self, step: &Step) {
         match step.call {
             Call::Get => drop(self.get(step).await),

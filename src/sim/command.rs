@@ -15,7 +15,7 @@ use super::scenario::Scenario;
 use super::shrink::shrink;
 use super::trace::Detail;
 use super::world::Selection;
-use super::{exact, levels};
+use super::{exact, levels, sites};
 use starling_fuzz::{Fuzzing, Measure};
 use starling_node::PlantedBug;
 
@@ -38,6 +38,9 @@ pub struct Arguments {
     /// Plays runs of an exact bucket, in place of the usual ones.
     #[arg(long, conflicts_with_all = ["shrink", "levels", "only_faults", "only_actions", "only_steps"])]
     exact: bool,
+    /// Plays runs of two or three sites that share buckets, in place of the usual ones.
+    #[arg(long, conflicts_with_all = ["exact", "shrink", "levels", "only_faults", "only_actions", "only_steps"])]
+    sites: bool,
     /// Prints the timeline of the run.
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -121,6 +124,7 @@ fn parse_bug(name: &str) -> Result<PlantedBug, String> {
             .chain(PlantedBug::OF_SESSIONS)
             .chain(PlantedBug::OF_EXACT_SESSIONS)
             .chain(PlantedBug::OF_EXACT_BUCKETS)
+            .chain(PlantedBug::OF_SITES)
     };
     let known = all().find(|bug| format!("{bug:?}") == name);
     known.ok_or_else(|| {
@@ -136,7 +140,11 @@ impl Arguments {
     }
 
     fn run(&self, seed: u64, options: &Options) -> RunOutcome {
-        if self.exact { exact::run(seed, options) } else { run(Scenario::from_seed(seed), options) }
+        match (self.exact, self.sites) {
+            (true, _) => exact::run(seed, options),
+            (_, true) => sites::run(seed, options),
+            _ => run(Scenario::from_seed(seed), options),
+        }
     }
 
     fn options(&self) -> Result<Options, String> {
@@ -173,7 +181,7 @@ fn show_one(seed: u64, arguments: &Arguments) -> Result<bool, String> {
     let options = arguments.options()?;
     let outcome = arguments.run(seed, &options);
     if arguments.trace {
-        if !arguments.exact {
+        if !arguments.exact && !arguments.sites {
             println!("{}", describe(&Scenario::from_seed(seed)));
         }
         print!("{}", outcome.traced.text);
@@ -231,9 +239,10 @@ fn report(seed: u64, outcome: &RunOutcome, only: &Selection, arguments: &Argumen
     }
     if !outcome.is_good() {
         println!(
-            "\nto see it again:\n  {}{}",
+            "\nto see it again:\n  {}{}{}",
             command(seed, only),
-            if arguments.exact { " --exact" } else { "" }
+            if arguments.exact { " --exact" } else { "" },
+            if arguments.sites { " --sites" } else { "" }
         );
     }
 }

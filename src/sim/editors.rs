@@ -43,7 +43,10 @@ pub struct Editors {
 struct Shared {
     world: Arc<World>,
     is_over: AtomicBool,
-    stories: Mutex<BTreeMap<usize, KeyStory>>,
+    site: usize,
+    /// The sites whose writes a quorum read has to show by now.
+    covered: Mutex<Vec<usize>>,
+    stories: Arc<Mutex<BTreeMap<usize, KeyStory>>>,
 }
 
 fn ms(ms: u64) -> Duration {
@@ -64,10 +67,17 @@ fn terms(level: Level, timeout: Duration, number: u128) -> Terms {
 impl Editors {
     /// Starts the editors, if the scenario has any.
     pub fn start(world: &Arc<World>) -> Self {
+        Self::at_site(world, 0, None)
+    }
+
+    /// Like [`Self::start`]. They edit the same documents as the editors of another site.
+    pub fn at_site(world: &Arc<World>, site: usize, others: Option<&Self>) -> Self {
         let shared = Shared {
             world: Arc::clone(world),
             is_over: AtomicBool::new(false),
-            stories: Mutex::default(),
+            site,
+            covered: Mutex::new(vec![site]),
+            stories: others.map(|others| Arc::clone(&others.shared.stories)).unwrap_or_default(),
         };
         let (shared, count) = (
             Arc::new(shared),
@@ -91,6 +101,12 @@ impl Editors {
         self.shared.stories().values().map(|story| story.writes.len()).sum()
     }
 
+    /// Like [`Self::finish`], once these sites have converged.
+    pub async fn finish_with(&self, sites: &[usize]) -> Vec<Violation> {
+        *self.shared.covered() = sites.to_vec();
+        self.finish().await
+    }
+
     /// Reads all keys through all nodes of a cluster that has converged, and checks all reads.
     pub async fn finish(&self) -> Vec<Violation> {
         let (world, keys) =
@@ -106,6 +122,10 @@ impl Editors {
 }
 
 impl Shared {
+    fn covered(&self) -> MutexGuard<'_, Vec<usize>> {
+        self.covered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn stories(&self) -> MutexGuard<'_, BTreeMap<usize, KeyStory>> {
         self.stories.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -164,7 +184,7 @@ impl Shared {
         let read = DocumentRead {
             begun,
             ended: Instant::now(),
-            is_quorum: level == Level::Quorum,
+            covers: if level == Level::Quorum { self.covered().clone() } else { Vec::new() },
             json: json.clone(),
         };
         self.stories().entry(key).or_default().reads.push(read);
@@ -252,7 +272,12 @@ impl Shared {
         let story = stories.entry(key).or_default();
         story.expires = expires;
         let number = Some(story.writes.len()).filter(|number| *number < MOST_RECEIPTS)?;
-        story.writes.push(SentWrite { is_delete, begun: Instant::now(), end: None });
+        story.writes.push(SentWrite {
+            site: self.site,
+            is_delete,
+            begun: Instant::now(),
+            end: None,
+        });
         Some(number)
     }
 }

@@ -183,6 +183,14 @@ pub struct Recorded {
 }
 
 impl Recorded {
+    /// Counts the reads and writes that have succeeded.
+    pub fn succeeded(&self) -> usize {
+        let has_succeeded = |attempt: &&Attempt| {
+            matches!(attempt.outcome, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
+        };
+        self.attempts.iter().filter(has_succeeded).count()
+    }
+
     fn now(&mut self) -> Moment {
         self.clock += 1;
         Moment(self.clock)
@@ -250,6 +258,13 @@ impl History {
     /// If that read was not answered.
     pub fn take_seen(&self, number: usize) -> Context {
         self.lock().seen.remove(&number).expect("a node tells of every read that it answers")
+    }
+
+    /// A client's requests from the number `first` on, with their numbers.
+    pub fn attempts_of(&self, client: usize, first: usize) -> Vec<(usize, Attempt)> {
+        let state = self.lock();
+        let later = (first..).zip(state.attempts[first..].iter().cloned());
+        later.filter(|(_, attempt)| attempt.client == client).collect()
     }
 
     /// All that was recorded.

@@ -38,6 +38,7 @@ mod run;
 pub mod scenario;
 mod sessions;
 pub mod shrink;
+pub mod sites;
 mod trace;
 mod world;
 

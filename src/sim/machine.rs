@@ -11,6 +11,7 @@ use super::disk::{BatchWitness, DiskFaults, Ending, SimDisk};
 use super::history::History;
 use super::trace::Trace;
 use starling_config::Settings;
+use starling_node::operation::SiteTransport;
 use starling_node::{
     Clock, Instruments, Node, Phase, PlantedBug, Process, Randomness, Seams, StartError,
 };
@@ -162,6 +163,8 @@ pub type KeptWitness = Arc<dyn Fn(usize, &NodeId, &KeyPath, Dot) + Send + Sync>;
 pub struct Common {
     /// The network.
     pub network: LoopbackNetwork,
+    /// The way to other sites, if the run has any.
+    pub sites: Option<Arc<dyn SiteTransport>>,
     /// Records mints.
     pub history: History,
     /// Records events.
@@ -376,7 +379,7 @@ impl Machine {
             seed ^ 0x5eed,
             self.batch_witness(common, Arc::clone(&is_abandoned)),
         );
-        let span = tracing::info_span!("node", name = %settings.id);
+        let span = tracing::info_span!("node", name = %common.trace.label(settings.id.as_str()));
         let running = Running {
             process: Process::simulated(span),
             node: Arc::default(),
@@ -398,6 +401,7 @@ impl Machine {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             random: Randomness::from_seed(seed),
             metrics: Arc::clone(&running.metrics),
+            sites: common.sites.clone(),
             tracer: None,
             admin: None,
             process: running.process.clone(),

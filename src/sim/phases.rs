@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-pub(super) use self::inspection::last_state;
-use self::inspection::{
-    damaged, deleted, equal, is_beyond_mending, is_there, left_over, serving, what_is_open,
-};
+use self::inspection::{damaged, equal, is_beyond_mending, is_there, left_over, what_is_open};
+pub(super) use self::inspection::{deleted, last_state, serving};
 use super::client::Client;
 use super::disk::DiskFaults;
 use super::editors::Editors;
@@ -39,7 +37,7 @@ const RECOVERED_WITHIN: Duration = Duration::from_secs(180);
 const MENDED_WITHIN: Duration = Duration::from_secs(90);
 
 /// From then until deletions are purged. Allows for wall clocks that were off by minutes.
-const PURGED_WITHIN: Duration = Duration::from_secs(600);
+pub const PURGED_WITHIN: Duration = Duration::from_secs(600);
 
 /// After this long, a key in quarantine has no other copy anywhere.
 const LOSS_ACCEPTED_AFTER: Duration = Duration::from_secs(45);
@@ -48,7 +46,7 @@ const LOSS_ACCEPTED_AFTER: Duration = Duration::from_secs(45);
 const QUIET_FOR: Duration = Duration::from_secs(12);
 
 /// The longest that any operation may take.
-const LONGEST_OPERATION: Duration = Duration::from_secs(6);
+pub const LONGEST_OPERATION: Duration = Duration::from_secs(6);
 
 /// From the end of all faults until the last client is done.
 const CLIENTS_DONE_WITHIN: Duration = Duration::from_secs(300);
@@ -65,10 +63,7 @@ pub async fn play(
     finders: &mut Finders,
     sessions: &mut SessionClients,
 ) -> (Vec<Violation>, Vec<KeyEvidence>) {
-    for number in 0..world.machines.len() {
-        let world = Arc::clone(world);
-        tokio::spawn(async move { world.power_on(number).await });
-    }
+    world.power_on_all();
     let clients: Vec<_> = (0..world.scenario.clients.len())
         .map(|number| tokio::spawn(Client::new(number, Arc::clone(world)).run()))
         .collect();
@@ -82,9 +77,7 @@ pub async fn play(
     let mut violations = Vec::new();
     world.common.trace.note("phase", "no faults from now on");
     calm(world);
-    if let Err(text) = recover(world).await {
-        violations.push(Violation::new(CONVERGES, text));
-    }
+    violations.extend(recovered(world).await.err());
     world.hurry();
     let done = timeout(CLIENTS_DONE_WITHIN, futures_util::future::join_all(clients)).await;
     match done {
@@ -125,7 +118,7 @@ fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
 }
 
 /// Ends every fault there may be.
-fn calm(world: &World) {
+pub fn calm(world: &World) {
     let network = &world.common.network;
     network.heal_all();
     network.set_climate(Weather::FAIR.link());
@@ -136,6 +129,17 @@ fn calm(world: &World) {
             running.process.resume();
         }
     }
+}
+
+/// Waits until all nodes serve, and the ring no longer changes.
+pub async fn recovered(world: &Arc<World>) -> Result<(), Violation> {
+    recover(world).await.map_err(|text| Violation::new(CONVERGES, text))
+}
+
+/// Waits until the replicas are equal too. It does not wait for purges, which may depend on other sites.
+pub async fn repaired(world: &Arc<World>) -> Result<(), Violation> {
+    recovered(world).await?;
+    equal_in_time(world).await.map_err(|text| Violation::new(CONVERGES, text))
 }
 
 /// Starts what is off, as operators do, and waits for all to serve.
@@ -314,15 +318,20 @@ async fn settled(world: &Arc<World>) -> Result<(), String> {
 
 /// Waits as [`settled`] does, in one epoch.
 async fn at_rest(world: &Arc<World>) -> Result<(), String> {
-    if timeout(MENDED_WITHIN, come_together(world)).await.is_err() {
-        return Err(format!("{MENDED_WITHIN:?} later {}", what_is_open(world).await));
-    }
+    equal_in_time(world).await?;
     if timeout(PURGED_WITHIN, purged(world)).await.is_err() {
         let left: Vec<String> =
             serving(world).map(|(number, _)| format!("{:?}", deleted(world, number))).collect();
         return Err(format!("{PURGED_WITHIN:?} later there is left: {}", left.join("; ")));
     }
     Ok(())
+}
+
+async fn equal_in_time(world: &Arc<World>) -> Result<(), String> {
+    match timeout(MENDED_WITHIN, come_together(world)).await {
+        Ok(()) => Ok(()),
+        Err(_) => Err(format!("{MENDED_WITHIN:?} later {}", what_is_open(world).await)),
+    }
 }
 
 /// Waits until all vnodes are complete, no hints are left, and all replicas are the same.
@@ -355,7 +364,7 @@ async fn purged(world: &World) {
 }
 
 /// P9: the hash trees match the records.
-async fn trees_are_right(world: &World, violations: &mut Vec<Violation>) {
+pub async fn trees_are_right(world: &World, violations: &mut Vec<Violation>) {
     for (number, node) in serving(world) {
         if let Some(wrong) = node.wrong_trees().await.first() {
             let text = format!("node-{}: {wrong}", number + 1);

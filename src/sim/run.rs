@@ -9,7 +9,6 @@ use super::editors::Editors;
 use super::evidence::{Evidence, Violation};
 use super::finders::Finders;
 use super::followers::plots;
-use super::history::ClientOutcome;
 use super::log::TraceLog;
 use super::phases;
 use super::properties;
@@ -80,17 +79,27 @@ pub(super) fn in_world(
     options: &Options,
     play: impl AsyncFnOnce(&Arc<World>) -> RunOutcome,
 ) -> RunOutcome {
+    with_trace(options, async |trace| {
+        let world = World::new(scenario, options.only.clone(), options.bug, trace.clone());
+        (play(&world).await, vec![world])
+    })
+}
+
+/// Plays something in virtual time, shuts its worlds down, and adds the trace to its outcome.
+pub(super) fn with_trace(
+    options: &Options,
+    play: impl AsyncFnOnce(&Trace) -> (RunOutcome, Vec<Arc<World>>),
+) -> RunOutcome {
     in_virtual_time(async {
         let trace = Trace::new(options.detail);
         let is_kept = options.detail > Detail::Hash;
         let _logs = TraceLog::install(is_kept.then(|| trace.clone()));
-        let world = World::new(scenario, options.only.clone(), options.bug, trace.clone());
-        let outcome = play(&world).await;
+        let (outcome, worlds) = play(&trace).await;
         for violation in &outcome.violations {
             trace.note("BROKEN", &format!("{}: {}", violation.property, violation.text));
         }
         let virtual_ms = trace.now_ms();
-        shut_down(&world);
+        worlds.iter().for_each(shut_down);
         RunOutcome { traced: trace.finish(), virtual_ms, ..outcome }
     })
 }
@@ -109,11 +118,7 @@ async fn play(world: &Arc<World>) -> RunOutcome {
     let recorded = world.history.recorded();
     let operations =
         recorded.attempts.len() + editors.writes() + finders.queries() + sessions.reads;
-    let has_succeeded = |told: &ClientOutcome| {
-        matches!(told, ClientOutcome::Read { .. } | ClientOutcome::Written { .. })
-    };
-    let succeeded =
-        recorded.attempts.iter().filter(|attempt| has_succeeded(&attempt.outcome)).count();
+    let succeeded = recorded.succeeded();
     let evidence = Evidence::new(&world.scenario, recorded, keys);
     violations.extend(properties::check(&evidence, &world.observer));
     RunOutcome { violations, operations, succeeded, ..RunOutcome::default() }

@@ -15,6 +15,7 @@ mod lists;
 mod lopsided;
 mod operators;
 mod releases;
+pub(crate) mod sites;
 mod succession;
 mod turnover;
 mod workload;

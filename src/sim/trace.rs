@@ -23,6 +23,8 @@ pub enum Detail {
 pub struct Trace {
     begun: Instant,
     detail: Detail,
+    /// Empty in a run of one cluster.
+    site: &'static str,
     state: Arc<Mutex<TraceState>>,
 }
 
@@ -47,7 +49,17 @@ impl Trace {
     /// Begins one, now.
     pub fn new(detail: Detail) -> Self {
         let state = TraceState { hash: Xxh3::new(), text: String::new(), events: 0 };
-        Self { begun: Instant::now(), detail, state: Arc::new(Mutex::new(state)) }
+        Self { begun: Instant::now(), detail, site: "", state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// The same trace, with a site's name before each event.
+    pub fn at_site(&self, site: &'static str) -> Self {
+        Self { site, ..self.clone() }
+    }
+
+    /// A name as the timeline shows it.
+    pub fn label(&self, who: &str) -> String {
+        if self.site.is_empty() { who.to_owned() } else { format!("{}/{who}", self.site) }
     }
 
     /// Milliseconds of virtual time since the run began.
@@ -76,7 +88,7 @@ impl Trace {
         state.hash.update(bytes);
         if self.detail >= least {
             let (seconds, micros) = (now / 1_000_000, now % 1_000_000);
-            let line = text();
+            let (who, line) = (self.label(who), text());
             writeln!(state.text, "{seconds:>3}.{:03}  {who:<8} {line}", micros / 1_000)
                 .expect("a String takes everything");
         }

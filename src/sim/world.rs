@@ -12,6 +12,7 @@ use super::observer::Observer;
 use super::scenario::{KeyKind, Scenario};
 use super::trace::Trace;
 use starling_config::{InitialNode, Overrides, Settings};
+use starling_node::operation::SiteTransport;
 use starling_node::{PlantedBug, StartError};
 use starling_peer::PeerAddress;
 use starling_peer::loopback::{Happening, LoopbackNetwork};
@@ -48,6 +49,13 @@ impl Selection {
     }
 }
 
+/// The parts of a run that several worlds can share.
+pub struct Surroundings {
+    pub trace: Trace,
+    pub history: History,
+    pub sites: Option<Arc<dyn SiteTransport>>,
+}
+
 /// See the module's head.
 pub struct World {
     /// What is played.
@@ -76,13 +84,24 @@ impl World {
         bug: Option<PlantedBug>,
         trace: Trace,
     ) -> Arc<Self> {
-        let history = History::default();
+        let alone = Surroundings { trace, history: History::default(), sites: None };
+        Self::within(scenario, only, bug, alone)
+    }
+
+    /// Like [`Self::new`], for one of several sites.
+    pub fn within(
+        scenario: Scenario,
+        only: Selection,
+        bug: Option<PlantedBug>,
+        Surroundings { trace, history, sites }: Surroundings,
+    ) -> Arc<Self> {
         let observer = Arc::new(Observer::default());
         let network = LoopbackNetwork::new(scenario.seed ^ 0x4e74);
         network.set_climate(scenario.weather.link());
         watch_network(&network, &trace);
         let common = Common {
             network,
+            sites,
             history: history.clone(),
             trace: trace.clone(),
             on_batch: watch_disks(&observer, &trace),
@@ -143,6 +162,14 @@ impl World {
     /// From now on clients hardly pause.
     pub fn hurry(&self) {
         self.hurries.store(true, Ordering::Relaxed);
+    }
+
+    /// Switches all machines on, without waiting for their nodes.
+    pub fn power_on_all(self: &Arc<Self>) {
+        for number in 0..self.machines.len() {
+            let world = Arc::clone(self);
+            tokio::spawn(async move { world.power_on(number).await });
+        }
     }
 
     /// Switches a machine on and sees to it that it stays so: a start that fails because of a

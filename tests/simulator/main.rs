@@ -10,3 +10,4 @@ mod levels;
 mod parsers;
 mod planted_bugs;
 mod sessions;
+mod sites;

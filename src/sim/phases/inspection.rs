@@ -81,7 +81,7 @@ pub(super) fn hints(world: &World, number: usize) -> Vec<String> {
 
 /// The deleted keys of a machine, and those that expire soon. A clock that was a year ahead may have dated
 /// others.
-pub(super) fn deleted(world: &World, number: usize) -> Vec<bytes::Bytes> {
+pub(crate) fn deleted(world: &World, number: usize) -> Vec<bytes::Bytes> {
     const SOON_MS: u64 = 3_600_000;
     let machine = &world.machines[number];
     let Some(running) = machine.running() else { return Vec::new() };
@@ -103,7 +103,7 @@ pub(super) fn is_beyond_mending(world: &World, vnode: VnodeId) -> bool {
     })
 }
 
-pub(super) fn serving(world: &World) -> impl Iterator<Item = (usize, Arc<Node>)> {
+pub(crate) fn serving(world: &World) -> impl Iterator<Item = (usize, Arc<Node>)> {
     world.in_service().filter_map(|machine| {
         let node = machine.running().and_then(|running| running.serving())?;
         Some((machine.number, node))

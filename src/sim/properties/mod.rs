@@ -20,6 +20,7 @@ pub(super) mod p15_latest_states;
 mod p16_truthful_failures;
 pub(super) mod p17_merged_documents;
 pub(super) mod p18_whole_queries;
+pub(super) mod p20_equal_sites;
 
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;
@@ -49,5 +50,30 @@ pub fn check(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
     p12_one_dot_one_value::check(evidence, observer, &mut violations);
     p14_whole_lists::check(evidence, &mut violations);
     one_process_a_directory::check(observer, &mut violations);
+    violations
+}
+
+/// Checks one site's final records against the requests and mints of all sites.
+pub fn check_across_sites(evidence: &Evidence) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for key in &evidence.keys {
+        p01_no_acknowledged_write_lost::check(key, evidence.promises, &mut violations);
+        p04_no_resurrection::check_finals(key, evidence.promises, &mut violations);
+        p05_no_false_supersession::check(key, evidence.promises, &mut violations);
+        p06_no_false_sibling::check(key, evidence.promises, &mut violations);
+    }
+    violations
+}
+
+/// Checks one site's disks and requests, with the mints of all sites. Consistency levels count only the local site.
+pub fn check_within_site(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for key in &evidence.keys {
+        p02_quorum_visibility::check(key, evidence.promises, &mut violations);
+        p04_no_resurrection::check(key, evidence.promises, &mut violations);
+    }
+    p04_no_resurrection::check_purged(evidence, observer, &mut violations);
+    p08_one_history_of_states::check(observer, &mut violations);
+    p12_one_dot_one_value::check(evidence, observer, &mut violations);
     violations
 }

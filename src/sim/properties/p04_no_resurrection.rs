@@ -33,6 +33,21 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     }
 }
 
+/// Checks that no final record has a value that was purged, or replaced by an acknowledged write, at any site.
+pub(super) fn check_finals(key: &KeyEvidence, promises: Promises, violations: &mut Vec<Violation>) {
+    let mut gone = key.purged.clone();
+    for write in key.acknowledged().filter(|write| promises.keep(write.reach)) {
+        for mint in key.mints.iter().filter(|mint| mint.dot == write.dot) {
+            gone.join(&mint.seen);
+        }
+    }
+    let mut held = key.finals.iter().flat_map(|(_, record)| record.versions());
+    if let Some(version) = held.find(|it| !it.is_tombstone() && gone.contains(it.dot())) {
+        let text = format!("{} is back in the end\n{}", version.dot(), key.story(|_, _| true));
+        violations.push(Violation::new(NAME, text));
+    }
+}
+
 fn meets(write: Reach, read: Reach) -> bool {
     write.meets(read) || (write.is_all() && read.is_strict)
 }

@@ -25,6 +25,7 @@ pub struct KeyStory {
 
 #[derive(Debug)]
 pub struct SentWrite {
+    pub site: usize,
     pub is_delete: bool,
     pub begun: Instant,
     pub end: Option<(WriteEnd, Instant)>,
@@ -40,7 +41,8 @@ pub enum WriteEnd {
 pub struct DocumentRead {
     pub begun: Instant,
     pub ended: Instant,
-    pub is_quorum: bool,
+    /// The sites whose writes at quorum it has to show. Empty for a read below quorum.
+    pub covers: Vec<usize>,
     /// `None` if the key has no value.
     pub json: Option<Bytes>,
 }
@@ -91,9 +93,13 @@ fn fault_in(document: &Document, read: &DocumentRead, story: &KeyStory) -> Optio
     let deletes = || story.writes.iter().filter(|it| it.is_delete && it.begun <= read.ended);
     story.writes.iter().enumerate().filter(|(_, it)| !it.is_delete).find_map(|(number, edit)| {
         let count = document.by.get(&number).copied().unwrap_or(0);
-        let is_due = read.is_quorum && !story.expires && edit.is_at_quorum_before(read.begun);
+        let is_due = read.covers.contains(&edit.site)
+            && !story.expires
+            && edit.is_at_quorum_before(read.begun);
         let has_removed = |delete: &SentWrite| {
-            edit.is_at_quorum_before(delete.begun) && delete.is_at_quorum_before(read.begun)
+            delete.site == edit.site
+                && edit.is_at_quorum_before(delete.begun)
+                && delete.is_at_quorum_before(read.begun)
         };
         let fault = match count {
             0 if is_due && !deletes().any(|delete| delete.may_have_seen(edit)) => "is missing",

@@ -1,0 +1,178 @@
+//! The worlds of a run, and the operators who join and remove sites.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::name_of;
+use super::network::SiteNetwork;
+use crate::evidence::Violation;
+use crate::followers::reader::through;
+use crate::history::History;
+use crate::run::{Options, RunOutcome, with_trace};
+use crate::scenario::{Scenario, Workload};
+use crate::trace::Trace;
+use crate::world::{Selection, Surroundings, World};
+use starling_node::Node;
+use starling_node::operation::{
+    BucketPatch, Service, SiteChange, SiteError, SiteOrder, TopologyError,
+};
+use starling_types::{Bucket, SiteName};
+
+/// How long operators repeat a request. It outlasts all faults, and the recovery from them.
+const ACCEPTED_WITHIN: Duration = Duration::from_secs(300);
+
+/// The outcome of a part of a run.
+pub type Checked<T = ()> = Result<T, Violation>;
+
+pub struct Deployment {
+    /// By site.
+    pub worlds: Vec<Arc<World>>,
+    pub network: Arc<SiteNetwork>,
+    pub history: History,
+    pub trace: Trace,
+    members: RefCell<Vec<usize>>,
+}
+
+pub fn site_name(site: usize) -> SiteName {
+    SiteName::new(name_of(site)).expect("a valid name")
+}
+
+impl Deployment {
+    /// Starts a cluster for each scenario, and plays something with them.
+    pub fn play(
+        sites: &[Scenario],
+        options: &Options,
+        play: impl AsyncFnOnce(&Self) -> RunOutcome,
+    ) -> RunOutcome {
+        with_trace(options, async |trace| {
+            let deployment = Self::start(sites, options, trace.clone());
+            (play(&deployment).await, deployment.worlds)
+        })
+    }
+
+    fn start(sites: &[Scenario], options: &Options, trace: Trace) -> Self {
+        let (network, history) =
+            (SiteNetwork::new(sites[0].seed, trace.clone()), History::default());
+        let start = |(site, scenario): (usize, &Scenario)| {
+            let (history, sites) = (history.clone(), Some(network.transport_of(site)));
+            let around = Surroundings { trace: trace.at_site(name_of(site)), history, sites };
+            let Scenario { nodes, replication_factor: n, partitions, .. } = scenario;
+            around.trace.note("site", &format!("{nodes} nodes, N={n}, {partitions} partitions"));
+            let world = World::within(scenario.clone(), Selection::default(), options.bug, around);
+            network.attach(site, &world);
+            world.power_on_all();
+            world
+        };
+        let worlds = sites.iter().enumerate().map(start).collect();
+        Self { worlds, network, history, trace, members: RefCell::default() }
+    }
+
+    /// The sites that have joined, and were not removed.
+    pub fn members(&self) -> Vec<usize> {
+        self.members.borrow().clone()
+    }
+
+    pub fn buckets(&self) -> BTreeSet<Bucket> {
+        let world = &self.worlds[0];
+        (0..world.scenario.keys.len()).map(|key| world.path(key).bucket).collect()
+    }
+
+    /// Shares all buckets with new sites, in the order that the manual gives.
+    pub async fn join(&self, new: &[usize]) -> Checked {
+        let all = [&self.members(), new].concat();
+        self.introduce(&all).await?;
+        for bucket in self.buckets() {
+            for &at in &all {
+                let patch = self.list_of_sites(at, &all);
+                let share = |node: Arc<Node>| {
+                    let (bucket, patch) = (bucket.clone(), patch.clone());
+                    async move { node.patch_bucket(bucket, patch).await.map(drop) }
+                };
+                self.insist(at, &format!("shares {bucket}"), share).await?;
+            }
+        }
+        self.members.replace(all);
+        Ok(())
+    }
+
+    /// Runs `site add` at each of these sites for all others.
+    pub async fn introduce(&self, sites: &[usize]) -> Checked {
+        for &at in sites {
+            for &other in sites.iter().filter(|other| **other != at) {
+                let change = SiteChange { urls: self.network.urls_of(other), ..<_>::default() };
+                self.order(at, other, SiteOrder::Put(change)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The patch by which one of these sites names the others.
+    pub fn list_of_sites(&self, at: usize, sites: &[usize]) -> BucketPatch {
+        let others = sites.iter().copied().filter(|site| *site != at).map(site_name);
+        let has_documents = self.worlds[at].scenario.workload == Workload::Editors;
+        BucketPatch {
+            sites: Some(Some(others.collect())),
+            documents: has_documents.then_some(Some(true)),
+            ..BucketPatch::default()
+        }
+    }
+
+    /// Removes a site at all others, with a pause after each. The removed site keeps running.
+    pub async fn remove(&self, site: usize, pause: Duration) -> Checked {
+        for at in self.members().into_iter().filter(|at| *at != site) {
+            self.order(at, site, SiteOrder::Remove).await?;
+            sleep(pause).await;
+        }
+        self.members.borrow_mut().retain(|member| *member != site);
+        Ok(())
+    }
+
+    /// Runs a `starling site` command at one site about another.
+    pub async fn order(&self, at: usize, about: usize, order: SiteOrder) -> Checked {
+        let is_gone = || {
+            let state = self.worlds[at].observer.latest_state();
+            state.is_some_and(|state| state.features.sites().named(&site_name(about)).is_err())
+        };
+        let request = |node: Arc<Node>| {
+            // An earlier attempt may have removed the site without a response.
+            let (is_done, order) = (matches!(order, SiteOrder::Remove) && is_gone(), order.clone());
+            async move {
+                match node.change_site(site_name(about), order).await {
+                    Err(TopologyError::Site(SiteError::Unknown(_))) if is_done => Ok(()),
+                    outcome => outcome,
+                }
+            }
+        };
+        self.insist(at, &format!("site {} {order:?}", name_of(about)), request).await
+    }
+
+    /// Sends a request to one node after the other, until it succeeds.
+    async fn insist<F: Future<Output = Result<(), TopologyError>> + Send + 'static>(
+        &self,
+        at: usize,
+        what: &str,
+        request: impl Fn(Arc<Node>) -> F,
+    ) -> Checked {
+        let (world, until) = (&self.worlds[at], Instant::now() + ACCEPTED_WITHIN);
+        let mut last = "no response".to_owned();
+        for number in (0..world.machines.len()).cycle().take_while(|_| Instant::now() < until) {
+            let send = |node| futures_util::FutureExt::map(request(node), Some);
+            if let Some(outcome) = through(world, number, send).await {
+                world.common.trace.note("operator", &format!("{what}: {outcome:?}"));
+                let Err(error) = outcome else { return Ok(()) };
+                last = error.to_string();
+            }
+            sleep(Duration::from_millis(300)).await;
+        }
+        Err(at_site(at, Violation::new("operators succeed", format!("{what}: {last}"))))
+    }
+}
+
+/// Adds the site's name to a violation.
+pub fn at_site(site: usize, Violation { property, text }: Violation) -> Violation {
+    Violation::new(property, format!("at site {}: {text}", name_of(site)))
+}

@@ -1,0 +1,255 @@
+//! The steps of plots: writes, waits, and the checks at the end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::deployment::{Checked, Deployment, at_site, site_name};
+use super::network::{Blockage, Gate};
+use crate::disk::Ending;
+use crate::evidence::Violation;
+use crate::followers::reader::{quorum_terms, through};
+use crate::history::{ValueId, value_id};
+use crate::phases::{last_state, serving};
+use crate::properties::p20_equal_sites as p20;
+use crate::world::node_number;
+use starling_api::sites::PullView;
+use starling_node::Node;
+use starling_node::operation::{
+    Get, GetAnswer, Mutation, Seen, Service, SiteError, Terms, TopologyError, Write,
+};
+use starling_protocol::causality::{Content, Record, Shown, Value};
+use starling_storage::Space;
+use starling_types::{KeyPath, Level};
+
+/// Broken if a plot does not reach its situation. That does not count as finding a planted bug.
+const STAGED: &str = "the plot is played";
+
+const AT_LAST: Duration = Duration::from_secs(40);
+
+/// Time enough for a purge that nothing holds up. A held fetch outlasts it.
+pub const PURGE_TIME: Duration = Duration::from_secs(6);
+
+/// Time enough for a waiting request for changes to end, and for a note to reach all nodes.
+pub const ROUND_TIME: Duration = Duration::from_secs(2);
+
+/// Sites of three nodes, with one key.
+pub struct SiteStage<'a> {
+    pub sites: &'a Deployment,
+}
+
+fn content(value: ValueId) -> Content {
+    Content::Value(Value { body: format!("v{value}").into(), ..Value::default() })
+}
+
+fn at_all() -> Terms {
+    Terms { level: Some(Level::All), ..quorum_terms() }
+}
+
+impl SiteStage<'_> {
+    fn path(&self) -> KeyPath {
+        self.sites.worlds[0].path(0)
+    }
+
+    pub fn block(&self, from: usize, to: usize, blockage: Blockage) -> Gate {
+        self.sites.network.block(from, to, blockage)
+    }
+
+    pub async fn until(&self, what: &str, is_so: impl Fn() -> bool) -> Checked {
+        let until = Instant::now() + AT_LAST;
+        while !is_so() {
+            if Instant::now() >= until {
+                return Err(Violation::new(STAGED, format!("not so after {AT_LAST:?}: {what}")));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        self.sites.trace.note("plot", what);
+        Ok(())
+    }
+
+    /// Sends a request to a site's first node.
+    async fn request<T: Send + 'static, F: Future<Output = Option<T>> + Send + 'static>(
+        &self,
+        site: usize,
+        what: &str,
+        work: impl FnOnce(Arc<Node>, KeyPath) -> F,
+    ) -> Checked<T> {
+        let world = &self.sites.worlds[site];
+        world.common.trace.note("client", what);
+        let response = through(world, 0, |node| work(node, self.path())).await;
+        response.ok_or_else(|| at_site(site, Violation::new(STAGED, format!("{what} has failed"))))
+    }
+
+    /// Writes a value beside all others. Returns its context.
+    pub async fn put(&self, site: usize, value: ValueId) -> Checked<String> {
+        self.write(site, content(value), None).await
+    }
+
+    /// Deletes the value with this context, which may come from another site.
+    pub async fn delete(&self, site: usize, context: String) -> Checked {
+        self.write(site, Content::Tombstone, Some(context)).await.map(drop)
+    }
+
+    async fn write(&self, site: usize, content: Content, token: Option<String>) -> Checked<String> {
+        self.request(site, "a write", |node, path| async move {
+            let seen = match token {
+                Some(token) => Seen::Token(node.open_context(&token, &path).ok()?),
+                None => Seen::Nothing,
+            };
+            let mutation = Mutation { path, content, seen, conditions: Vec::new() };
+            Some(node.write(Write::new(mutation, at_all())).await.ok()?.context)
+        })
+        .await
+    }
+
+    pub async fn put_on_one_replica(&self, site: usize, value: ValueId) -> Checked {
+        self.request(site, "a lone write", |node, path| async move {
+            node.write_alone(path, content(value).into(), false).await.map(drop)
+        })
+        .await
+    }
+
+    /// Writes a value, and waits until it and its echo have reached all sites.
+    pub async fn put_everywhere(&self, site: usize, value: ValueId) -> Checked<String> {
+        let context = self.put(site, value).await?;
+        self.all_catch_up().await?;
+        self.all_catch_up().await?;
+        Ok(context)
+    }
+
+    async fn get(&self, site: usize) -> Checked<GetAnswer> {
+        self.request(site, "a read", |node, path| async move {
+            node.get(Get { path, version: None, with_bodies: true, terms: at_all() }).await.ok()
+        })
+        .await
+    }
+
+    /// A pull as each node shows it.
+    fn pulls(&self, at: usize, from: usize) -> impl Iterator<Item = Option<PullView>> {
+        serving(&self.sites.worlds[at]).map(move |(_, node)| {
+            node.sites().ok()?.sites.remove(&site_name(from))?.buckets.remove(&self.path().bucket)
+        })
+    }
+
+    /// Waits like `starling site wait`.
+    pub async fn catches_up(&self, at: usize, from: usize) -> Checked {
+        let begun = Instant::now();
+        let is_past = |pull: Option<PullView>| {
+            pull.and_then(|it| it.behind_seconds)
+                .is_some_and(|it| it < begun.elapsed().as_secs_f64())
+        };
+        self.until("a site has caught up", || self.pulls(at, from).all(is_past)).await
+    }
+
+    pub async fn all_catch_up(&self) -> Checked {
+        let members = self.sites.members();
+        let pairs = members.iter().flat_map(|at| members.iter().map(move |from| (*at, *from)));
+        let waits =
+            pairs.filter(|(at, from)| at != from).map(|(at, from)| self.catches_up(at, from));
+        futures_util::future::try_join_all(waits).await.map(drop)
+    }
+
+    /// The number of the node that pulls.
+    pub fn puller(&self, at: usize, from: usize) -> usize {
+        node_number(&self.pulls(at, from).flatten().next().expect("the bucket is shared").node)
+    }
+
+    /// Cuts a machine's power. It starts again before the checks at the end.
+    pub fn kill(&self, site: usize, machine: usize) {
+        let world = &self.sites.worlds[site];
+        world.machines[machine].end(Ending::PowerCut, &world.common);
+    }
+
+    /// Damages the key on all replicas of a site, and has operators accept the loss.
+    pub async fn lose_key(&self, site: usize) -> Checked {
+        let world = &self.sites.worlds[site];
+        for running in world.machines.iter().filter_map(|machine| machine.running()) {
+            for (key, value) in running.disk.memory().entries(Space::Records) {
+                running.disk.memory().damage(Space::Records, key, value.slice(1..));
+            }
+        }
+        if self.get(site).await.is_ok() {
+            return Err(Violation::new(STAGED, "a damaged key was read"));
+        }
+        sleep(ROUND_TIME).await;
+        for number in 0..world.machines.len() {
+            through(
+                world,
+                number,
+                |node| async move { Service::begin_repair(&node, true).await.ok() },
+            )
+            .await;
+        }
+        Ok(())
+    }
+
+    /// Tries to share the bucket again between sites that have parted. Returns whether both have accepted that.
+    pub async fn rejoin(&self, both: [usize; 2]) -> Checked<bool> {
+        self.sites.introduce(&both).await?;
+        for at in both {
+            let patch = self.sites.list_of_sites(at, &both);
+            let is_accepted = self.request(at, "sharing", |node, path| async move {
+                match node.patch_bucket(path.bucket, patch).await {
+                    Err(TopologyError::Site(SiteError::Conflict(_))) => Some(false),
+                    outcome => outcome.ok().map(|_| true),
+                }
+            });
+            if !is_accepted.await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn all_hold(&self, site: usize, test: fn(&Record) -> bool) -> bool {
+        last_state(&self.sites.worlds[site])[0].finals.iter().all(|(_, record)| test(record))
+    }
+
+    pub async fn strips(&self, site: usize) -> Checked {
+        self.until("a site has stripped", || self.all_hold(site, |it| it.versions().is_empty()))
+            .await
+    }
+
+    pub async fn purges(&self, site: usize) -> Checked {
+        self.until("a site has purged", || self.all_hold(site, Record::is_absent)).await
+    }
+
+    /// Opens a gate. If the site has purged the key, not even a tombstone may return.
+    pub async fn nothing_returns(&self, site: usize, gate: Gate) -> Checked {
+        let (was_purged, begun) = (self.all_hold(site, Record::is_absent), Instant::now());
+        drop(gate);
+        while was_purged && begun.elapsed() < ROUND_TIME {
+            sleep(Duration::from_millis(100)).await;
+            if !self.all_hold(site, Record::is_absent) {
+                return Err(at_site(
+                    site,
+                    Violation::new("P4 no resurrection", "a purged record is back"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks P20, and that each remaining site shows exactly these values.
+    pub async fn ends_with(&self, expected: &[ValueId]) -> Checked {
+        p20::check(self.sites, AT_LAST).await?;
+        for site in self.sites.members() {
+            let shown: Vec<ValueId> = match self.get(site).await?.shown {
+                Shown::Nothing { .. } => Vec::new(),
+                Shown::One(version) => Vec::from_iter(value_id(&version)),
+                Shown::Siblings(versions) => versions.iter().filter_map(value_id).collect(),
+            };
+            let property = if expected.iter().any(|value| !shown.contains(value)) {
+                "P1 no acknowledged write lost"
+            } else if shown.len() > expected.len() {
+                "P4 no resurrection"
+            } else {
+                continue;
+            };
+            let text = format!("a read shows the values {shown:?}, not {expected:?}");
+            return Err(at_site(site, Violation::new(property, text)));
+        }
+        Ok(())
+    }
+}

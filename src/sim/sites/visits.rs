@@ -1,0 +1,148 @@
+//! Records the site of each request, and checks the promises that depend on it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::deployment::{Checked, Deployment, at_site, site_name};
+use crate::evidence::{Evidence, Violation};
+use crate::history::ClientOutcome;
+use crate::phases::{last_state, serving};
+use crate::properties;
+use crate::scenario::Fault;
+use starling_node::operation::Service;
+use starling_protocol::causality::{Context, Dot, Record};
+use starling_storage::Space;
+use starling_storage::schema::parse_record_key;
+use starling_types::KeyPath;
+
+/// A write that a site has acknowledged at `quorum`.
+#[derive(Debug)]
+struct QuorumWrite {
+    site: usize,
+    path: KeyPath,
+    dot: Dot,
+    /// The end of the client's step.
+    at: Instant,
+}
+
+pub(super) struct Visits<'a> {
+    sites: &'a Deployment,
+    /// By the number of the request.
+    site_of: RefCell<BTreeMap<usize, usize>>,
+    writes: RefCell<Vec<QuorumWrite>>,
+}
+
+impl<'a> Visits<'a> {
+    pub fn new(sites: &'a Deployment) -> Self {
+        Self { sites, site_of: RefCell::default(), writes: RefCell::default() }
+    }
+
+    /// Runs a step that a client takes at a site.
+    pub async fn record(&self, client: usize, site: usize, step: impl Future<Output = ()>) {
+        let first = self.sites.history.next_number();
+        step.await;
+        for (number, attempt) in self.sites.history.attempts_of(client, first) {
+            self.site_of.borrow_mut().insert(number, site);
+            if let ClientOutcome::Written { dot, reach, .. } = attempt.outcome
+                && reach.is_quorum()
+            {
+                let path = self.sites.worlds[site].path(attempt.key);
+                self.writes.borrow_mut().push(QuorumWrite { site, path, dot, at: Instant::now() });
+            }
+        }
+    }
+
+    /// Checks once a second that each site has the writes that its `behind_seconds` promise.
+    pub async fn watch_lag(&self, time: Duration) -> Checked {
+        for _ in 0..time.as_secs() {
+            sleep(Duration::from_secs(1)).await;
+            self.sites.members().into_iter().try_for_each(|site| self.check_lag(site))?;
+        }
+        Ok(())
+    }
+
+    fn check_lag(&self, site: usize) -> Checked {
+        let (world, writes) = (&self.sites.worlds[site], self.writes.borrow());
+        // A node that restarts measures its absence by its wall clock.
+        let jumps =
+            world.scenario.faults.iter().any(|it| matches!(it.fault, Fault::ClockJump { .. }));
+        if jumps || writes.is_empty() {
+            return Ok(());
+        }
+        let known = self.stored_or_purged(site);
+        let lacks =
+            |it: &&QuorumWrite| known.get(&it.path).is_none_or(|seen| !seen.contains(it.dot));
+        let views: Vec<_> = serving(world).filter_map(|(_, node)| node.sites().ok()).collect();
+        for write in writes.iter().filter(lacks) {
+            let (name, age) = (site_name(write.site), write.at.elapsed().as_secs_f64());
+            let mut lags = views.iter().filter_map(|view| {
+                view.sites.get(&name)?.buckets.get(&write.path.bucket)?.behind_seconds
+            });
+            if let Some(lag) = lags.find(|lag| *lag < age) {
+                let (now, path, dot) = (self.sites.trace.now_ms(), &write.path, write.dot);
+                let text = format!(
+                    "at {now} ms a node is {lag} s behind {name}, but no disk has {dot} of {path:?}, which is {age} s old"
+                );
+                return Err(at_site(site, Violation::new("P20 truthful lag", text)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The versions that any site has purged, by key. A site that joins later never sees them.
+    fn purged(&self) -> BTreeMap<KeyPath, Context> {
+        let mut all = BTreeMap::<KeyPath, Context>::new();
+        for (path, purged) in self.sites.worlds.iter().flat_map(|world| world.observer.purged()) {
+            all.entry(path).or_default().join(&purged);
+        }
+        all
+    }
+
+    fn stored_or_purged(&self, site: usize) -> BTreeMap<KeyPath, Context> {
+        let (mut known, machines) = (self.purged(), &self.sites.worlds[site].machines);
+        for (key, stored) in machines.iter().flat_map(|it| it.snapshot().entries(Space::Records)) {
+            if let (Ok((_, path)), Ok(record)) =
+                (parse_record_key(&key), Record::from_stored_bytes(stored))
+            {
+                known.entry(path).or_default().join(record.context());
+            }
+        }
+        known
+    }
+
+    /// Checks a remaining site's final records against the requests at all sites.
+    pub fn check(&self, site: usize) -> Vec<Violation> {
+        let (mut evidence, site_of) = (self.evidence(site), self.site_of.borrow());
+        let mut violations = properties::check_across_sites(&evidence);
+        for key in &mut evidence.keys {
+            key.attempts.retain(|(number, _)| site_of[number] == site);
+        }
+        violations
+            .extend(properties::check_within_site(&evidence, &self.sites.worlds[site].observer));
+        violations
+    }
+
+    fn evidence(&self, site: usize) -> Evidence {
+        let (worlds, members) = (&self.sites.worlds, self.sites.members());
+        let mut recorded = self.sites.history.recorded();
+        for (number, _) in self.site_of.borrow().iter().filter(|(_, at)| !members.contains(at)) {
+            let outcome = &mut recorded.attempts[*number].outcome;
+            if matches!(outcome, ClientOutcome::Written { .. }) {
+                *outcome = ClientOutcome::InDoubt("its site was removed".into());
+            }
+        }
+        let mut keys = last_state(&worlds[site]);
+        for world in worlds {
+            for (key, there) in keys.iter_mut().zip(last_state(world)) {
+                key.versions.extend(there.versions);
+                key.purged.join(&there.purged);
+            }
+        }
+        let mut evidence = Evidence::new(&worlds[site].scenario, recorded, keys);
+        evidence.promises.may_lose_a_disk = worlds.iter().any(|world| world.scenario.loses_data());
+        evidence
+    }
+}
