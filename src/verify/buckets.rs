@@ -1,6 +1,6 @@
 //! The buckets of a run: their properties, and the removal of the run's keys.
 //!
-//! All runs use the same buckets, because each exact bucket costs the cluster a Raft group. Each run has its own prefix.
+//! All runs on one site use the same buckets, because each exact bucket costs the cluster a Raft group. Each run has its own prefix.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::run::Run;
 use crate::workloads::BucketKind;
 
 /// How long the cluster has to change a bucket, and to delete the keys.
-const PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 
 /// The beginning of the prefixes of all runs.
 const RUNS: &str = "verify-";

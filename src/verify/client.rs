@@ -140,9 +140,9 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// The number of clients of the workload.
+    /// The number of clients of the workload, at all sites together.
     pub fn clients(&self) -> usize {
-        self.run.clients(self.workload)
+        self.run.clients(self.workload) * self.run.plan.sites().count()
     }
 
     /// A text that no other write of the run has.
@@ -259,8 +259,15 @@ impl<'a> Client<'a> {
             },
         };
         let if_revision = seen.filter(|_| self.workload.is_exact()).map(Seen::if_revision);
-        let item =
-            Item { key: key.into(), values: Vec::from_iter(value), if_revision, ..Item::default() };
+        let replaced = seen.filter(|_| self.workload.records_replaced());
+        let replaces = replaced.map(|seen| seen.item.values.clone()).unwrap_or_default();
+        let item = Item {
+            key: key.into(),
+            values: Vec::from_iter(value),
+            if_revision,
+            replaces,
+            ..Item::default()
+        };
         let response = self.send_write(request, vec![item.clone()], None).await?;
         Some(Seen::in_response(Item { revision: response.revision(), ..item }, &response))
     }
@@ -405,7 +412,7 @@ impl<'a> Client<'a> {
         request: &Request,
         timeout: Duration,
     ) -> Response {
-        let (nodes, begun_us) = (&self.run.plan.nodes, self.run.now_us());
+        let (nodes, begun_us) = (self.run.nodes(), self.run.now_us());
         let response = nodes.send(node, request, timeout).await;
         operation.ended_us = self.run.now_us();
         operation.attempts.push(Attempt {

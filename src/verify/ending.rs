@@ -20,14 +20,13 @@ use crate::workloads::Workload;
 const AT_ONCE: usize = 8;
 
 /// The time for the last lists and the followers, if the steps before have used up `settle`.
-const LAST_CHANCE: Duration = Duration::from_secs(10);
+pub(crate) const LAST_CHANCE: Duration = Duration::from_secs(10);
 
 /// How often replicas are compared after a read at `all`. The read does not wait for the repair of all replicas.
 const LOOKS_AFTER_A_READ: usize = 10;
 
 /// Records the state that the cluster ends in. Whatever can't be seen in time is missing from the history.
-pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>) {
-    let deadline = Instant::now() + run.plan.settle;
+pub(crate) async fn observe(run: &Run, followers: Vec<Follower<'_>>, deadline: Instant) {
     settle_writes(run, deadline).await;
     let each = followers.into_iter().map(async |follower| {
         // A list repairs replicas, so it has to come second.
@@ -82,7 +81,11 @@ async fn compare_replicas(run: &Run, workload: &'static Workload, deadline: Inst
                 // A node that is away may come back in time.
                 _ if !is_last => break,
                 Comparison::Partial(missing) => {
-                    run.history().run.not_compared.extend(missing);
+                    let site = run.site.map(|site| format!(" of site {site}")).unwrap_or_default();
+                    run.history()
+                        .run
+                        .not_compared
+                        .extend(missing.into_iter().map(|node| node + &site));
                     open.remove(&key);
                 }
                 Comparison::Unknown => return run.history().run.unsettled_keys += 1,
@@ -177,12 +180,9 @@ async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instan
         run.record(Operation { ended_us: run.now_us(), outcome: Outcome::Ok, items, ..operation });
     };
     loop {
-        let (begun_us, prefix) = (run.now_us(), run.prefix_of(workload));
+        let begun_us = run.now_us();
         let is_last = Instant::now() >= deadline;
-        let listed = buckets::list(run, workload.bucket, &prefix, (deadline, usize::MAX)).await;
-        let Ok(mut items) = listed else { return };
-        items.sort_by(|one, other| one.key.cmp(&other.key));
-        items.dedup();
+        let Ok(items) = list_keys(run, workload, deadline).await else { return };
         if recorded.as_ref() != Some(&items) {
             record(Kind::LastList, begun_us, items.clone());
         }
@@ -196,6 +196,19 @@ async fn list_and_follow(run: &Run, mut follower: Follower<'_>, deadline: Instan
         recorded = Some(items);
         sleep(PAUSE).await;
     }
+}
+
+/// Lists the workload's keys with their values, sorted.
+pub(crate) async fn list_keys(
+    run: &Run,
+    workload: &Workload,
+    deadline: Instant,
+) -> anyhow::Result<Vec<Item>> {
+    let prefix = run.prefix_of(workload);
+    let mut items = buckets::list(run, workload.bucket, &prefix, (deadline, usize::MAX)).await?;
+    items.sort_by(|one, other| one.key.cmp(&other.key));
+    items.dedup();
+    Ok(items)
 }
 
 /// Returns false if the follower has not caught up by the deadline.

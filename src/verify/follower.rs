@@ -57,7 +57,7 @@ impl<'a> Follower<'a> {
         let query = format!("values=true&limit={limit}&prefix={prefix}&since={}", self.position);
         let request = Request::get(format!("/v1/changes/{bucket}?{query}"));
         let begun_us = run.now_us();
-        let response = run.plan.nodes.send(self.requests, &request, TIMEOUT).await;
+        let response = run.nodes().send(self.requests, &request, TIMEOUT).await;
         let page = response.json();
         let next = page["next"].as_str().filter(|_| response.status == 200)?;
         let is_first = std::mem::replace(&mut self.position, next.into()) == BEGINNING;
@@ -68,7 +68,7 @@ impl<'a> Follower<'a> {
         let is_caught_up = page["caught_up"] == true;
         self.apply(&items, page["reset"] == true, is_caught_up);
         if !items.is_empty() {
-            let (node, ended_us) = (run.plan.nodes.url(self.requests).into(), run.now_us());
+            let (node, ended_us) = (run.nodes().url(self.requests).into(), run.now_us());
             let attempts = vec![Attempt { node, begun_us, ended_us, error: None, hurried: false }];
             let operation = self.workload.operation(Kind::Changes, begun_us);
             run.record(Operation { ended_us, outcome: Outcome::Ok, items, attempts, ..operation });

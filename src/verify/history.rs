@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 /// The version of the file.
 const FORMAT: u32 = 1;
 
+/// The version of a file with several sites. A release that ignores them would report false anomalies.
+const SITES_FORMAT: u32 = 2;
+
 /// Everything that a run has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
@@ -48,6 +51,20 @@ pub struct RunFacts {
     pub resets: u64,
     /// Why the run's keys could not be removed.
     pub left_behind: Option<String>,
+    /// The name of the ordinary bucket.
+    pub bucket: String,
+    /// The sites, if there are several.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<SiteFacts>,
+}
+
+/// One of several sites.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteFacts {
+    /// The addresses of its nodes.
+    pub nodes: Vec<String>,
+    /// When it said that it had all acknowledged writes of the other sites. `None` if it never did.
+    pub caught_up_us: Option<u64>,
 }
 
 /// One request with all its attempts, or one observation at the end.
@@ -74,6 +91,9 @@ pub struct Operation {
     /// Set in the workloads of sessions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub guarantee: Option<Guarantee>,
+    /// The number of its site, from 1, if there are several.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub site: Option<usize>,
 }
 
 /// The guarantee that an operation has requested.
@@ -147,6 +167,8 @@ pub enum Kind {
     FollowerCopy,
     /// The replicas of one key, which differ at the end. Each item is a replica, and its values name versions.
     Replicas,
+    /// All keys of the workload at one site, when no change was on its way between the sites.
+    SiteCopy,
 }
 
 /// How an operation ended.
@@ -182,6 +204,9 @@ pub struct Item {
     /// The node of a replica.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replica: Option<String>,
+    /// The values that the context of a write covers. Only in the workload `shared-keys`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<String>,
 }
 
 /// One request to one node.
@@ -242,8 +267,8 @@ impl History {
     /// # Errors
     /// If the file can't be written.
     pub fn write(&self, mut file: impl Write) -> anyhow::Result<()> {
-        let head =
-            Head { format: FORMAT, operations: self.operations.len(), run: self.run.clone() };
+        let format = if self.run.sites.is_empty() { FORMAT } else { SITES_FORMAT };
+        let head = Head { format, operations: self.operations.len(), run: self.run.clone() };
         writeln!(file, "{}", serde_json::to_string(&head)?)?;
         for operation in &self.operations {
             writeln!(file, "{}", serde_json::to_string(operation)?)?;
@@ -262,7 +287,10 @@ impl History {
         let first: serde_json::Value =
             serde_json::from_str(first.trim_start_matches('\u{feff}')).ok().context(FOREIGN)?;
         let format = first["format"].as_u64().context(FOREIGN)?;
-        ensure!(format <= FORMAT.into(), "it has format {format}: use a later release of starling");
+        ensure!(
+            format <= SITES_FORMAT.into(),
+            "it has format {format}: use a later release of starling"
+        );
         let head = Head::deserialize(first).context(FOREIGN)?;
         let mut operations = Vec::new();
         for (number, line) in lines {

@@ -21,6 +21,7 @@ mod judge;
 mod nodes;
 pub mod report;
 mod run;
+mod sites;
 mod workloads;
 
 pub use history::History;

@@ -68,6 +68,21 @@ impl Nodes {
         Ok(Self { urls, token, http })
     }
 
+    /// The nodes of another cluster, with the same certificates. Without a token of their own, they get the same one.
+    ///
+    /// # Errors
+    /// If there is no URL, or a wrong one.
+    pub fn of_other_site(&self, urls: Vec<String>, token: Option<String>) -> anyhow::Result<Self> {
+        let is_valid = |url: &String| {
+            reqwest::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"))
+        };
+        anyhow::ensure!(
+            !urls.is_empty() && urls.iter().all(is_valid),
+            "must be http://HOST:PORT or https://HOST:PORT"
+        );
+        Ok(Self { urls, token: token.or_else(|| self.token.clone()), http: self.http.clone() })
+    }
+
     pub(crate) fn urls(&self) -> &[String] {
         &self.urls
     }
@@ -91,7 +106,10 @@ impl Nodes {
 
     fn build(&self, node: usize, request: &Request, timeout: Duration) -> RequestBuilder {
         let mut url = format!("{}{}", self.url(node).trim_end_matches('/'), request.target);
-        if !["/v1/buckets", "/v1/cluster"].iter().any(|path| request.target.starts_with(path)) {
+        if !["/v1/buckets", "/v1/cluster", "/v1/sites"]
+            .iter()
+            .any(|path| request.target.starts_with(path))
+        {
             let separator = if request.target.contains('?') { '&' } else { '?' };
             url += &format!("{separator}timeout={}ms", timeout.as_millis());
         }

@@ -63,6 +63,7 @@ pub enum Anomaly {
     StaleRead,
     WentBack,
     ReplicasDiffer,
+    SitesDiffer,
     FollowerWentBack,
     FollowerDiffers,
 }
@@ -86,6 +87,7 @@ impl Anomaly {
             Self::StaleRead => "a read misses a write that was acknowledged before it began",
             Self::WentBack => "a read shows an older state than a read before it",
             Self::ReplicasDiffer => "the replicas of a key differ in the end",
+            Self::SitesDiffer => "the sites differ in the end",
             Self::FollowerWentBack => "a key went back to an older state for a follower",
             Self::FollowerDiffers => "a follower ends with another state than the bucket",
         }

@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client::{Client, OpenWrite};
 use crate::follower::Follower;
-use crate::history::{History, Operation, Outcome, RunFacts};
+use crate::history::{History, Operation, Outcome, RunFacts, SiteFacts};
 use crate::nodes::{Nodes, Request, Response};
-use crate::workloads::{BucketKind, WORKLOADS, Workload};
-use crate::{buckets, ending};
+use crate::workloads::{BucketKind, SITE_WORKLOADS, WORKLOADS, Workload};
+use crate::{buckets, ending, sites};
 
 /// How long a node has for a request before or after the workloads.
 const UNHURRIED: Duration = Duration::from_secs(5);
@@ -33,6 +33,8 @@ const SESSIONS_LEVEL: u64 = 3;
 pub struct Plan {
     /// The cluster.
     pub nodes: Nodes,
+    /// Clusters that share the buckets with it. With any, the buckets have to be new: the run drops them.
+    pub other_sites: Vec<Nodes>,
     /// The ordinary bucket. The others have the same name with `-exact`, `-documents`, `-indexed` and `-unique`.
     pub bucket: String,
     /// How long the workloads run.
@@ -62,9 +64,11 @@ pub struct Progress {
     pub stop: CancellationToken,
 }
 
-/// The state that all clients of a run share.
+/// The state that the clients of one site share. All sites have the same clock, counter and history.
 pub(crate) struct Run {
-    pub plan: Plan,
+    pub plan: Arc<Plan>,
+    /// The number of the site, from 1, if there are several.
+    pub site: Option<usize>,
     pub progress: Arc<Progress>,
     /// The beginning of all keys.
     pub prefix: String,
@@ -73,10 +77,10 @@ pub(crate) struct Run {
     /// Writes in exact buckets whose outcome is not known yet.
     pub open_writes: Mutex<Vec<OpenWrite>>,
     begun: Instant,
-    counter: AtomicU64,
+    counter: Arc<AtomicU64>,
     /// The node that [`Run::insist`] asks first.
     favourite: AtomicUsize,
-    history: Mutex<History>,
+    history: Arc<Mutex<History>>,
 }
 
 /// Runs the plan, and returns what happened.
@@ -84,8 +88,36 @@ pub(crate) struct Run {
 /// # Errors
 /// If the buckets can't be prepared. Later failures are part of the history.
 pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History> {
-    let mut run = Run::new(plan, progress);
-    let level = buckets::feature_level(&run).await?;
+    let mut runs = Run::at_each_site(plan, &progress);
+    match &mut runs[..] {
+        [run] => prepare_alone(run).await?,
+        runs => sites::prepare(runs).await?,
+    }
+    let begun = Instant::now();
+    runs.iter_mut().for_each(|run| run.begun = begun);
+    progress.begun.cancel();
+
+    let (first, has_sites) = (&runs[0], runs.len() > 1);
+    let (followers, ()) = join(join_all(runs.iter().map(Run::work)), first.stop_in_time()).await;
+    let can_compare = has_sites && sites::wait(&runs, first.plan.settle).await;
+    let deadline = Instant::now() + first.plan.settle;
+    join_all(runs.iter().zip(followers).map(|(run, it)| ending::observe(run, it, deadline))).await;
+    if can_compare {
+        join_all(first.workloads.iter().map(|it| sites::compare(&runs, it, deadline))).await;
+    }
+    let cleaned =
+        if has_sites { sites::clean_up(&runs).await } else { buckets::clean_up(first).await };
+
+    let mut history = std::mem::take(&mut *first.history());
+    history.run.workloads = first.workloads.iter().map(|it| it.name.into()).collect();
+    history.run.left_behind = cleaned.err().map(|error| error.to_string());
+    history.operations.sort_by_key(|operation| operation.begun_us);
+    Ok(history)
+}
+
+/// Prepares a run on one site, without the workloads that its cluster can't run yet.
+async fn prepare_alone(run: &mut Run) -> anyhow::Result<()> {
+    let level = buckets::feature_level(run).await?;
     if level < SESSIONS_LEVEL {
         run.workloads.retain(|workload| !workload.has_sessions());
         run.history().run.lacks_sessions = true;
@@ -98,51 +130,69 @@ pub async fn run(plan: Plan, progress: Arc<Progress>) -> anyhow::Result<History>
         run.workloads.retain(|workload| workload.bucket != BucketKind::Documents);
         run.history().run.lacks_documents = true;
     }
-    run.history().run.workloads = run.workloads.iter().map(|it| it.name.into()).collect();
-    buckets::prepare(&run).await?;
-    run.begun = Instant::now();
-    run.progress.begun.cancel();
+    buckets::prepare(run).await
+}
 
-    let mut random = StdRng::seed_from_u64(run.plan.seed);
-    let clients = run
-        .workloads
-        .iter()
-        .flat_map(|workload| (0..run.clients(workload)).map(move |number| (*workload, number)));
-    let clients = clients
-        .map(|(workload, number)| Client::new(&run, workload, number, random.random()).run());
-    let mut followers: Vec<Follower> =
-        run.workloads.iter().map(|it| Follower::new(&run, it)).collect();
-    let work = join(join_all(clients), join_all(followers.iter_mut().map(Follower::run)));
-    join(work, run.stop_in_time()).await;
-
-    ending::observe(&run, followers).await;
-    let left_behind = buckets::clean_up(&run).await.err().map(|error| error.to_string());
-    let mut history = std::mem::take(&mut *run.history());
-    history.run.left_behind = left_behind;
-    history.operations.sort_by_key(|operation| operation.begun_us);
-    Ok(history)
+impl Plan {
+    pub(crate) fn sites(&self) -> impl Iterator<Item = &Nodes> {
+        std::iter::once(&self.nodes).chain(&self.other_sites)
+    }
 }
 
 impl Run {
-    fn new(plan: Plan, progress: Arc<Progress>) -> Self {
-        let prefix = buckets::prefix(plan.now, plan.seed);
+    fn at_each_site(plan: Plan, progress: &Arc<Progress>) -> Vec<Self> {
+        let (prefix, has_sites) =
+            (buckets::prefix(plan.now, plan.seed), !plan.other_sites.is_empty());
+        let sites =
+            plan.sites().map(|it| SiteFacts { nodes: it.urls().to_vec(), caught_up_us: None });
         let run = RunFacts {
             begun: plan.now,
             prefix: prefix.clone(),
-            nodes: plan.nodes.urls().to_vec(),
+            bucket: plan.bucket.clone(),
+            nodes: plan.sites().flat_map(Nodes::urls).cloned().collect(),
+            sites: sites.filter(|_| has_sites).collect(),
             ..RunFacts::default()
         };
-        Self {
-            plan,
-            progress,
-            prefix,
-            workloads: WORKLOADS.iter().collect(),
+        let history = Arc::new(Mutex::new(History { run, operations: Vec::new() }));
+        let (plan, counter) = (Arc::new(plan), Arc::new(AtomicU64::new(1)));
+        let at_site = |site| Self {
+            plan: Arc::clone(&plan),
+            site: has_sites.then_some(site),
+            progress: Arc::clone(progress),
+            prefix: prefix.clone(),
+            workloads: Vec::from_iter(if has_sites { SITE_WORKLOADS } else { WORKLOADS }),
             open_writes: Mutex::default(),
             begun: Instant::now(),
-            counter: AtomicU64::new(1),
+            counter: Arc::clone(&counter),
             favourite: AtomicUsize::new(0),
-            history: Mutex::new(History { run, operations: Vec::new() }),
-        }
+            history: Arc::clone(&history),
+        };
+        (1..=plan.sites().count()).map(at_site).collect()
+    }
+
+    /// The index of this site among all sites.
+    pub fn place(&self) -> usize {
+        self.site.map_or(0, |site| site - 1)
+    }
+
+    /// The nodes of this site. A client never changes sites: a write that is repeated at another one may be done twice.
+    pub fn nodes(&self) -> &Nodes {
+        self.plan.sites().nth(self.place()).expect("each run is made for a site of its plan")
+    }
+
+    /// Runs this site's clients and followers until the run stops.
+    async fn work(&self) -> Vec<Follower<'_>> {
+        let mut random = StdRng::seed_from_u64(self.plan.seed ^ self.place() as u64);
+        let clients = self.workloads.iter().flat_map(|workload| {
+            let count = self.clients(workload);
+            (0..count).map(move |number| (*workload, self.place() * count + number))
+        });
+        let clients = clients
+            .map(|(workload, number)| Client::new(self, workload, number, random.random()).run());
+        let mut followers: Vec<Follower> =
+            self.workloads.iter().map(|it| Follower::new(self, it)).collect();
+        join(join_all(clients), join_all(followers.iter_mut().map(Follower::run))).await;
+        followers
     }
 
     async fn stop_in_time(&self) {
@@ -151,10 +201,11 @@ impl Run {
         self.history().run.duration_us = self.now_us();
     }
 
-    /// The number of clients of a workload: at least one for each node. Edits never conflict, so many clients share their keys.
+    /// The number of clients of a workload at each site: at least one for each node. Edits never conflict, so many clients share their keys.
     pub fn clients(&self, workload: &Workload) -> usize {
-        let least = if workload.bucket == BucketKind::Documents { 16 } else { 3 };
-        self.plan.nodes.urls().len().max(least)
+        let least: usize = if workload.bucket == BucketKind::Documents { 16 } else { 3 };
+        let share = least.div_ceil(self.plan.sites().count());
+        self.plan.sites().map(|nodes| nodes.urls().len()).fold(share, usize::max)
     }
 
     pub fn now_us(&self) -> u64 {
@@ -212,7 +263,7 @@ impl Run {
             };
             count.fetch_add(1, Ordering::Relaxed);
         }
-        self.history().operations.push(operation);
+        self.history().operations.push(Operation { site: self.site, ..operation });
     }
 
     /// Sends a request to one node after the other, until one succeeds, or until the deadline has passed and each node
@@ -228,10 +279,10 @@ impl Run {
         deadline: Instant,
         is_good: impl Fn(&Response) -> bool,
     ) -> Response {
-        let (first, nodes) = (self.favourite.load(Ordering::Relaxed), self.plan.nodes.urls().len());
+        let (first, nodes) = (self.favourite.load(Ordering::Relaxed), self.nodes().urls().len());
         let mut node = first;
         loop {
-            let response = self.plan.nodes.send(node, request, UNHURRIED).await;
+            let response = self.nodes().send(node, request, UNHURRIED).await;
             if is_good(&response) || response.is_final() {
                 self.favourite.store(node % nodes, Ordering::Relaxed);
                 return response;

@@ -29,7 +29,7 @@ struct Verification<'a> {
 }
 
 impl<'a> Verification<'a> {
-    fn start(cluster: &'a Cluster, settle: &str) -> Self {
+    fn start(cluster: &'a Cluster, option: &str) -> Self {
         let nodes: Vec<String> = cluster.http_all().iter().map(ToString::to_string).collect();
         let history = cluster.folder().join("history").display().to_string();
         let nodes = nodes.join(",");
@@ -37,7 +37,7 @@ impl<'a> Verification<'a> {
             "verify",
             "--duration=10m",
             "--rate=75",
-            settle,
+            option,
             "--node",
             &nodes,
             "--history",
@@ -204,4 +204,34 @@ async fn later_runs_need_only_the_rights_read_and_write() {
     assert_eq!(verify(&admin).await.status.code(), Some(4));
     assert_eq!(verify(&writer).await.status.code(), Some(4));
     assert!(stderr(&verify(&reader).await).contains("403 forbidden"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sites_that_know_each_other_are_sound_and_keep_no_bucket() {
+    let (fra, nyc) = (Cluster::start(1).await, Cluster::start(1).await);
+    let site = format!("--site={}", nyc.http(0));
+    let output = run(&["verify", "--node", &fra.http(0).to_string(), &site]).await;
+    assert!(stderr(&output).contains("starling site add"), "{output:?}");
+    for (here, there) in [(&fra, &nyc), (&nyc, &fra)] {
+        let address = json!({"urls": [format!("http://{}", there.http(0))]});
+        here.ask(0, Request::json("PUT", "/v1/sites/other", &address)).await.expect(204);
+    }
+
+    let mut verification = Verification::start(&fra, &site);
+    eventually("the workloads run", PATIENCE, || async {
+        let Some(bucket) = bucket_names(&fra).await.into_iter().min() else { return false };
+        keys(&fra, &bucket).await.iter().filter(|key| key.contains("/deletes/")).count() >= 30
+    })
+    .await;
+    let (code, report) = verification.finish().await;
+    assert_eq!((code, &report["verdict"]), (Some(0), &json!("sound")), "{report:#}");
+    eventually("the buckets are dropped", PATIENCE, || async {
+        bucket_names(&fra).await.is_empty() && bucket_names(&nyc).await.is_empty()
+    })
+    .await;
+}
+
+async fn bucket_names(cluster: &Cluster) -> Vec<String> {
+    let view = cluster.ask(0, Request::get("/v1/buckets")).await.expect(200).json();
+    view["buckets"].as_object().expect("buckets").keys().cloned().collect()
 }

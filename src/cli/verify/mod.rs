@@ -19,6 +19,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::access::{read_flag_file, with_scheme};
 use super::chart;
 use super::client::NodeArgs;
 use super::exit::{Outcome, WrongUsage, in_one_line};
@@ -27,11 +28,12 @@ use super::signals::StopSignals;
 use starling_api::cluster::ClusterView;
 use starling_types::{Bucket, Ttl};
 use starling_verify::report::Verdict;
-use starling_verify::{History, Plan, Progress, Report, judge};
+use starling_verify::{History, Nodes, Plan, Progress, Report, judge};
 
 const AFTER_HELP: &str = "\
 It works in five buckets of its own, causes no faults, and deletes its keys afterwards.
 The first run creates the buckets. That needs the right admin, and all nodes up. Later runs need read and write.
+With --site, it shares two new buckets between the sites, and drops them afterwards. That needs admin at each site.
 Ctrl-C ends the workloads early, and still gives a verdict. A second Ctrl-C ends the command at once.
 
 Exit codes: 0 sound; 1 an anomaly, or the run could not begin; 2 wrong usage;
@@ -70,6 +72,12 @@ pub(super) struct VerifyArgs {
     /// The consistency level of GETs. Writes use quorum. The workloads of sessions choose their own levels
     #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = ["quorum", "one"])]
     consistency: String,
+    /// The nodes of another site, separated by commas. Repeat it for each site. The sites must know each other
+    #[arg(long, value_name = "URL,...", conflicts_with = "check")]
+    site: Vec<String>,
+    /// A file with the token for a --site. Give one for each, in the same order [default: the token for --node]
+    #[arg(long, value_name = "FILE", requires = "site")]
+    site_token_file: Vec<PathBuf>,
     /// Report stale reads at the level one too, although that level allows them
     #[arg(long)]
     expect_fresh: bool,
@@ -140,8 +148,33 @@ fn read_history(path: &Path) -> Result<History, WrongUsage> {
         .map_err(|error| WrongUsage(format!("--check {}: {}", path.display(), in_one_line(&error))))
 }
 
+fn other_sites(args: &VerifyArgs, first: &Nodes) -> Result<Vec<Nodes>, WrongUsage> {
+    if ![0, args.site.len()].contains(&args.site_token_file.len()) {
+        return Err(WrongUsage("give one --site-token-file for each --site, or none".into()));
+    }
+    let has_tls = args.node.urls().iter().any(|url| url.starts_with("https://"));
+    let mut tokens = args.site_token_file.iter().map(|it| read_flag_file("--site-token-file", it));
+    let sites = args.site.iter().map(|site| {
+        let urls: Vec<String> = site.split(',').map(|it| with_scheme(it.trim(), has_tls)).collect();
+        if !has_tls && urls.iter().any(|url| url.starts_with("https://")) {
+            return Err(WrongUsage(format!("--site {site}: name a site with https in --node")));
+        }
+        let token = tokens.next().transpose()?.map(|token| token.trim().to_owned());
+        first
+            .of_other_site(urls, token)
+            .map_err(|error| WrongUsage(format!("--site {site}: {error}")))
+    });
+    sites.collect()
+}
+
 fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
-    for name in [args.bucket.clone(), format!("{}-documents", args.bucket)] {
+    let seed = rand::rngs::SysRng.try_next_u64().context("the system gives no randomness")?;
+    // Sites can't share a bucket a second time.
+    let bucket = match args.site[..] {
+        [] => args.bucket.clone(),
+        _ => format!("{}-{:012x}", args.bucket, seed >> 16),
+    };
+    for name in [args.bucket.clone(), format!("{bucket}-documents")] {
         Bucket::new(&name).map_err(|error| WrongUsage(format!("--bucket {name}: {error}")))?;
     }
     if args.duration.as_secs() * u64::from(args.rate) > MOST_OPERATIONS {
@@ -150,15 +183,17 @@ fn plan(args: &VerifyArgs) -> anyhow::Result<Plan> {
         );
         return Err(WrongUsage(why).into());
     }
+    let nodes = args.node.each_alone()?;
     Ok(Plan {
-        nodes: args.node.each_alone()?,
-        bucket: args.bucket.clone(),
+        other_sites: other_sites(args, &nodes)?,
+        nodes,
+        bucket,
         duration: args.duration,
         settle: args.settle,
         rate: args.rate,
         reads_at_one: args.consistency == "one",
         now: OffsetDateTime::now_utc().unix_timestamp().unsigned_abs(),
-        seed: rand::rngs::SysRng.try_next_u64().context("the system gives no randomness")?,
+        seed,
     })
 }
 
@@ -199,7 +234,7 @@ async fn check_nodes(nodes: &NodeArgs) -> anyhow::Result<()> {
             Ok(view) if view.cluster_id == first.cluster_id => {}
             Ok(_) => {
                 return Err(WrongUsage(format!(
-                    "--node: {url} belongs to another cluster than {}",
+                    "--node: {url} belongs to another cluster than {}; give each further site its own --site",
                     first.this_node
                 ))
                 .into());

@@ -39,8 +39,9 @@ fn render_finding(finding: &Finding) -> String {
     let mut text = format!("{}{key}: {}{detail}\n", finding.workload, finding.anomaly.describe());
     for operation in &finding.operations {
         let [begun, ended] = [operation.begun_us, operation.ended_us].map(|us| us as f64 / 1e6);
+        let site = operation.site.map(|site| format!("site {site}: ")).unwrap_or_default();
         text += &format!(
-            "  {begun:7.3} to {ended:7.3} s  {}{}\n",
+            "  {begun:7.3} to {ended:7.3} s  {site}{}{}\n",
             describe(operation),
             attempts(operation)
         );
@@ -61,6 +62,7 @@ fn describe(operation: &Operation) -> String {
         Kind::LastList => "the last list has",
         Kind::FollowerCopy => "the follower ends with",
         Kind::Replicas => "the replicas have",
+        Kind::SiteCopy => "the bucket ends with",
     };
     let items =
         operation.items.iter().take(MOST_ITEMS).map(|item| describe_item(item, operation.kind));
@@ -106,6 +108,9 @@ fn describe_item(item: &Item, kind: Kind) -> String {
             &format!(" = {}", item.values.iter().map(shorten).collect::<Vec<_>>().join(" and "));
     } else if kind != Kind::Write {
         text += " = nothing";
+    }
+    if !item.replaces.is_empty() {
+        text += &format!(" after reading {}", item.replaces.join(" and "));
     }
     match item.if_revision {
         Some(0) => text += " if it has no value",

@@ -58,7 +58,7 @@ impl Client<'_> {
     ) -> Option<Response> {
         let mut operation =
             Operation { guarantee: Some(guarantee), ..self.begin(Kind::ReadAtOne).await? };
-        let node = self.random.random_range(0..self.run.plan.nodes.urls().len());
+        let node = self.random.random_range(0..self.run.nodes().urls().len());
         let response = self.attempt(&mut operation, node, request, TIMEOUT).await;
         if let Some(values) = response.values() {
             let revision = response.revision();

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use super::{Evidence, KeyUse, writes_by_value};
 use crate::history::{Kind, Operation};
 use crate::report::{Anomaly, Finding};
-use crate::workloads::BucketKind;
+use crate::workloads::{BucketKind, Workload};
 
 pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
-    let adds_siblings = evidence.workload.bucket == BucketKind::Indexed;
     let found = evidence.keys.iter().filter_map(|(key, uses)| {
-        let back = went_back(uses, adds_siblings).map(|pages| (Anomaly::FollowerWentBack, pages));
+        let back =
+            went_back(uses, evidence.workload).map(|pages| (Anomaly::FollowerWentBack, pages));
         let (anomaly, operations) =
             back.or_else(|| Some((Anomaly::FollowerDiffers, differs(uses)?)))?;
         Some(evidence.finding(anomaly, Some(key), operations))
@@ -20,7 +20,8 @@ pub(super) fn check(evidence: &Evidence<'_>) -> Vec<Finding> {
 
 /// Finds pages of which the last one has an older state of the key than the one before. If the workload adds siblings on
 /// purpose, a slow delete may remove a later one and keep an earlier one.
-fn went_back<'a>(uses: &[KeyUse<'a>], adds_siblings: bool) -> Option<Vec<&'a Operation>> {
+fn went_back<'a>(uses: &[KeyUse<'a>], workload: &Workload) -> Option<Vec<&'a Operation>> {
+    let adds_siblings = workload.bucket == BucketKind::Indexed || workload.records_replaced();
     let writes = writes_by_value(uses);
     let is_deleted = uses.iter().any(|it| it.operation.may_have_written() && it.values.is_empty());
     // Whether all values of a state were acknowledged before the write of this value began.
@@ -39,7 +40,11 @@ fn went_back<'a>(uses: &[KeyUse<'a>], adds_siblings: bool) -> Option<Vec<&'a Ope
             return Some(vec![had, lacked, after.operation]);
         }
         let is_deletion_of = |value: &String| {
-            let mut deletes = uses.iter().filter(|it| it.is_acknowledged() && it.values.is_empty());
+            let has_seen = |it: &&KeyUse| !workload.records_replaced() || it.replaces(value);
+            let mut deletes = uses
+                .iter()
+                .filter(|it| it.is_acknowledged() && it.values.is_empty())
+                .filter(has_seen);
             let write = writes.get(value).filter(|write| write.is_acknowledged());
             write.is_some_and(|write| {
                 deletes.any(|delete| write.precedes(delete) && delete.precedes(before))

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use crate::figures;
 use crate::history::{History, Item, Kind, Operation, Outcome, RunFacts};
 use crate::report::{Anomaly, Finding, NodeFigures, Report, Verdict, WorkloadFigures};
-use crate::workloads::{BucketKind, WORKLOADS, Workload};
+use crate::workloads::{BucketKind, SITE_WORKLOADS, WORKLOADS, Workload};
 
 mod exact;
 mod followers;
 pub(crate) mod indexes;
 pub(crate) mod registers;
 pub(crate) mod sessions;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -28,7 +29,7 @@ pub(crate) struct Evidence<'a> {
     workload: &'static Workload,
     /// In the order in which they began.
     pub operations: Vec<&'a Operation>,
-    /// The same by key. The last list and the follower's copy are among the uses of every key.
+    /// The same by key. The lists and copies at the end are among the uses of every key.
     pub keys: BTreeMap<&'a str, Vec<KeyUse<'a>>>,
 }
 
@@ -49,16 +50,20 @@ pub fn judge(history: &History, expects_fresh: bool) -> Report {
     }
     let (mut findings, mut doubts, mut workloads) = (Vec::new(), Vec::new(), Vec::new());
     for name in &history.run.workloads {
-        let Some(workload) = WORKLOADS.iter().find(|workload| workload.name == name) else {
+        let Some(workload) = WORKLOADS.iter().chain(SITE_WORKLOADS).find(|it| it.name == name)
+        else {
             doubts.push(format!("this release does not know the workload {name}"));
             continue;
         };
-        let (evidence, figures) =
-            (Evidence::of(workload, &operations), figures::of_workload(history, workload));
-        findings.extend(evidence.findings());
-        doubts.extend(
-            evidence.doubt(&figures).map(|doubt| format!("in the workload {name}, {doubt}")),
-        );
+        let figures = figures::of_workload(history, workload);
+        let (found, doubted) = if history.run.sites.is_empty() {
+            let evidence = Evidence::of(workload, &operations);
+            (evidence.findings(), Vec::from_iter(evidence.doubt(&figures)))
+        } else {
+            sites::check(&history.run.sites, workload, &operations)
+        };
+        findings.extend(found);
+        doubts.extend(doubted.iter().map(|doubt| format!("in the workload {name}, {doubt}")));
         workloads.push(figures);
     }
     if workloads.is_empty() {
@@ -157,10 +162,15 @@ fn notes(run: &RunFacts, operations: &[Operation], nodes: &[NodeFigures]) -> Vec
         notes.push(format!("The replicas of {keys} keys agreed only after a read at `all`."));
     }
     if let Some(reason) = &run.left_behind {
-        let prefix = &run.prefix;
-        notes.push(format!(
-            "Keys under {prefix} may be left in the buckets. A later run deletes them once they are a day old. The cause: {reason}."
-        ));
+        let RunFacts { prefix, bucket, .. } = run;
+        notes.push(match run.sites.is_empty() {
+            true => format!(
+                "Keys under {prefix} may be left in the buckets. A later run deletes them once they are a day old. The cause: {reason}."
+            ),
+            false => format!(
+                "The buckets {bucket} and {bucket}-documents may be left. At each site, set their sites to none, and drop them. The cause: {reason}."
+            ),
+        });
     }
     notes
 }
@@ -178,7 +188,7 @@ impl<'a> Evidence<'a> {
                 .iter()
                 .map(|item| (item.key.as_str(), (&item.values[..], item.revision)));
             let mut named: BTreeMap<&str, (&[String], u64)> = items.collect();
-            if matches!(operation.kind, Kind::LastList | Kind::FollowerCopy) {
+            if matches!(operation.kind, Kind::LastList | Kind::FollowerCopy | Kind::SiteCopy) {
                 for key in keys.keys() {
                     named.entry(key).or_default();
                 }
@@ -246,7 +256,7 @@ impl<'a> Evidence<'a> {
             let mut items: Vec<Item> = operation.items.iter().filter(is_shown).cloned().collect();
             if items.is_empty() {
                 items = match (key, operation.kind) {
-                    (Some(key), Kind::LastList | Kind::FollowerCopy) => {
+                    (Some(key), Kind::LastList | Kind::FollowerCopy | Kind::SiteCopy) => {
                         vec![Item { key: key.into(), ..Item::default() }]
                     }
                     _ => operation.items.clone(),
@@ -270,6 +280,11 @@ impl<'a> Evidence<'a> {
 impl KeyUse<'_> {
     pub fn is_acknowledged(&self) -> bool {
         self.operation.kind == Kind::Write && self.operation.outcome == Outcome::Ok
+    }
+
+    /// Whether it is a write that names this value as replaced.
+    pub fn replaces(&self, value: &String) -> bool {
+        self.operation.items.iter().any(|item| item.replaces.contains(value))
     }
 
     /// Whether it ended before another one began.

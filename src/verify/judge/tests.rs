@@ -1,5 +1,5 @@
 use super::*;
-use crate::history::Guarantee;
+use crate::history::{Guarantee, SiteFacts};
 use Anomaly::*;
 use Kind::*;
 
@@ -16,6 +16,7 @@ fn op(kind: Kind, at: u64, values: &str) -> Operation {
         attempts: Vec::new(),
         page: None,
         guarantee: None,
+        site: None,
     }
 }
 
@@ -326,4 +327,92 @@ fn a_session_in_an_exact_bucket_holds_across_keys() {
 #[test]
 fn sessions_are_not_proved_without_tokens() {
     assert_eq!(judge(&history("sessions", &sound()), false).verdict, Verdict::NotProved);
+}
+
+fn at(site: usize, operation: Operation) -> Operation {
+    Operation { site: Some(site), ..operation }
+}
+
+/// Two sites that have caught up at 250.
+fn of_two_sites(workload: &str, operations: &[Operation]) -> History {
+    let mut history = history(workload, operations);
+    history.run.sites = vec![SiteFacts { nodes: Vec::new(), caught_up_us: Some(250) }; 2];
+    history
+}
+
+fn found_at_sites(workload: &str, operations: &[Operation]) -> Vec<Anomaly> {
+    judge(&of_two_sites(workload, operations), false).anomalies.into_keys().collect()
+}
+
+#[test]
+fn a_write_is_due_at_its_own_site_at_once_and_at_others_when_they_have_caught_up() {
+    for workload in ["sets", "deletes", "shared-keys"] {
+        let with = |read| found_at_sites(workload, &[at(1, op(Write, 0, "a")), read]);
+        assert_eq!(with(at(2, op(Read, 10, ""))), [], "{workload}");
+        assert_eq!(with(at(2, op(Read, 10, "a"))), [], "{workload}");
+        assert_eq!(with(at(1, op(Read, 10, ""))), [StaleRead], "{workload}");
+        assert_eq!(with(at(2, op(LastList, 300, ""))), [LostWrite], "{workload}");
+    }
+}
+
+#[test]
+fn a_delete_at_another_site_removes_exactly_the_values_that_it_saw() {
+    let with = |outcome, last| {
+        let mut delete = at(2, ending(outcome, op(Write, 20, "")));
+        delete.items[0].replaces = vec!["a".into()];
+        let [a, b, list] =
+            [op(Write, 0, "a"), op(Write, 10, "b"), op(LastList, 300, last)].map(|it| at(1, it));
+        found_at_sites("shared-keys", &[a, b, delete, list])
+    };
+    assert_eq!(with(Outcome::Ok, "b"), []);
+    assert_eq!(with(Outcome::Ok, "a,b"), [CameBack]);
+    assert_eq!(with(Outcome::Ok, ""), [LostWrite]);
+    assert_eq!(with(Outcome::Unknown, "a,b"), []);
+    assert_eq!(with(Outcome::Unknown, "b"), []);
+    assert_eq!(with(Outcome::Failed, "b"), [LostWrite]);
+}
+
+#[test]
+fn a_counter_has_the_increments_of_all_sites_once() {
+    let json = |site, kind, time, value: serde_json::Value| {
+        let mut operation = at(site, op(kind, time, ""));
+        operation.items[0].values = vec![value.to_string()];
+        operation
+    };
+    let add =
+        |site| json(site, Write, 0, serde_json::json!({"add": {"/all": [format!("v{site}")]}}));
+    let with = |count: u64, sum: u64, all: &[&str]| {
+        let document = serde_json::json!({"count": count, "sum": sum, "all": all, "open": all});
+        found_at_sites("counters", &[add(1), add(2), json(1, LastList, 300, document)])
+    };
+    assert_eq!(with(2, 3, &["v1", "v2"]), []);
+    assert_eq!(with(3, 5, &["v1", "v2"]), [WrongCount]);
+    assert_eq!(with(1, 1, &["v1"]), [LostWrite]);
+}
+
+#[test]
+fn sites_have_to_agree_on_a_write_in_doubt() {
+    let write = at(1, ending(Outcome::Unknown, op(Write, 0, "a")));
+    let empty = Operation { items: Vec::new(), ..op(SiteCopy, 300, "") };
+    let operations = [write, at(1, op(SiteCopy, 300, "a")), at(2, empty)];
+    assert_eq!(found_at_sites("shared-keys", &operations), [SitesDiffer]);
+}
+
+#[test]
+fn sites_are_sound_only_if_each_has_served_has_caught_up_and_was_compared() {
+    let of_site = |site| {
+        let load = (0..10).flat_map(|i| [op(Write, 20 * i, ""), op(Read, 20 * i + 10, "")]);
+        let end = [LastList, FollowerCopy, SiteCopy].map(|kind| op(kind, 300, ""));
+        load.chain(end).map(move |it| at(site, it))
+    };
+    let whole = of_two_sites("shared-keys", &Vec::from_iter(of_site(1).chain(of_site(2))));
+    assert_eq!(judge(&whole, false).verdict, Verdict::Sound);
+    for missing in [Write, Read, LastList, FollowerCopy, SiteCopy] {
+        let mut history = whole.clone();
+        history.operations.retain(|it| (it.site, it.kind) != (Some(2), missing));
+        assert_eq!(judge(&history, false).verdict, Verdict::NotProved, "{missing:?}");
+    }
+    let mut behind = whole;
+    behind.run.sites[1].caught_up_us = None;
+    assert_eq!(judge(&behind, false).verdict, Verdict::NotProved);
 }

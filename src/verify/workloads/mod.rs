@@ -18,6 +18,7 @@ mod one_writer;
 mod register;
 mod sessions;
 mod sets;
+mod shared_keys;
 
 pub(crate) static WORKLOADS: &[Workload] = &[
     register::WORKLOAD,
@@ -31,6 +32,10 @@ pub(crate) static WORKLOADS: &[Workload] = &[
     sessions::ORDINARY,
     sessions::EXACT,
 ];
+
+/// The workloads of a run on several sites.
+pub(crate) static SITE_WORKLOADS: &[Workload] =
+    &[sets::WORKLOAD, deletes::WORKLOAD, shared_keys::WORKLOAD, counters::WORKLOAD];
 
 /// The buckets of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +74,11 @@ impl Workload {
         [sessions::ORDINARY.name, sessions::EXACT.name].contains(&self.name)
     }
 
+    /// Whether its writes record the values that they replace.
+    pub fn records_replaced(&self) -> bool {
+        self.name == shared_keys::WORKLOAD.name
+    }
+
     /// An operation that has just begun.
     pub fn operation(&self, kind: Kind, now_us: u64) -> Operation {
         Operation {
@@ -81,6 +91,7 @@ impl Workload {
             attempts: Vec::new(),
             page: None,
             guarantee: None,
+            site: None,
         }
     }
 }

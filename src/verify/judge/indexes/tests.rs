@@ -28,6 +28,7 @@ fn operation(kind: Kind, at: u64, items: &[&Item]) -> Operation {
         attempts: Vec::new(),
         page: None,
         guarantee: None,
+        site: None,
     }
 }
 
