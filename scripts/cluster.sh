@@ -6,6 +6,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 # shellcheck source=scripts/network.sh
 source "$ROOT/scripts/network.sh"
+# shellcheck source=scripts/sites.sh
+source "$ROOT/scripts/sites.sh"
 
 # As it was called, also where another script takes its functions.
 SELF="${BASH_SOURCE[0]}"
@@ -17,7 +19,7 @@ readonly READY_SECONDS=60 STOP_SECONDS=12 CATCH_UP_SECONDS=60
 
 usage() {
     cat <<USAGE
-Usage: scripts/cluster.sh COMMAND
+Usage: scripts/cluster.sh [--site NAME] COMMAND
 
   up [N]      start N nodes (3), or those of an earlier run that are not running; a new cluster gets
               certificates, and asks for tokens, with: up N --secure. Nodes that run with other settings
@@ -41,6 +43,13 @@ Network faults add up until heal. Clients still reach all nodes. The first fault
   slow I MS   delay the messages from and to node I by MS milliseconds
   heal        end all network faults
 
+Several sites are clusters that share the bucket demo. up, down, status and heal work on all of them.
+
+  up [N] --sites fra,nyc   start N nodes at each site; the ports count on
+  cut fra nyc              drop all traffic between two sites; with --one-way, only nyc's pulls from fra
+  slow fra nyc MS          give their link a round trip of MS milliseconds
+  --site nyc COMMAND       run any command above at one site, such as: --site nyc kill 2
+
 Environment: CLUSTER_BASE_PORT (7070; node I has HTTP port base+10*(I-1), peer port one more),
 CLUSTER_DIR (.starling/cluster in the clone), CLUSTER_BINARY (what scripts/upgrade.sh has brought in
 last, else the release build). Settings in STARLING_ variables (docs/settings.md) and OTEL_ variables go
@@ -49,8 +58,14 @@ USAGE
 }
 
 node_dir() { printf '%s/node-%s' "$DIR" "$1"; }
-http_port() { printf '%s' $((BASE_PORT + 10 * ($1 - 1))); }
-peer_port() { printf '%s' $((BASE_PORT + 10 * ($1 - 1) + 1)); }
+# Sites take rows of ports in turn, so that an added node does not get a port of the next site.
+http_port() {
+    local row=1 site_count=1
+    [[ ! -e "$DIR/ports" ]] || read -r row site_count <"$DIR/ports"
+    local column=$((($1 - 1) % row))
+    printf '%s' $((BASE_PORT + 10 * (($1 - 1 - column) * site_count + column)))
+}
+peer_port() { printf '%s' $(($(http_port "$1") + 1)); }
 # Whether the nodes speak TLS and want to know who calls.
 is_secure() { [[ -e "$DIR/certs/authority.pem" ]]; }
 url() {
@@ -556,6 +571,7 @@ check_place() {
     DIR="$(realpath -m -- "$DIR")"
     local settings port
     settings="$(node_dir 1)/starling.toml"
+    ! has_sites || settings="$DIR/$(head -n 1 "$DIR/sites")/node-1/starling.toml"
     [[ -f "$settings" ]] || return 0
     port="$(sed -n 's/^http = "127.0.0.1:\([0-9]*\)"$/\1/p' "$settings")"
     [[ "$port" == "$BASE_PORT" ]] ||
@@ -591,6 +607,14 @@ note_left() {
 main() {
     local command="${1:-}"
     shift || true
+    if [[ "$command" == --site ]]; then
+        check_place
+        at_site "${1:-}" main "${@:2}"
+        return
+    elif [[ "$command $*" == up*\ --sites* ]] || { has_sites && [[ ! "$command" =~ ^(-h|--help|help)?$ ]]; }; then
+        sites_main "$command" "$@"
+        return
+    fi
     case "$command" in
         down | status | add | heal) takes 0 "$@" ;;
         up | slow) takes 2 "$@" ;;

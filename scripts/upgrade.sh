@@ -28,6 +28,7 @@ upgrade() {
     [[ $# -eq 1 ]] || die "it takes one binary"
     [[ -x "$1" && ! -d "$1" ]] || die "$1 is no program"
     check_place
+    ! has_sites || die "$DIR holds several sites; upgrade each one, with its folder in CLUSTER_DIR"
     check_cluster
     [[ -z "$(network_faults)" ]] || die "an upgrade needs all nodes to reach each other, but $(network_faults)"
     ! is_secure || die "a cluster that was made with --secure has no plain port for the clients of this script; docs/topology.md says how to upgrade without it"

@@ -1,14 +1,16 @@
 """One run of scripts/chaos.sh. The first argument is the binary of starling."""
 
 import contextlib
+import itertools
 import shutil
 import signal
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from . import disks, packets, schedule
+from . import disks, packets, schedule, sites
 from .arguments import GRACE_SECONDS, Arguments, parse
 from .lab import ALL_NODES, FOUNDERS, Lab, NotProvedError
 from .operators import Operator
@@ -49,9 +51,11 @@ def playable_faults(lab: Lab, chosen: list[str]) -> list[str]:
 
 
 class Run:
-    def __init__(self, lab: Lab, arguments: Arguments) -> None:
+    def __init__(self, lab: Lab, arguments: Arguments, other_sites: Sequence[Lab] = ()) -> None:
         self.lab, self.arguments, self.operator = lab, arguments, Operator(lab)
+        self.labs, self.operators = [lab, *other_sites], [self.operator, *map(Operator, other_sites)]
         self.faults = arguments.faults
+        self.anomalies: list[str] = []
         self.doubts: list[str] = []
         self.summary = ""
 
@@ -59,20 +63,21 @@ class Run:
         lab, operator, arguments = self.lab, self.operator, self.arguments
         self.faults = playable_faults(lab, self.faults)
         print(f"playing: {arguments.command(self.faults)}", flush=True)
-        lab.start_cluster()
-        operator.prepare()
-        operator.settle_before()
+        self.start_clusters()
         nodes = ALL_NODES if {"join", "leave"} & set(self.faults) else FOUNDERS
-        verifier = Verifier(lab, nodes, arguments.seconds + GRACE_SECONDS, arguments.for_verify)
+        verifier = Verifier(self.labs, nodes, arguments.seconds + GRACE_SECONDS, arguments.for_verify)
         verifier.wait_until_it_runs()
-        lab.say(f"verify runs on {', '.join(f'node-{node} (port {lab.http_port(node)})' for node in nodes)}")
+        for site in self.labs:
+            ports = ", ".join(f"node-{node} (port {site.http_port(node)})" for node in nodes)
+            site.say(f"verify runs on {ports}")
         try:
             self.play()
         except (NotProvedError, RelayError) as error:
             # The operations so far may still show an anomaly.
             self.doubts.append(str(error))
-            with contextlib.suppress(RelayError):
-                lab.mend()
+            for site in self.labs:
+                with contextlib.suppress(RelayError):
+                    site.mend()
         signal.alarm(JUDGING_SECONDS)
         if verifier.has_ended():
             self.doubts.append("verify has ended before the faults did")
@@ -81,10 +86,20 @@ class Run:
         if operator.has_accepted_loss and not self.doubts:
             lab.say("a loss was accepted, so verify runs once more, with new keys")
             again = Verifier(
-                lab, sorted(lab.members), SECOND_RUN_SECONDS, arguments.for_verify, "-after-loss"
+                [lab], sorted(lab.members), SECOND_RUN_SECONDS, arguments.for_verify, "-after-loss"
             )
             self.take(again.report(), is_after_a_loss=False)
-        operator.revive()
+        for each in self.operators:
+            each.revive()
+
+    def start_clusters(self) -> None:
+        for operator in self.operators:
+            operator.lab.library = self.lab.library
+            operator.lab.start_cluster()
+            operator.prepare()
+            operator.settle_before()
+        if self.arguments.sites:
+            sites.connect(self.labs)
 
     def play(self) -> None:
         operator, arguments = self.operator, self.arguments
@@ -93,17 +108,18 @@ class Run:
             SCENARIOS[arguments.scenario][0](operator)
             self.lab.say("the faults end")
             self.lab.mend()
-        elif not schedule.play(operator, arguments.seed, self.faults, arguments.seconds):
+        elif not schedule.play(self.operators, arguments.seed, self.faults, arguments.seconds):
             return
-        if operator.settle():
-            self.lab.say("the cluster is healthy")
+        if all(each.settle() for each in self.operators):
+            for lab in self.labs:
+                lab.say("the cluster is healthy")
             operator.wait(CALM_SECONDS)
 
     def take(self, report: dict[str, Any], is_after_a_loss: bool) -> None:
         """Adds a report of `verify` to the verdict."""
         anomalies = set(report["anomalies"])
         if anomalies & NEVER_ALLOWED or (anomalies and not is_after_a_loss):
-            self.operator.findings.append(report["summary"].removeprefix("Anomaly: "))
+            self.anomalies.append(report["summary"].removeprefix("Anomaly: "))
         if report["repaired_by_reads"]:
             self.operator.find(
                 "replicas agreed only after a read, although hints and anti-entropy had the time"
@@ -113,14 +129,15 @@ class Run:
             self.summary = report["summary"]
 
     def look_for_panics(self) -> None:
-        for node in ALL_NODES:
-            for line in [line for line in self.lab.log(node) if "panicked" in line][:1]:
-                self.operator.find(f"node-{node} has panicked: {line}")
+        for operator, node in itertools.product(self.operators, ALL_NODES):
+            for line in [line for line in operator.lab.log(node) if "panicked" in line][:1]:
+                operator.find(f"node-{node} has panicked: {line}")
 
     def verdict(self) -> tuple[int, list[str]]:
         """The exit code, and the lines to print."""
-        if self.operator.findings:
-            return ANOMALY, [f"Anomaly: {finding}" for finding in self.operator.findings]
+        findings = [it.lab.with_site(finding) for it in self.operators for finding in it.findings]
+        if findings or self.anomalies:
+            return ANOMALY, [f"Anomaly: {finding}" for finding in findings + self.anomalies]
         if self.doubts:
             return NOT_PROVED, [f"Not proved: {self.doubts[0]}."]
         if self.operator.has_accepted_loss:
@@ -130,13 +147,14 @@ class Run:
         return SOUND, [self.summary]
 
 
-def keep_evidence(lab: Lab, folder: Path) -> None:
-    folder /= time.strftime("%Y%m%d-%H%M%S-") + lab.folder.name.rsplit("-", 1)[1]
+def keep_evidence(labs: Sequence[Lab], folder: Path) -> None:
+    folder /= time.strftime("%Y%m%d-%H%M%S-") + labs[0].folder.name.rsplit("-", 1)[1]
     try:
         folder.mkdir(parents=True)
-        for pattern in "*.log", "history*.jsonl", "report*":
+        for lab, pattern in itertools.product(labs, ("*.log", "history*.jsonl", "report*")):
+            (folder / lab.site).mkdir(exist_ok=True)
             for file in lab.folder.glob(pattern):
-                shutil.copy(file, folder)
+                shutil.copy(file, folder / lab.site if file.suffix == ".log" else folder)
         has_history = (folder / "history.jsonl").exists()
         print(f"The logs {'and the history ' if has_history else ''}are in {folder}")
     except OSError as error:
@@ -154,8 +172,9 @@ def main(binary: Path, arguments: Arguments) -> int:
             signal.signal(number, signal.default_int_handler)
     signal.signal(signal.SIGALRM, out_of_time)
     signal.alarm(arguments.seconds + GRACE_SECONDS - JUDGING_SECONDS)
-    with Lab(binary) as lab:
-        run, is_interrupted = Run(lab, arguments), False
+    with contextlib.ExitStack() as stack:
+        labs = [stack.enter_context(Lab(binary, site)) for site in arguments.sites or [""]]
+        run, is_interrupted = Run(labs[0], arguments, labs[1:]), False
         try:
             run.make()
         except (NotProvedError, RelayError) as error:
@@ -167,12 +186,13 @@ def main(binary: Path, arguments: Arguments) -> int:
             signal.alarm(0)
             for number in STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
-        lab.end_processes()
+        for lab in labs:
+            lab.end_processes()
         run.look_for_panics()
         code, lines = run.verdict()
         code = INTERRUPTED if is_interrupted and code != ANOMALY else code
-        if arguments.keep or (code in (ANOMALY, NOT_PROVED) and lab.children):
-            keep_evidence(lab, arguments.keep or Path(__file__).resolve().parents[2] / ".starling/chaos")
+        if arguments.keep or (code in (ANOMALY, NOT_PROVED) and labs[0].children):
+            keep_evidence(labs, arguments.keep or Path(__file__).resolve().parents[2] / ".starling/chaos")
         print(*lines, f"Repeat it with: {arguments.command(run.faults)}", sep="\n")
         return code
 

@@ -9,7 +9,7 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from .faults import FAULTS
+from .faults import FAULTS, SITE_FAULTS
 from .lab import settings_from_environment
 from .scenarios import SCENARIOS
 from .verifier import OWN_OPTIONS
@@ -37,42 +37,57 @@ class Arguments:
     scenario: str | None
     keep: Path | None
     for_verify: list[str]
+    sites: list[str]
 
     def command(self, faults: list[str]) -> str:
         """The command that repeats a run with these faults."""
         words = [f"{name}={shlex.quote(value)}" for name, value in settings_from_environment().items()]
         words.append(COMMAND)
+        if self.sites:
+            words += ["--sites", ",".join(self.sites)]
         if self.scenario:
             words += ["--scenario", self.scenario]
         else:
-            words += ["--seed", str(self.seed), "--duration", f"{self.seconds}s", "--faults", shorten(faults)]
+            chosen = shorten(faults, bool(self.sites))
+            words += ["--seed", str(self.seed), "--duration", f"{self.seconds}s", "--faults", chosen]
         return " ".join(words + (["--", shlex.join(self.for_verify)] if self.for_verify else []))
 
 
-def groups() -> dict[str, list[str]]:
+def groups(has_sites: bool) -> dict[str, list[str]]:
     """Each name that stands for several faults, the largest first."""
-    found = {"all": list(FAULTS)}
-    for fault in FAULTS.values():
+    faults = FAULTS | SITE_FAULTS if has_sites else FAULTS
+    found = {"all": list(faults)}
+    for fault in faults.values():
         found.setdefault(fault.group, []).append(fault.name)
     return found
 
 
-def shorten(faults: list[str]) -> str:
+def shorten(faults: list[str], has_sites: bool) -> str:
     left, words = set(faults), []
-    for group, names in groups().items():
+    for group, names in groups(has_sites).items():
         if left >= set(names):
             left -= set(names)
             words.append(group)
     return ",".join(words + sorted(left)) or "none"
 
 
-def parse_faults(text: str) -> list[str]:
-    known = {"none": [], **groups(), **{name: [name] for name in FAULTS}}
+def parse_faults(text: str, has_sites: bool) -> list[str]:
+    known = {"none": [], **groups(has_sites), **{name: [name] for name in groups(has_sites)["all"]}}
     words = [word.strip() for word in text.split(",")]
     for word in words:
+        if not has_sites and word in ("sites", *SITE_FAULTS):
+            raise argparse.ArgumentTypeError(f"'{word}' needs --sites")
         if word not in known:
             raise argparse.ArgumentTypeError(f"there is no fault '{word}'; choose from: {', '.join(known)}")
     return sorted({name for word in words for name in known[word]})
+
+
+def parse_sites(text: str) -> list[str]:
+    names = text.split(",")
+    are_valid = all(re.fullmatch(r"[a-z][a-z0-9-]{0,31}", name) and name != "none" for name in names)
+    if not are_valid or not 2 <= len(set(names)) == len(names) <= 8:
+        raise argparse.ArgumentTypeError(f"'{text}' is no list of 2 to 8 different names, such as fra,nyc")
+    return names
 
 
 def parse_seconds(text: str) -> int:
@@ -85,8 +100,8 @@ def parse_seconds(text: str) -> int:
 
 def catalogue() -> str:
     lines = ["faults, by group:"]
-    for group, names in list(groups().items())[1:]:
-        lines += [f"  {group}", *(f"    {name:15} {FAULTS[name].text}" for name in names)]
+    for group, names in list(groups(has_sites=True).items())[1:]:
+        lines += [f"  {group}", *(f"    {name:15} {(FAULTS | SITE_FAULTS)[name].text}" for name in names)]
     lines += ["", "scenarios:", *(f"  {name:17} {text}" for name, (_, text) in SCENARIOS.items())]
     return "\n".join([*lines, "", ENVIRONMENT])
 
@@ -105,8 +120,13 @@ def parse(words: list[str]) -> Arguments:
     add = parser.add_argument
     add("--seed", type=int, metavar="N", help="repeats a schedule of faults, but not its timing (random)")
     add("--duration", type=parse_seconds, metavar="T", help="how long new faults begin (60s)")
+    add("--faults", metavar="LIST", help="faults and groups with commas between them (all)")
     add(
-        "--faults", type=parse_faults, metavar="LIST", help="faults and groups with commas between them (all)"
+        "--sites",
+        type=parse_sites,
+        default=[],
+        metavar="LIST",
+        help="starts five nodes at each site, such as fra,nyc",
     )
     add("--scenario", choices=SCENARIOS, metavar="NAME", help="plays one aimed fault in place of random ones")
     add(
@@ -118,6 +138,12 @@ def parse(words: list[str]) -> Arguments:
     given = parser.parse_args(["--help"] if own == ["help"] else own)
     if given.scenario and any(it is not None for it in (given.seed, given.duration, given.faults)):
         parser.error("--scenario has its own faults: leave out --seed, --duration and --faults")
+    if given.scenario and given.sites:
+        parser.error("--scenario plays on one cluster: leave out --sites")
+    try:
+        faults = parse_faults("all" if given.faults is None else given.faults, bool(given.sites))
+    except argparse.ArgumentTypeError as error:
+        parser.error(f"argument --faults: {error}")
     for word in for_verify:
         if word.partition("=")[0] in OWN_OPTIONS:
             parser.error(f"{word}: the script gives verify its own {', '.join(OWN_OPTIONS)}")
@@ -130,10 +156,11 @@ def parse(words: list[str]) -> Arguments:
     return Arguments(
         seed=random.randrange(1_000_000) if given.seed is None else given.seed,
         seconds=given.duration or 60,
-        faults=[] if given.scenario else sorted(FAULTS) if given.faults is None else given.faults,
+        faults=[] if given.scenario else faults,
         scenario=given.scenario,
         keep=given.keep,
         for_verify=for_verify,
+        sites=given.sites,
     )
 
 

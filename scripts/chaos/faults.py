@@ -1,7 +1,7 @@
 """The faults of a random run. Each function begins one, and says what it did. `Lab.mend` ends it."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -33,6 +33,14 @@ class Aim:
     def lab(self) -> Lab:
         return self.operator.lab
 
+    @property
+    def buckets(self) -> Sequence[str]:
+        return self.lab.shared_buckets or BUCKETS
+
+    def link(self) -> list[str]:
+        """This site and another one, in a random order."""
+        return self.dice.sample([self.lab.site, self.dice.choice(self.lab.other_sites)], 2)
+
 
 @dataclass(frozen=True)
 class Fault:
@@ -44,6 +52,8 @@ class Fault:
 
 
 FAULTS: dict[str, Fault] = {}
+# The faults of the link between two sites. Only a run with several sites has them.
+SITE_FAULTS: dict[str, Fault] = {}
 
 
 def fault(
@@ -51,7 +61,8 @@ def fault(
 ) -> Callable[[Callable[[Aim], str]], Callable[[Aim], str]]:
     def register(begin: Callable[[Aim], str]) -> Callable[[Aim], str]:
         name = begin.__name__.replace("_", "-")
-        FAULTS[name] = Fault(name, group, weight, begin.__doc__ or "", begin)
+        known = SITE_FAULTS if group == "sites" else FAULTS
+        known[name] = Fault(name, group, weight, begin.__doc__ or "", begin)
         return begin
 
     return register
@@ -232,7 +243,7 @@ def join(aim: Aim) -> str:
 def leave(aim: Aim) -> str:
     """a node leaves; if too few would remain, one joins"""
     lab, node = aim.lab, aim.nodes[0]
-    if len(lab.members) <= max(4, *(lab.bucket(bucket).get("n", 3) for bucket in BUCKETS)):
+    if len(lab.members) <= max(4, *(lab.bucket(bucket).get("n", 3) for bucket in aim.buckets)):
         return join(aim)
     lab.insist(aim.nodes[-1], "cluster", "apply", "--leave", f"node-{node}", "--yes")
     lab.members.remove(node)
@@ -242,7 +253,31 @@ def leave(aim: Aim) -> str:
 @fault("topology", Weight.LASTING)
 def change_n(aim: Aim) -> str:
     """a bucket gets 3, 4 or 5 replicas"""
-    lab, bucket = aim.lab, aim.dice.choice(BUCKETS)
+    lab, bucket = aim.lab, aim.dice.choice(aim.buckets)
     n = aim.dice.choice([n for n in (3, 4, 5) if n <= len(lab.members) and n != lab.bucket(bucket).get("n")])
     lab.insist(aim.nodes[-1], "bucket", "set", bucket, "--n", str(n))
     return f"{bucket} gets {n} replicas"
+
+
+@fault("sites")
+def site_cut(aim: Aim) -> str:
+    """two sites can't reach each other"""
+    a, b = aim.link()
+    aim.lab.tell_site_relay("cut", f"{a}:{b}", f"{b}:{a}")
+    return f"{a} from {b}"
+
+
+@fault("sites")
+def site_one_way(aim: Aim) -> str:
+    """changes flow between two sites in one direction only"""
+    a, b = aim.link()
+    aim.lab.tell_site_relay("block", f"{a}:{b}")
+    return f"{a} can't pull from {b}"
+
+
+@fault("sites")
+def site_slow(aim: Aim) -> str:
+    """a round trip between two sites takes up to 2 s"""
+    (a, b), ms = aim.link(), aim.dice.choice([100, 500, 2000])
+    aim.lab.tell_site_relay("round-trip", f"{a}:{b}", ms)
+    return f"{ms} ms between {a} and {b}"

@@ -73,7 +73,7 @@ def reserve_ports() -> tuple[int, socket.socket]:
 class Lab:
     """Use it in `with`. Its processes end and its folder is deleted even if this process is killed."""
 
-    def __init__(self, binary: Path) -> None:
+    def __init__(self, binary: Path, site: str = "") -> None:
         self.binary, self.began = binary, time.monotonic()
         self.folder = Path(tempfile.mkdtemp(prefix="starling-chaos-"))
         # The pipe closes when this process ends.
@@ -86,6 +86,12 @@ class Lab:
         self.reservation: socket.socket | None = None
         self.children: list[Process] = []
         self.library: Path | None = None
+
+        # These are empty unless the run has several sites.
+        self.site = site
+        self.other_sites: list[str] = []
+        self.site_relay: Path | None = None
+        self.shared_buckets: list[str] = []
 
         self.members: set[int] = set(FOUNDERS)
         self.founders: set[int] = set(FOUNDERS)
@@ -112,7 +118,10 @@ class Lab:
 
     def say(self, text: str) -> None:
         """Prints a line, with the seconds that verify shows too."""
-        print(f"{time.monotonic() - self.began:6.1f} s  {text}", flush=True)
+        print(f"{time.monotonic() - self.began:6.1f} s  {self.with_site(text)}", flush=True)
+
+    def with_site(self, text: str) -> str:
+        return f"{self.site}: {text}" if self.site else text
 
     # ---- Processes
 
@@ -135,12 +144,13 @@ class Lab:
         self.children.append(child)
         return child
 
+    def start_relay(self, folder: Path) -> None:
+        self.spawn([sys.executable, "-P", "-m", "chaos.relay", folder, "serve"], self.folder / "relay.log")
+        relay.wait_until_up(folder)
+
     def start_cluster(self) -> None:
         self.base_port, self.reservation = reserve_ports()
-        self.spawn(
-            [sys.executable, "-P", "-m", "chaos.relay", self.folder, "serve"], self.folder / "relay.log"
-        )
-        relay.wait_until_up(self.folder)
+        self.start_relay(self.folder)
         for node in ALL_NODES:
             self.node_folder(node).mkdir()
             relay.tell(self.folder, "listen", node, self.peer_port(node))
@@ -240,6 +250,10 @@ class Lab:
     def tell_relay(self, *words: object) -> str:
         return relay.tell(self.folder, *words)
 
+    def tell_site_relay(self, *words: object) -> None:
+        if self.site_relay:
+            relay.tell(self.site_relay, *words)
+
     def cut_one_way(self, senders: Iterable[int], receivers: Iterable[int]) -> None:
         receivers = list(receivers)
         self.tell_relay("cut", *(f"{a}:{b}" for a in senders for b in receivers))
@@ -258,6 +272,7 @@ class Lab:
     def mend(self) -> None:
         """Ends all faults, and starts the nodes that were killed."""
         self.tell_relay("heal")
+        self.tell_site_relay("heal")
         if self.loses_packets:
             self.lose_packets(0)
         for bit in self.flipped.values():
@@ -325,6 +340,15 @@ class Lab:
     def leader(self, bucket: str) -> int | None:
         leader = (self.bucket(bucket).get("group") or {}).get("leader")
         return number(leader) if leader else None
+
+    def pulls(self) -> dict[str, Any]:
+        """The pulls from the first other site, by bucket."""
+        responses = (self.call(node, "GET", "/v1/sites") for node in sorted(self.members))
+        sites: dict[str, Any] = next((it.json()["sites"] for it in responses if it.status == 200), {})
+        return dict(sites.get(self.other_sites[0], {}).get("buckets", {}))
+
+    def puller(self) -> int | None:
+        return next((number(pull["node"]) for pull in self.pulls().values()), None)
 
     def replicas(self, bucket: str, key: str) -> list[int]:
         view = self.call(min(self.members), "GET", f"/v1/explain/{bucket}/{key}").json()

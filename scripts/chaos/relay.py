@@ -9,6 +9,12 @@ that were sent on an open connection arrive after the healing, as TCP would repe
     python3 -m chaos.relay FOLDER start | serve | stop | show | heal
     python3 -m chaos.relay FOLDER listen NODE PORT | nodes | forget NODE
     python3 -m chaos.relay FOLDER cut FROM:TO... | slow NODE MS | trap NODE TEXT
+
+A relay between sites has routes in place of nodes. A route is a port through which one site calls one node
+of another site. `block` stops the calls of one site, and lets those in the other direction through.
+
+    python3 -m chaos.relay FOLDER route FROM TO PORT TARGET_PORT
+    python3 -m chaos.relay FOLDER cut FROM:TO... | block FROM:TO | round-trip FROM:TO MS
 """
 
 import asyncio
@@ -118,6 +124,11 @@ class Relay:
         self.traps: dict[int, bytes] = {}
         self.healed = asyncio.Event()
         self.connections: dict[asyncio.Task[None], Link] = {}
+        # The number of a site is its place in this list.
+        self.sites: list[str] = []
+        self.routes: dict[tuple[Link, int], asyncio.Server] = {}
+        self.blocks: set[Link] = set()
+        self.round_trips_ms: dict[Link, int] = {}
 
     async def serve(self) -> None:
         """Serves until its socket is deleted, by `stop` or together with the folder."""
@@ -149,7 +160,15 @@ class Relay:
             case ["nodes"]:
                 return " ".join(map(str, self.listeners))
             case ["cut", *links]:
-                self.cuts |= {(int(a), int(b)) for a, b in (link.split(":") for link in links)}
+                self.cuts |= set(map(self.parse_link, links))
+            case ["route", caller, site, port, target]:
+                self.sites += [name for name in (caller, site) if name not in self.sites]
+                return str(await self.route(self.parse_link(f"{caller}:{site}"), int(port), int(target)))
+            case ["block", text]:
+                self.blocks.add(self.parse_link(text))
+            case ["round-trip", text, ms]:
+                a, b = self.parse_link(text)
+                self.round_trips_ms[a, b] = self.round_trips_ms[b, a] = int(ms)
             case ["slow", node, ms]:
                 self.delays_ms[int(node)] = int(ms)
             case ["trap", node, text]:
@@ -161,30 +180,56 @@ class Relay:
                         task.cancel()
             case ["heal"]:
                 self.cuts, self.delays_ms, self.traps = set(), {}, {}
+                self.blocks, self.round_trips_ms = set(), {}
                 self.healed.set()
                 self.healed = asyncio.Event()
             case ["show"]:
                 return "".join(f"  {line}\n" for line in self.describe())
             case ["stop"]:
-                for listener in self.listeners.values():
+                for listener in *self.listeners.values(), *self.routes.values():
                     listener.close()
                 (self.folder / "relay").unlink()
             case _:
                 raise ValueError(f"the relay has no command {' '.join(words)}")
         return ""
 
+    def parse_link(self, text: str) -> Link:
+        a, b = (self.sites.index(end) if self.sites else int(end) for end in text.split(":"))
+        return a, b
+
+    def name(self, end: int) -> str:
+        return self.sites[end] if self.sites else f"node-{end}"
+
+    async def route(self, link: Link, port: int, target: int) -> int:
+        """Returns the port. With 0, the system chooses one."""
+
+        async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            await self.carry(link, (FRONT, target), reader, writer)
+
+        if (link, target) not in self.routes:
+            self.routes[link, target] = await asyncio.start_server(accept, FRONT, port)
+        return int(self.routes[link, target].sockets[0].getsockname()[1])
+
     def describe(self) -> Iterator[str]:
         for a, b in sorted(self.cuts):
             if (b, a) not in self.cuts:
-                yield f"node-{b} receives nothing from node-{a}"
+                yield f"{self.name(b)} receives nothing from {self.name(a)}"
             elif a < b:
-                yield f"node-{a} and node-{b} can't reach each other"
+                yield f"{self.name(a)} and {self.name(b)} can't reach each other"
         for node, ms in sorted(self.delays_ms.items()):
             if ms > 0:
                 yield f"messages from and to node-{node} are {ms} ms late"
+        for a, b in sorted(self.blocks):
+            yield f"{self.name(a)} can't pull from {self.name(b)}"
+        for (a, b), ms in sorted(self.round_trips_ms.items()):
+            if a < b and ms > 0:
+                yield f"a round trip between {self.name(a)} and {self.name(b)} takes {ms} ms"
 
-    async def until_open(self, *links: Link) -> None:
-        while not self.cuts.isdisjoint(links):
+    def delay_ms(self, link: Link) -> float:
+        return sum(self.delays_ms.get(node, 0) for node in link) + self.round_trips_ms.get(link, 0) / 2
+
+    async def until_open(self, call: Link, *links: Link) -> None:
+        while call in self.blocks or not self.cuts.isdisjoint(links):
             await self.healed.wait()
 
     async def accept(
@@ -193,23 +238,29 @@ class Relay:
         # A connection of unknown origin could pass a cut, so it is closed.
         origin = await self.origins.find((writer.get_extra_info("peername") or ("", 0))[1], port)
         if origin:
-            task = asyncio.create_task(self.connect((origin, to), port, reader, writer))
-            self.connections[task] = origin, to
-            await asyncio.gather(task, return_exceptions=True)
-            del self.connections[task]
+            await self.carry((origin, to), (BACK, port), reader, writer)
+        writer.close()
+
+    async def carry(
+        self, link: Link, target: tuple[str, int], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        task = asyncio.create_task(self.connect(link, target, reader, writer))
+        self.connections[task] = link
+        await asyncio.gather(task, return_exceptions=True)
+        del self.connections[task]
         writer.close()
 
     async def connect(
-        self, link: Link, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self, link: Link, target: tuple[str, int], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        there, back = Direction(self, link), Direction(self, (link[1], link[0]))
+        there, back = Direction(self, link, link), Direction(self, link, (link[1], link[0]))
         tasks = [asyncio.create_task(there.receive(reader))]
         try:
-            tasks.append(asyncio.create_task(self.until_open(there.link, back.link)))
+            tasks.append(asyncio.create_task(self.until_open(link, there.link, back.link)))
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             if not tasks[1].done():
                 return
-            node_reader, node_writer = await asyncio.open_connection(BACK, port)
+            node_reader, node_writer = await asyncio.open_connection(*target)
             with contextlib.closing(node_writer):
                 tasks.append(asyncio.create_task(back.receive(node_reader)))
                 await asyncio.gather(there.deliver(node_writer), back.deliver(writer))
@@ -221,8 +272,9 @@ class Relay:
 class Direction:
     """One direction of a connection. An empty chunk is its end, which a cut holds back too."""
 
-    def __init__(self, relay: Relay, link: Link) -> None:
-        self.relay, self.link = relay, link
+    def __init__(self, relay: Relay, call: Link, link: Link) -> None:
+        """The connection was opened in the direction `call`. These bytes flow in the direction `link`."""
+        self.relay, self.call, self.link = relay, call, link
         self.chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(QUEUED_CHUNKS)
 
     async def receive(self, reader: asyncio.StreamReader) -> None:
@@ -235,8 +287,7 @@ class Direction:
             if sender in relay.traps and relay.traps[sender] in chunk:
                 others = set(relay.listeners) - {sender}
                 relay.cuts |= {link for other in others for link in ((sender, other), (other, sender))}
-            delay_ms = sum(relay.delays_ms.get(node, 0) for node in self.link)
-            await self.chunks.put((time.monotonic() + delay_ms / 1000, chunk))
+            await self.chunks.put((time.monotonic() + relay.delay_ms(self.link) / 1000, chunk))
             if not chunk:
                 return
 
@@ -244,10 +295,10 @@ class Direction:
         with contextlib.closing(writer), contextlib.suppress(OSError):
             while True:
                 due, chunk = await self.chunks.get()
-                if (left := due - time.monotonic()) > 0:
+                if (left := due - time.monotonic()) > 0 and self.relay.delay_ms(self.link):
                     with contextlib.suppress(TimeoutError):
-                        await asyncio.wait_for(self.relay.healed.wait(), left if self.relay.delays_ms else 0)
-                await self.relay.until_open(self.link)
+                        await asyncio.wait_for(self.relay.healed.wait(), left)
+                await self.relay.until_open(self.call, self.link)
                 if not chunk:
                     return
                 writer.write(chunk)

@@ -1,11 +1,12 @@
 """The order, targets and lengths of the faults. They depend on the seed, and on which node leads."""
 
+import itertools
 import random
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from .faults import FAULTS, Aim, Fault, Weight
+from .faults import FAULTS, SITE_FAULTS, Aim, Fault, Weight
 from .lab import ALL_NODES
 from .operators import Operator
 from .verifier import EXACT_BUCKET
@@ -16,7 +17,7 @@ class Blow:
     fault: Fault
     # All nodes in a random order. Those that don't run at the time are left out.
     nodes: list[int]
-    # Whether the leader of the exact bucket moves to the front of that order.
+    # Whether the leader of the exact bucket, or with sites a puller, moves to the front of that order.
     aims_at_leader: bool
     seed: int
 
@@ -30,7 +31,13 @@ class Round:
 
 def rounds(seed: int, chosen: Sequence[str]) -> Iterator[Round]:
     """Each fault leads one round before any fault leads a second one."""
-    dice, faults = random.Random(seed), [FAULTS[name] for name in sorted(chosen)]
+    dice, faults = random.Random(seed), [FAULTS[name] for name in sorted(chosen) if name in FAULTS]
+    of_links = [SITE_FAULTS[name] for name in sorted(chosen) if name in SITE_FAULTS]
+    if not faults:
+        faults, of_links = of_links, []
+    # Faults of links accompany most rounds. Their own dice keep the seeds of runs without sites valid.
+    link_dice, turn = random.Random(seed), [*of_links, None]
+    companions = (it for _ in itertools.count() for it in link_dice.sample(turn, len(turn)))
 
     def blow(fault: Fault) -> Blow:
         return Blow(fault, dice.sample(ALL_NODES, len(ALL_NODES)), dice.random() < 0.3, dice.getrandbits(32))
@@ -40,6 +47,8 @@ def rounds(seed: int, chosen: Sequence[str]) -> Iterator[Round]:
             blows, partners = [blow(first)], [it for it in faults if go_together(first, it)]
             if partners and dice.random() < 0.5:
                 blows.append(blow(dice.choice(partners)))
+            if companion := next(companions):
+                blows.append(blow(companion))
             yield Round(blows, dice.uniform(2, 7), dice.uniform(1, 3))
 
 
@@ -49,20 +58,24 @@ def go_together(first: Fault, second: Fault) -> bool:
     return first.weight is Weight.LASTING or (first.group == "network") != (second.group == "network")
 
 
-def play(operator: Operator, seed: int, chosen: Sequence[str], seconds: float) -> bool:
-    """Plays rounds for so long, and at least one. Returns false if the cluster did not recover from one."""
-    lab, end = operator.lab, time.monotonic() + seconds
+def play(operators: Sequence[Operator], seed: int, chosen: Sequence[str], seconds: float) -> bool:
+    """Plays rounds for so long, and at least one. Returns false if the cluster did not recover from one.
+
+    Each site has an operator. The rounds go to the sites in turn.
+    """
+    end = time.monotonic() + seconds
     unplayed = set(chosen)
-    for round in rounds(seed, chosen):
+    for round, operator in zip(rounds(seed, chosen), itertools.cycle(operators)):
+        lab = operator.lab
         is_heavy = round.blows[0].fault.weight is not Weight.SHORT
         if is_heavy and not operator.settle():
             return False
-        leader = lab.leader(EXACT_BUCKET)
+        leader = lab.puller() if lab.site else lab.leader(EXACT_BUCKET)
         for blow in round.blows:
             operator.revive()
             nodes = [node for node in blow.nodes if node in lab.running]
             nodes.sort(key=lambda node: not (blow.aims_at_leader and node == leader))
-            if nodes:
+            if nodes or blow.fault.name in SITE_FAULTS:
                 unplayed.discard(blow.fault.name)
                 lab.say(
                     f"{blow.fault.name}: {blow.fault.begin(Aim(operator, nodes, random.Random(blow.seed)))}"
@@ -75,7 +88,7 @@ def play(operator: Operator, seed: int, chosen: Sequence[str], seconds: float) -
         if time.monotonic() + round.rest_seconds >= end:
             break
         operator.wait(round.rest_seconds)
-    operator.wait(end - time.monotonic())
+    operators[0].wait(end - time.monotonic())
     if unplayed:
-        lab.say(f"the duration was too short for: {', '.join(sorted(unplayed))}")
+        operators[0].lab.say(f"the duration was too short for: {', '.join(sorted(unplayed))}")
     return True

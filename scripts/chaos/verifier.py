@@ -3,7 +3,7 @@
 import json
 import signal
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from .calls import until
@@ -19,7 +19,7 @@ BUCKETS = (
 )
 
 # Users can't pass these on, because the script depends on them.
-OWN_OPTIONS = "--node", "--duration", "--settle", "--bucket", "--history", "--check", "--json"
+OWN_OPTIONS = "--node", "--site", "--duration", "--settle", "--bucket", "--history", "--check", "--json"
 
 
 class WrongUsageError(Exception):
@@ -28,20 +28,34 @@ class WrongUsageError(Exception):
 
 class Verifier:
     def __init__(
-        self, lab: Lab, nodes: Iterable[int], seconds: int, arguments: Sequence[str], suffix: str = ""
+        self,
+        labs: Sequence[Lab],
+        nodes: Sequence[int],
+        seconds: int,
+        arguments: Sequence[str],
+        suffix: str = "",
     ) -> None:
         """Starts the workloads for so many seconds. The suffix goes into the names of the files."""
-        self.lab, self.suffix = lab, suffix
+        lab = labs[0]
+        self.lab, self.labs, self.suffix = lab, labs, suffix
         self.history, self.log = lab.folder / f"history{suffix}.jsonl", lab.folder / f"verify{suffix}.log"
         self.judging = [argument for argument in arguments if argument == "--expect-fresh"]
         own = ["--node", ",".join(map(lab.url, nodes)), "--duration", f"{seconds}s", "--settle", "30s"]
         own += ["--bucket", ORDINARY_BUCKET, "--history", str(self.history)]
+        own += [f"--site={','.join(map(other.url, nodes))}" for other in labs[1:]]
         self.process = lab.spawn([lab.binary, "verify", *own, *arguments], self.log)
 
+    def has_begun(self) -> bool:
+        """The workloads begin once the ordinary bucket has its properties, or the last site shares both."""
+        if self.lab.site:
+            return len(self.labs[-1].pulls()) == 2
+        return bool(self.lab.bucket(ORDINARY_BUCKET).get("changes"))
+
     def wait_until_it_runs(self) -> None:
-        """The workloads begin once the ordinary bucket has its properties."""
-        until(lambda: self.has_ended() or self.lab.bucket(ORDINARY_BUCKET).get("changes"), 60, 0.02)
-        self.lab.began = time.monotonic()
+        until(lambda: self.has_ended() or self.has_begun(), 60, 0.02)
+        for lab in self.labs:
+            lab.began = time.monotonic()
+            lab.shared_buckets = list(lab.pulls()) if lab.site else []
         if self.has_ended():
             raise (WrongUsageError if self.process.returncode == 2 else NotProvedError)(self.last_words())
 
