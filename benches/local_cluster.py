@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
@@ -69,19 +70,31 @@ class Cluster:
         self.bench("read", bucket, options).communicate()
 
 
-def run_parts(description: str | None, *functions: Callable[[Cluster], None]) -> None:
-    """Runs the parts that the command line chooses, each on a new cluster."""
-    parts = {part.__name__: part for part in functions}
+def parser_of_parts(description: str | None, parts: list[str]) -> argparse.ArgumentParser:
+    """The arguments that all these benchmarks have."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("binary", type=Path, help="a release build")
     parser.add_argument("--only", choices=parts, help="one part")
     parser.add_argument("--base-port", type=int, default=18070)
-    arguments = parser.parse_args()
+    return parser
+
+
+@contextmanager
+def started(arguments: argparse.Namespace, *options: str) -> Iterator[Cluster]:
+    """A new cluster. The options go to `scripts/cluster.sh up`."""
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = Cluster(arguments.binary.resolve(), f"{folder}/cluster", arguments.base_port)
+        try:
+            cluster.script("up", "3", *options)
+            yield cluster
+        finally:
+            cluster.script("down")
+
+
+def run_parts(description: str | None, *functions: Callable[[Cluster], None]) -> None:
+    """Runs the parts that the command line chooses, each on a new cluster."""
+    parts = {part.__name__: part for part in functions}
+    arguments = parser_of_parts(description, list(parts)).parse_args()
     for name in [arguments.only] if arguments.only else parts:
-        with tempfile.TemporaryDirectory() as folder:
-            cluster = Cluster(arguments.binary.resolve(), f"{folder}/cluster", arguments.base_port)
-            try:
-                cluster.script("up", "3")
-                parts[name](cluster)
-            finally:
-                cluster.script("down")
+        with started(arguments) as cluster:
+            parts[name](cluster)
