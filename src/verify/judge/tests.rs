@@ -235,7 +235,7 @@ fn a_file_is_read_back_only_if_it_is_a_whole_history() {
     let first_lines: Vec<&str> = text.lines().take(5).collect();
     assert_eq!(error(&first_lines.join("\n")), "it has 4 operations, and its first line says 22");
     assert_eq!(error(&text[..text.len() - 9]), "line 23 is damaged");
-    assert!(error("{\"format\": 2}").contains("later release"));
+    assert!(error("{\"format\": 3}").contains("later release"));
     assert!(error("key,value\n").contains("not a file of"));
     assert_eq!(error(""), "it is empty");
 }
