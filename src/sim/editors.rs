@@ -31,6 +31,9 @@ use starling_types::{Level, Lifespan, RequestId};
 
 const EDITORS: u64 = 6;
 
+/// A key takes a limited number of writes. More editors would use them up long before the faults end.
+const EDITORS_OF_A_SITE: u64 = 2;
+
 /// How often a write is sent.
 const ATTEMPTS: usize = 4;
 
@@ -79,10 +82,12 @@ impl Editors {
             covered: Mutex::new(vec![site]),
             stories: others.map(|others| Arc::clone(&others.shared.stories)).unwrap_or_default(),
         };
-        let (shared, count) = (
-            Arc::new(shared),
-            if world.scenario.workload == Workload::Editors { EDITORS } else { 0 },
-        );
+        let shared = Arc::new(shared);
+        let count = match (world.scenario.workload, &world.common.sites) {
+            (Workload::Editors, None) => EDITORS,
+            (Workload::Editors, Some(_)) => EDITORS_OF_A_SITE,
+            _ => 0,
+        };
         let running =
             (0..count).map(|number| tokio::spawn(Arc::clone(&shared).work(number))).collect();
         Self { shared, running }

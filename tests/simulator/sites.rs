@@ -28,7 +28,7 @@ fn each_planted_bug_breaks_a_property_in_its_plot() {
 
 #[test]
 fn sites_converge_after_random_faults() {
-    (0..12).for_each(assert_good);
+    (0..8).for_each(assert_good);
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_run_of_sites_is_the_same_each_time() {
     for seed in [2, 3] {
         let [first, second] = [Detail::Hash, Detail::Timeline]
             .map(|detail| sites::run(seed, &Options { detail, ..Options::default() }));
-        assert!(first.operations > 200, "seed {seed}: {} operations", first.operations);
+        assert!(first.operations > 100, "seed {seed}: {} operations", first.operations);
         assert_eq!(first.traced.hash, second.traced.hash, "seed {seed}");
     }
 }

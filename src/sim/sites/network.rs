@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::name_of;
@@ -19,7 +19,7 @@ use starling_api::replication::ExpectedRecord;
 use starling_node::Node;
 use starling_node::operation::{
     ReplicationAsk, ReplicationRequest, ReplicationResponse, Service, SiteAddress, SiteError,
-    SiteFailure, SiteIdentity, SiteTransport, TopologyError,
+    SiteFailure, SiteIdentity, SiteTransport, TopologyError, longest_silence,
 };
 use starling_protocol::causality::Record;
 use starling_storage::BoxFuture;
@@ -267,7 +267,9 @@ impl SiteTransport for SiteUplink {
         let work = |node: Arc<Node>| async move { Some(node.answer_site(asked, sent).await) };
         Box::pin(async move {
             self.note(&format!("-> {url} {bucket}"), &request.ask);
-            let response = self.call(url, Question::of(&request.ask), work).await?;
+            let silence = longest_silence(&request.ask);
+let call = timeout(silence, self.call(url, Question::of(&request.ask), work));
+let response = call.await.map_err(|_| SiteFailure::silent(silence))??;
             let shown = response.as_ref().map_err(ToString::to_string);
             self.note(&format!("<- {url} {bucket}"), &shown);
             response.map_err(|error| match error {
