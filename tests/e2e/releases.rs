@@ -14,14 +14,14 @@ use crate::ports::Port;
 use crate::process::{command, eventually, run};
 
 /// See `tests/fixtures/README.md`.
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
+pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures");
 
 /// A context that a node of release 0.1.0 gave for `log/22`.
 const OLD_CONTEXT: &str = "AQFaMqCsfPRu8gK2SwoUTn_imnLuf9V1b-ct";
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("it is there") {
         let entry = entry.expect("readable");
