@@ -38,7 +38,7 @@ fn is_temporary(answer: &Answer) -> bool {
 }
 
 /// Tries one node after the other while failures are temporary.
-async fn retried(nodes: &[SocketAddr], request: Request) -> Answer {
+pub async fn retried(nodes: &[SocketAddr], request: Request) -> Answer {
     let (deadline, mut turn) = (Instant::now() + PATIENCE, 0);
     loop {
         // The future is large, and tests join many of them.

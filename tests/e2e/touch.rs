@@ -4,6 +4,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
 use crate::http::{Answer, Client, Request};
+use crate::sites::retried;
 
 fn touch(target: &str, ttl: &str) -> Request {
     // A touch begins again after each other write, so on a busy machine it can last as long as all of them together.
@@ -96,4 +97,20 @@ async fn a_write_that_is_guarded_by_a_date_replaces_only_what_was_read() {
     cluster.ask(1, Request::delete(target)).await.expect(204);
     cluster.ask(2, guarded(target, &seen)).await.expect_problem(412, "precondition-failed");
     cluster.ask(2, guarded("/v1/kv/docs/new", &seen)).await.expect(204);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_touch_does_not_replace_a_newer_write_that_only_its_context_knows() {
+    let mut cluster = Cluster::start(2).await;
+    let (target, at_one) = ("/v1/kv/sessions/ada", "/v1/kv/sessions/ada?consistency=one");
+    cluster.ask(0, Request::put(target, "old")).await.expect(204);
+    cluster.kill9(1);
+    let new = cluster.ask(0, Request::put(at_one, "new")).await.expect(204);
+    cluster.kill9(0);
+    cluster.launch(1);
+    let touch = Request::new("PATCH", format!("{at_one}&ttl=1h")).context(new.context());
+    retried(&[cluster.http(1)], touch).await.expect(204);
+    cluster.launch(0);
+    let values = retried(&cluster.http_all(), Request::get(target)).await.values();
+    assert!(values.iter().any(|value| value[..] == *b"new"), "{values:?}");
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::before::{self, Wanted};
 use super::get::not_found;
 use super::idempotency::intent;
-use super::write::{done, heed_date, prepare, seen};
+use super::write::{done, heed_date, prepare};
 use crate::answer::Answer;
 use crate::app::{App, Call};
 use crate::body::RequestBody;
@@ -23,7 +23,6 @@ use starling_node::operation::{
     WriteAnswer, WriteKind,
 };
 use starling_protocol::causality::{Content, Shown, Value};
-use starling_types::KeyPath;
 
 /// How long to wait after another write came first, times the number of tries.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -143,21 +142,12 @@ async fn write_again(
     mutation.conditions.extend(date);
     mutation.conditions.push(Condition::SetIsOneOf(vec![found.set]));
     mutation.content = value;
-    mutation.seen = seen_with(app, &mutation.seen, &found, &mutation.path)?;
+    // The client's context may cover a newer write that has not arrived here. The old value must not replace that.
+    mutation.seen = Seen::OwnRead;
     match usage::write(app, call, write).await {
         Err(OperationError::PreconditionFailed { set, .. }) if set != Some(found.set) => Ok(None),
         wrote => Ok(Some(wrote?)),
     }
-}
-
-/// What the write has seen: what was read, and what its client says.
-fn seen_with(app: &App, told: &Seen, found: &GetAnswer, path: &KeyPath) -> Result<Seen, Failure> {
-    let Seen::Token(told) = told else { return Ok(Seen::OwnRead) };
-    let mut seen = seen(app, Some(&found.context), path)?;
-    if let Seen::Token(read) = &mut seen {
-        read.join(told);
-    }
-    Ok(seen)
 }
 
 /// The answer to a request whose key has no value, or several: that of its first attempt if it was done before, else the
