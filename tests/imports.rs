@@ -39,7 +39,18 @@ const PARTS: [(&str, &[&str]); 16] = [
     ("reach", &["below", "runtime", "layout", "replica", "peers"]),
     (
         "coordinator",
-        &["below", "runtime", "layout", "disk", "replica", "peers", "reach", "memory", "operation"],
+        &[
+            "below",
+            "runtime",
+            "layout",
+            "disk",
+            "replica",
+            "peers",
+            "reach",
+            "links",
+            "memory",
+            "operation",
+        ],
     ),
     (
         "changes",

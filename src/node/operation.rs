@@ -29,7 +29,7 @@ pub use self::find::{FindError, IndexQuery, QueryParts};
 pub use self::list::{CursorError, List, ListAnswer, ListError, ListedKey, Selection};
 pub use self::sites::{
     ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteAddress, SiteChange, SiteError,
-    SiteFailure, SiteIdentity, SiteOrder, SiteTransport,
+    SiteFailure, SiteIdentity, SiteOrder, SiteTransport, longest_silence,
 };
 use crate::memory::{Memory, Share};
 use crate::peers::calls::CallTerms;

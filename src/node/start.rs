@@ -188,7 +188,7 @@ impl Node {
         let repair = Arc::new(Repair::new(&below, &links));
         let exact = Arc::new(Exact::open(&below).await.map_err(DirectoryError::from)?);
         let cluster = Cluster::new(&below, &transfer, &exact);
-        let coordinator = Arc::new(Coordinator::new(&below));
+        let coordinator = Arc::new(Coordinator::new(&below, &links));
         let quotas = Arc::new(Quotas::new(&below, &exact));
         let changes = Arc::new(Changes::new(&below, &coordinator, &exact));
         let node = Arc::new(Self {

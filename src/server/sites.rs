@@ -3,13 +3,17 @@
 use std::collections::VecDeque;
 use std::error::Error;
 use std::iter::successors;
+use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt, stream};
 use http::StatusCode;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Url};
 use serde_json::Value;
+use tokio::time::timeout;
 
 use super::security::max_frame_bytes;
 use starling_api::codes::Code;
@@ -18,7 +22,7 @@ use starling_api::replication::HexClusterId;
 use starling_config::Settings;
 use starling_node::operation::{
     BoxFuture, ReplicationRequest, ReplicationResponse, SiteAddress, SiteFailure, SiteIdentity,
-    SiteTransport,
+    SiteTransport, longest_silence,
 };
 use starling_protocol::cluster::sites::MOST_SITES;
 use starling_tls::trust;
@@ -115,8 +119,13 @@ impl SiteTransport for HttpSites {
     ) -> BoxFuture<'a, Result<SiteIdentity, SiteFailure>> {
         Box::pin(async move {
             let url = format!("{}/v1/cluster", url.trim_end_matches('/'));
-            let body =
-                send(self.client(address).await?.get(url), address, MOST_STATUS_BYTES).await?;
+            let body = send(
+                self.client(address).await?.get(url),
+                address,
+                MOST_STATUS_BYTES,
+                IDLE_TIMEOUT,
+            )
+            .await?;
             identity_in(&body).ok_or_else(unreadable)
         })
     }
@@ -130,8 +139,9 @@ impl SiteTransport for HttpSites {
     ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>> {
         Box::pin(async move {
             let url = format!("{}/v1/replication/{bucket}", url.trim_end_matches('/'));
+            let silence = longest_silence(&request.ask);
             let request = self.client(address).await?.post(url).json(request);
-            let body = send(request, address, self.most_response_bytes).await?;
+            let body = send(request, address, self.most_response_bytes, silence).await?;
             serde_json::from_slice(&body).map_err(|_| unreadable())
         })
     }
@@ -172,14 +182,28 @@ async fn send(
     mut request: RequestBuilder,
     address: &SiteAddress,
     most_bytes: usize,
+    silence: Duration,
 ) -> Result<Vec<u8>, SiteFailure> {
     if let Some(token) = &address.token {
         request = request.bearer_auth(token);
     }
-    let mut response = request.send().await.map_err(|error| no_response(&error))?;
-    let (status, mut body) = (response.status(), Vec::new());
+    let response = within(silence, request.send()).await?;
+    let status = response.status();
+    let chunks = stream::try_unfold(response, |mut response| async {
+        Ok(response.chunk().await?.map(|chunk| (chunk, response)))
+    });
     let most_bytes = if status.is_success() { most_bytes } else { MOST_STATUS_BYTES };
-    while let Some(chunk) = response.chunk().await.map_err(|error| no_response(&error))? {
+    let body = read_body(chunks, most_bytes, silence).await?;
+    if status.is_success() { Ok(body) } else { Err(refusal(status, &body, address)) }
+}
+
+async fn read_body(
+    chunks: impl Stream<Item = reqwest::Result<Bytes>>,
+    most_bytes: usize,
+    silence: Duration,
+) -> Result<Vec<u8>, SiteFailure> {
+    let (mut chunks, mut body) = (pin!(chunks), Vec::new());
+    while let Some(chunk) = within(silence, chunks.try_next()).await? {
         if body.len() + chunk.len() > most_bytes {
             return Err(SiteFailure::Failed(format!(
                 "the response is above {} MiB; give all sites the same max_value_bytes and max_siblings",
@@ -188,7 +212,17 @@ async fn send(
         }
         body.extend_from_slice(&chunk);
     }
-    if status.is_success() { Ok(body) } else { Err(refusal(status, &body, address)) }
+    Ok(body)
+}
+
+async fn within<T>(
+    limit: Duration,
+    step: impl Future<Output = reqwest::Result<T>>,
+) -> Result<T, SiteFailure> {
+    timeout(limit, step)
+        .await
+        .map_err(|_| SiteFailure::silent(limit))?
+        .map_err(|error| no_response(&error))
 }
 
 /// Reads only two fields, because the site may run any release. The first release has no feature level.
@@ -251,4 +285,27 @@ fn refusal(status: StatusCode, body: &[u8], address: &SiteAddress) -> SiteFailur
 
 fn shortened(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(MOST_FAILURE_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Reads a body of ten bytes, with this pause before each.
+    async fn read_slowly(pause: Duration) -> Result<Vec<u8>, SiteFailure> {
+        let chunks = stream::iter(0..10).then(async |_| {
+            sleep(pause).await;
+            Ok(Bytes::from_static(b"x"))
+        });
+        read_body(chunks, 100, Duration::from_secs(20)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_response_is_read_to_its_end_and_a_silent_one_fails() {
+        assert_eq!(read_slowly(Duration::from_secs(19)).await.unwrap().len(), 10);
+        assert!(read_slowly(Duration::from_secs(21)).await.is_err());
+    }
 }

@@ -131,6 +131,9 @@ async fn wait_outlasts_restarts_and_ends_only_with_the_last_write() {
     nyc.fails("site wait rome", 1, "knows no site rome").await;
     nyc.fails("site wait fra", 1, "no bucket is shared with fra").await;
     fra.ok("bucket set carts --sites nyc").await;
+    fra.ok("put carts bob rice").await;
+    let is_named = || async { fra.ok("site status").await.ends_with("not shared: carts\n") };
+    eventually("a bucket that nobody pulls counts as not shared", PATIENCE, is_named).await;
     nyc.ok("bucket set carts --sites fra").await;
     nyc.ok("site wait fra").await;
 

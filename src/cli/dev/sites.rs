@@ -12,9 +12,10 @@ use super::plan::Plan;
 use crate::access::AccessArgs;
 use crate::client::{Client, problem, read};
 use crate::site;
+use starling_api::cluster::ClusterView;
 use starling_api::sites::SiteChange;
 use starling_api::tokens::MadeToken;
-use starling_types::SiteName;
+use starling_types::{SITES_SINCE, SiteName};
 
 const BUCKET: &str = "demo";
 
@@ -54,6 +55,10 @@ impl<'a> DevSite<'a> {
         let urls: Vec<_> = nodes.iter().map(|node| format!("http://{}", node.http)).collect();
         let admin_token = folder.admin_token(nodes[0]);
         let client = Client::with(&urls[0], &AccessArgs::with_token_file(admin_token.clone()))?;
+        // On a busy machine, a new cluster can be ready before its feature level has risen.
+        while client.get::<ClusterView>("/v1/cluster").await?.feature_level < SITES_SINCE.get() {
+            sleep(POLL_INTERVAL).await;
+        }
         let mut address = SiteChange { urls, ca: None, token: None };
         if admin_token.is_some() {
             let request = json!({"name": "sites", "rights": ["replicate"], "buckets": ["*"]});

@@ -32,11 +32,12 @@ pub(super) async fn run(args: &SiteStatusArgs) -> anyhow::Result<()> {
     let client = args.node.client()?;
     let response = SITES.explain(&client, client.get_json(SITES_PATH).await).await?;
     output::show(&response, args.json, render)?;
-    if args.json || read::<SitesView>(&response)?.sites.is_empty() {
+    let view: SitesView = read(&response)?;
+    if args.json || view.sites.is_empty() {
         return Ok(());
     }
     // The status is needed most while nodes are down, and then the census may fail.
-    match unshared(&client).await {
+    match unshared(&client, &view).await {
         Ok(buckets) if buckets.is_empty() => {}
         Ok(buckets) => output::write_line(&format!("not shared: {}", list::join(buckets)))?,
         Err(error) => {
@@ -46,12 +47,14 @@ pub(super) async fn run(args: &SiteStatusArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The buckets that may hold keys, and have no other site.
-async fn unshared(client: &Client) -> anyhow::Result<Vec<Bucket>> {
+/// The buckets that may hold keys, and that no other site pulls.
+async fn unshared(client: &Client, view: &SitesView) -> anyhow::Result<Vec<Bucket>> {
     let census = timeout(CENSUS_TIMEOUT, client.get("/v1/buckets?all=true")).await;
     let mut all: BucketsView<String> = census.context("the nodes take too long")??;
-    all.buckets.retain(|_, listed| {
-        listed.properties.sites.is_empty() && listed.contents.as_ref().is_none_or(|it| it.keys > 0)
+    all.buckets.retain(|bucket, listed| {
+        let mut pulls = view.sites.values().filter_map(|site| site.buckets.get(bucket));
+        pulls.all(|pull| pull.state == PullState::Waiting)
+            && listed.contents.as_ref().is_none_or(|it| it.keys > 0)
     });
     Ok(all.buckets.into_keys().collect())
 }

@@ -135,7 +135,15 @@ impl FeedReader {
 
     pub async fn page_for_site(mut self, patience: &Patience) -> Result<DigestsPage, FollowError> {
         self.audience = Audience::Site;
-        let Stride { position, digests, reset, .. } = self.next_stride(patience).await?;
+        let mut stride = self.next_stride(patience).await?;
+        while is_blocked(&stride) {
+            // This node may be cut off from its cluster. The error sends the puller to another one.
+            if patience.is_over() {
+                return Err(FollowError::NoMajority);
+            }
+            stride = self.next_stride(patience).await?;
+        }
+        let Stride { position, digests, reset, .. } = stride;
         let change = |(key, digest): (_, Option<u64>)| KeyDigest {
             key64: Base64Key(key),
             digest: digest.map(HexDigest),
@@ -154,7 +162,7 @@ impl FeedReader {
         loop {
             if let (false, Standpoint::At(position)) = (self.wait(patience).await, &self.standpoint)
             {
-                return Ok(Stride::empty(position.clone()));
+                return Ok(Stride { resume: self.resume, ..Stride::empty(position.clone()) });
             }
             let stride = self.step().await?;
             (self.standpoint, self.resume) =

@@ -94,8 +94,14 @@ impl Coordinator {
         if !has(PlantedBug::SessionTimeIgnored) {
             self.runtime.hear_time(session.time_ms, "a session");
         }
-        let is_old = self.runtime.shared_ms().saturating_sub(session.newest_ms)
-            >= self.layout.grace_ms(bucket);
+        let (age_ms, grace_ms) = (
+            self.runtime.shared_ms().saturating_sub(session.newest_ms),
+            self.layout.grace_ms(bucket),
+        );
+        // During a long cut, an old write may still be on its way from another site. Half the grace allows for wrong clocks.
+        let has_arrived =
+            |layout: &Layout| self.links.has_pulled_until(layout, bucket, age_ms - grace_ms / 2);
+        let is_old = age_ms >= grace_ms && self.layout.get().as_deref().is_some_and(has_arrived);
         let may_be_purged = (is_old || has(PlantedBug::AllReplicasEndSession))
             && !has(PlantedBug::PurgedVersionsAwaited);
         Some(Demand { dots: session.dots.clone(), may_be_purged })

@@ -27,6 +27,7 @@ use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
 use crate::layout::{CurrentLayout, Peer, ReplicaSet};
+use crate::links::Links;
 use crate::peers::Peers;
 use crate::reach::Reach;
 use crate::replica::{HintStore, Replica};
@@ -99,11 +100,12 @@ pub struct Coordinator {
     hedging: HedgeBudget,
     queues: KeyQueues<WriteRound>,
     reach: Reach,
+    links: Arc<Links>,
     recent_reads: RecentReads<Context>,
 }
 
 impl Coordinator {
-    pub fn new(below: &Below) -> Self {
+    pub fn new(below: &Below, links: &Arc<Links>) -> Self {
         let Below { runtime, layout, disk, replica, peers } = below.clone();
         Self {
             hint_store: HintStore::new(&replica),
@@ -115,6 +117,7 @@ impl Coordinator {
             hedging: HedgeBudget::default(),
             queues: KeyQueues::default(),
             reach: Reach::new(below),
+            links: Arc::clone(links),
             recent_reads: RecentReads::default(),
         }
     }

@@ -23,11 +23,8 @@ use starling_protocol::cluster::sites::Site;
 use starling_protocol::pull::{PullId, PullNote};
 use starling_types::{Bucket, ClusterId, SiteName};
 
-/// How long a node of another site has for a response without records. It is longer than that node waits for its replicas.
-const ASK_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// How long a response with records may take, at least.
-const RECORDS_TIMEOUT: Duration = Duration::from_secs(20);
+/// The limit for a response that keeps arriving. The transport ends a silent call much sooner.
+const LONGEST_CALL: Duration = Duration::from_secs(30 * 60);
 
 /// The pull of one bucket from one site.
 pub struct Pull<'a> {
@@ -107,6 +104,13 @@ impl Links {
         self.pulls_of(layout, bucket).iter().all(|pull| test(&self.notes.get(&pull.id)))
     }
 
+    /// Whether this site has all writes of a bucket that the others had acknowledged so long ago.
+    pub fn has_pulled_until(&self, layout: &Layout, bucket: &Bucket, age_ms: u64) -> bool {
+        self.all_notes(layout, bucket, |note| {
+            note.behind_ms.is_some_and(|behind_ms| behind_ms <= age_ms)
+        })
+    }
+
     /// Whether it is worth asking the other sites to confirm a purge.
     pub fn is_following(&self, layout: &Layout, bucket: &Bucket) -> bool {
         self.runtime.instruments.has(PlantedBug::ListsNotCompared)
@@ -142,10 +146,6 @@ impl Links {
         bucket: &Bucket,
         request: &ReplicationRequest,
     ) -> Result<ReplicationResponse, SiteFailure> {
-        let limit = match request.ask {
-            ReplicationAsk::Records { .. } => self.runtime.time_for_records(RECORDS_TIMEOUT),
-            _ => ASK_TIMEOUT,
-        };
         let urls = &site.address.urls;
         let first = *self
             .first_urls()
@@ -153,19 +153,19 @@ impl Links {
             .or_insert_with(|| self.runtime.random.u64() as usize % urls.len().max(1));
         let (mut conflict, mut failures) = (None, BTreeMap::new());
         for (index, url) in urls.iter().enumerate().cycle().skip(first).take(urls.len()) {
-            match timeout(limit, self.transport()?.ask(&site.address, url, bucket, request)).await {
-                Ok(Ok(response)) => {
+            let call =
+                timeout(LONGEST_CALL, self.transport()?.ask(&site.address, url, bucket, request));
+            match call
+                .await
+                .unwrap_or_else(|_| Err(SiteFailure::Failed("the link is too slow".into())))
+            {
+                Ok(response) => {
                     self.first_urls().insert(site.cluster, index);
                     return Ok(response);
                 }
                 // That node may lag behind its cluster's state, or another cluster may have taken its address.
-                Ok(Err(SiteFailure::Conflict(why))) => conflict = Some(format!("{url}: {why}")),
-                Ok(Err(SiteFailure::Failed(why))) => drop(failures.entry(why).or_insert(url)),
-                Err(_) => drop(
-                    failures
-                        .entry(format!("no response within {} s", limit.as_secs()))
-                        .or_insert(url),
-                ),
+                Err(SiteFailure::Conflict(why)) => conflict = Some(format!("{url}: {why}")),
+                Err(SiteFailure::Failed(why)) => drop(failures.entry(why).or_insert(url)),
             }
         }
         let failures: Vec<String> =

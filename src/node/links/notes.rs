@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::below::Below;
@@ -20,8 +21,13 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 const FORMAT: u8 = 1;
 
-/// The wall time of storing, in ms since 1970, and the notes at that time.
-type StoredNotes = (u64, Vec<(PullId, PullNote)>);
+/// The notes, and both clocks at the time of storing.
+#[derive(Default, Serialize, Deserialize)]
+struct StoredNotes {
+    wall_ms: u64,
+    steady: Duration,
+    notes: Vec<(PullId, PullNote)>,
+}
 
 /// A note, and the time of the steady clock at which its ages were true.
 struct DatedNote {
@@ -79,12 +85,13 @@ impl PullNotes {
         let Below { runtime, disk, .. } = &self.below;
         let stored =
             disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await.ok().flatten();
-        let (stored_ms, notes): StoredNotes =
+        let StoredNotes { wall_ms, steady, notes } =
             stored.and_then(|bytes| frame::decode(&bytes, FORMAT).ok()).unwrap_or_default();
-        let away_ms = runtime.clock.wall_ms().abs_diff(stored_ms);
-        notes
-            .into_iter()
-            .for_each(|(id, note)| self.offer(id, note.aged(away_ms), runtime.clock.steady()));
+        // The wall clock may have been set, and the steady clock begins again after a reboot. The longer time counts.
+        let now = runtime.clock.steady();
+        let steady_ms = now.checked_sub(steady).unwrap_or(now).as_millis() as u64 + 1;
+        let away_ms = runtime.clock.wall_ms().abs_diff(wall_ms).max(steady_ms);
+        notes.into_iter().for_each(|(id, note)| self.offer(id, note.aged(away_ms), now));
     }
 
     /// Stores the notes without an fsync. A lost note only repeats work.
@@ -93,8 +100,12 @@ impl PullNotes {
         if disk.refusal().is_some() {
             return;
         }
-        let (mut batch, notes): (_, StoredNotes) =
-            (Batch::default(), (runtime.clock.wall_ms(), self.all()));
+        let notes = StoredNotes {
+            wall_ms: runtime.clock.wall_ms(),
+            steady: runtime.clock.steady(),
+            notes: self.all(),
+        };
+        let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::PullNotes.to_bytes(), frame::encode(FORMAT, &notes));
         if let Err(error) = disk.commit(batch, Syncing::Later).await {
             tracing::debug!(%error, "the positions of pulls were not stored");

@@ -1,5 +1,7 @@
 //! The border between a node and other sites.
 
+use std::time::Duration;
+
 use super::BoxFuture;
 pub use starling_api::replication::{ReplicationAsk, ReplicationRequest, ReplicationResponse};
 pub use starling_api::sites::SiteChange;
@@ -21,7 +23,7 @@ pub trait SiteTransport: Send + Sync + 'static {
         url: &'a str,
     ) -> BoxFuture<'a, Result<SiteIdentity, SiteFailure>>;
 
-    /// Calls [`super::Service::answer_site`] of the node at a URL.
+    /// Calls [`super::Service::answer_site`] of the node at a URL. Fails once nothing has arrived for [`longest_silence`].
     fn ask<'a>(
         &'a self,
         address: &'a SiteAddress,
@@ -29,6 +31,12 @@ pub trait SiteTransport: Send + Sync + 'static {
         bucket: &'a Bucket,
         request: &'a ReplicationRequest,
     ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>>;
+}
+
+/// How long a node of another site may be silent. That is longer than it waits for its replicas. On a slow link, the whole
+/// response may take much longer.
+pub const fn longest_silence(ask: &ReplicationAsk) -> Duration {
+    Duration::from_secs(if matches!(ask, ReplicationAsk::Records { .. }) { 20 } else { 8 })
 }
 
 /// The cluster behind a URL.
@@ -49,6 +57,16 @@ pub enum SiteFailure {
     /// Any other error, or no response.
     #[error("{0}")]
     Failed(String),
+}
+
+impl SiteFailure {
+    /// Nothing has arrived for so long.
+    pub fn silent(time: Duration) -> Self {
+        Self::Failed(format!(
+            "no response for {} s; check the node and the network",
+            time.as_secs()
+        ))
+    }
 }
 
 /// An operator's decision about a site.

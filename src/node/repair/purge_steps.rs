@@ -248,6 +248,8 @@ impl Repair {
                 digests.contains(&Record::absent().digest())
                     || self.runtime.instruments.has(PlantedBug::AbsentConfirms)
             }
+            // The other site's clock may be ahead. Its husk would later remove a value that still lives here.
+            Imprint::Dated(_, from_ms) if from_ms > self.runtime.shared_ms() => false,
             Imprint::Live(digest)
             | Imprint::Dated(digest, _)
             | Imprint::Tombstones(digest)

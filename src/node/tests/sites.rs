@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
-use super::world::{World, keys, path, reading, values_of};
+use super::world::{World, address, keys, path, reading, values_of};
 use crate::Node;
 use crate::operation::{
     BoxFuture, OperationError, ReplicationRequest, ReplicationResponse, Service, Session,
@@ -170,6 +170,12 @@ async fn a_context_and_a_session_of_another_site_cover_a_write_that_has_not_arri
         nyc.read(1, get)
     };
     assert!(matches!(read().await, Err(OperationError::SessionAhead(_))));
+    // Within one cluster, a write of this age would count as purged.
+    [&fra, &nyc]
+        .iter()
+        .for_each(|site| site.clock(1).suspend(Duration::from_millis(2 * DAY_MS as u64)));
+    nyc.settle().await;
+    assert!(matches!(read().await, Err(OperationError::SessionAhead(_))));
 
     nyc.put(1, &key(), "second").context(&first.context).ok().await;
     internet.connect("fra", &fra);
@@ -258,4 +264,57 @@ async fn both_sites_need_feature_level_3() {
     ] {
         assert!(matches!(outcome, Err(TopologyError::LevelTooLow(_))), "{outcome:?}");
     }
+}
+
+const DAY_MS: i64 = 24 * 3_600_000;
+
+/// A running node does not count a jump of its clock.
+async fn restart_with_clock(world: &mut World, ahead_ms: i64) {
+    world.stop(1).await;
+    world.clock(1).set_ahead(ahead_ms);
+    world.start(&[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pull_leaves_a_node_that_is_cut_off_from_its_cluster() {
+    let (internet, fra, nyc) = two_sites(3).await;
+    share(&fra, &nyc).await;
+    internet.0.lock().unwrap().insert("fra-2".into(), Arc::clone(&fra.member(2).node));
+    let both = SiteChange { urls: vec!["fra".into(), "fra-2".into()], ..<_>::default() };
+    order(&nyc, "fra", SiteOrder::Put(both)).await.unwrap();
+    fra.network.isolate(&address(1));
+    fra.settle().await;
+    fra.put(2, &key(), "v").ok().await;
+    caught_up(&nyc).await;
+    assert_eq!(nyc.values(1, &key()).await, ["v"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_is_purged_only_once_it_has_expired_by_the_clocks_of_all_sites() {
+    let (internet, mut fra, mut nyc) = two_sites(1).await;
+    patch(&fra, json!({"ttl": "7d"})).await.unwrap();
+    fra.put(1, &key(), "v").ok().await;
+    share(&fra, &nyc).await;
+    restart_with_clock(&mut fra, 10 * DAY_MS).await;
+    internet.connect("fra", &fra);
+    sleep(Duration::from_secs(130)).await;
+    assert_eq!(fra.stored(1, &key()).unwrap().versions().len(), 1);
+
+    restart_with_clock(&mut nyc, 10 * DAY_MS).await;
+    internet.connect("nyc", &nyc);
+    fra.within(300, "both purge", |fra| fra.stored(1, &key()).or(nyc.stored(1, &key())).is_none())
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_back_during_a_restart_hides_no_lag() {
+    let (internet, fra, mut nyc) = two_sites(1).await;
+    share(&fra, &nyc).await;
+    internet.cut("fra").await;
+    nyc.stop(1).await;
+    sleep(Duration::from_secs(100)).await;
+    nyc.clock(1).set_ahead(-100_000);
+    nyc.start(&[1]).await;
+    nyc.settle().await;
+    assert!(pull(&nyc).behind_seconds > Some(100.0));
 }

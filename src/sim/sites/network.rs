@@ -268,8 +268,8 @@ impl SiteTransport for SiteUplink {
         Box::pin(async move {
             self.note(&format!("-> {url} {bucket}"), &request.ask);
             let silence = longest_silence(&request.ask);
-let call = timeout(silence, self.call(url, Question::of(&request.ask), work));
-let response = call.await.map_err(|_| SiteFailure::silent(silence))??;
+            let call = timeout(silence, self.call(url, Question::of(&request.ask), work));
+            let response = call.await.map_err(|_| SiteFailure::silent(silence))??;
             let shown = response.as_ref().map_err(ToString::to_string);
             self.note(&format!("<- {url} {bucket}"), &shown);
             response.map_err(|error| match error {

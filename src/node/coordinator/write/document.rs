@@ -10,7 +10,6 @@ use crate::coordinator::fetched::{Fetched, ReadRecord};
 use crate::coordinator::write::group::{Setback, WriteGroup, Writing};
 use crate::coordinator::write::mint::{MintError, NewVersion, WriteEdit};
 use crate::memory::Growing;
-use crate::peers::calls::CallTerms;
 use crate::reach::Calls;
 use crate::replica::edit::{Next, Stored};
 use crate::runtime::instruments::PlantedBug;
@@ -73,9 +72,7 @@ impl WriteGroup {
         if let (Some(own), Some((path, record))) = (set.local, merged.repair(path))
             && !merged.record.versions().is_empty()
         {
-            // With the request's id, the merge would end the write's turn.
-            let terms = CallTerms { request_id: None, ..self.terms.clone() };
-            let mut calls = Calls::new(&coordinator.peers, terms, 1);
+            let mut calls = Calls::new(&coordinator.peers, self.terms.clone(), 1);
             calls.give((set, own), (), path, record);
             if !matches!(calls.next().await, Some(((), Ok(_)))) {
                 // A purge may have come in between.

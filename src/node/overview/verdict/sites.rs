@@ -36,7 +36,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
         ),
         PullTrouble::Differs => (
             format!("Bucket {bucket} has another list of sites at {site}: make the lists equal."),
-            "At every site, name all other sites in the bucket's property `sites`.".into(),
+            "Add a new site to the bucket's sites everywhere. If one site has dropped a name, all others have to drop it too.".into(),
         ),
     };
     let why = format!(
