@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{Bucket, ClusterId, RecoveryNumber};
 
+/// A puller that fails for so long hands the pull to the next node, whose link to the other site may work.
+const HAND_OVER_AFTER_MS: u64 = 10_000;
+
 /// Names the pull of one bucket from one site. After a loss of data the pull has another name, so no earlier note applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId {
@@ -34,6 +37,10 @@ pub struct PullNote {
     pages: u64,
     /// Failed attempts since the last page.
     failures: u64,
+    /// How long the present puller has been failing.
+    failing_ms: Option<u64>,
+    /// How often the pull was handed to the next node.
+    pub handovers: u64,
     /// The position in the other site's changes. A write quorum has all records before it.
     pub position: Option<String>,
     /// The age of the running copy.
@@ -75,7 +82,9 @@ impl PullNote {
     pub fn aged(mut self, by_ms: u64) -> Self {
         let trouble_ms = self.trouble.as_mut().map(|(_, age_ms)| age_ms);
         for age_ms in
-            [self.copy_ms.as_mut(), self.behind_ms.as_mut(), trouble_ms].into_iter().flatten()
+            [self.copy_ms.as_mut(), self.behind_ms.as_mut(), self.failing_ms.as_mut(), trouble_ms]
+                .into_iter()
+                .flatten()
         {
             *age_ms = age_ms.saturating_add(by_ms);
         }
@@ -86,6 +95,7 @@ impl PullNote {
     #[must_use]
     pub fn after_page(mut self, page: PulledPage) -> Self {
         (self.pages, self.failures, self.position) = (self.pages + 1, 0, Some(page.next));
+        self.failing_ms = None;
         if page.is_reset {
             self.copy_ms = Some(0);
         }
@@ -98,6 +108,11 @@ impl PullNote {
     #[must_use]
     pub fn after_failure(mut self, trouble: PullTrouble) -> Self {
         self.failures += 1;
+        self.failing_ms =
+            matches!(trouble, PullTrouble::Failing(_)).then(|| self.failing_ms.unwrap_or(0));
+        if self.failing_ms.take_if(|age_ms| *age_ms >= HAND_OVER_AFTER_MS).is_some() {
+            self.handovers += 1;
+        }
         self.with_trouble(Some(trouble))
     }
 

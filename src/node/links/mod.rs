@@ -47,13 +47,6 @@ pub fn sites_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<HexClusterId> {
     others.chain([layout.state.cluster]).map(HexClusterId).collect()
 }
 
-/// The node that pulls a bucket: the first live replica of the partition of its name, otherwise the first live node.
-pub fn puller_of(layout: &Layout, bucket: &Bucket) -> Arc<Peer> {
-    let set = layout.set_in(bucket, partition_of_exact(&layout.state, bucket));
-    let mut nodes = set.peers.iter().chain(&layout.peers);
-    Arc::clone(nodes.find(|peer| layout.is_up(peer)).unwrap_or(layout.this()))
-}
-
 impl Links {
     pub fn new(below: &Below, transport: Option<Arc<dyn SiteTransport>>) -> Self {
         Self {
@@ -92,6 +85,16 @@ impl Links {
             .shared()
             .flat_map(|bucket| self.pulls_of(layout, bucket))
             .collect()
+    }
+
+    /// The first live node, counted from the primary of the partition of the bucket's name. Each handover starts one node later.
+    pub fn puller_of(&self, layout: &Layout, id: &PullId) -> Arc<Peer> {
+        let set = layout.set_in(&id.bucket, partition_of_exact(&layout.state, &id.bucket));
+        let others = layout.peers.iter().filter(|peer| set.peers.iter().all(|it| it.id != peer.id));
+        let mut nodes: Vec<&Arc<Peer>> = set.peers.iter().chain(others).collect();
+        let first = self.notes.get(id).handovers % nodes.len() as u64;
+        nodes.rotate_left(first as usize);
+        Arc::clone(nodes.into_iter().find(|peer| layout.is_up(peer)).unwrap_or(layout.this()))
     }
 
     /// Whether the notes of all pulls of a bucket pass a test. True for a bucket that is not shared.

@@ -18,7 +18,7 @@ use crate::operation::{
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::HexClusterId;
 use starling_peer::messages::{Answer, Request};
-use starling_protocol::cluster::sites::SiteListChange;
+use starling_protocol::cluster::sites::{Site, SiteListChange};
 use starling_types::{Bucket, ClusterId, SITES_SINCE, SiteName};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +73,23 @@ impl Sharing {
                 "site {name} needs release 0.4.0 or later, and can share buckets"
             )));
         }
+        self.check_access(&layout, name, &Site { cluster, address: address.clone(), copies: 0 })
+            .await?;
         Ok(cluster)
+    }
+
+    /// Refuses a new address that can't read the buckets which are shared already. It would replace one that works.
+    async fn check_access(
+        &self,
+        layout: &Layout,
+        name: &SiteName,
+        site: &Site,
+    ) -> Result<(), TopologyError> {
+        let pulls = self.links.pulls(layout);
+        let own = pulls.iter().filter(|pull| pull.id.cluster == site.cluster);
+        let asked: Vec<_> =
+            own.map(|pull| self.describe(layout, &pull.id.bucket, name, site)).collect();
+        join_all(asked).await.into_iter().try_for_each(|response| response.map(drop))
     }
 
     /// Checks the sites of a patch, and asks each added one. `None` if the patch leaves the list alone.
@@ -118,7 +134,8 @@ impl Sharing {
         name: &SiteName,
         change: &SiteListChange,
     ) -> Result<(), TopologyError> {
-        let theirs = self.describe(layout, bucket, name).await?;
+        let theirs =
+            self.describe(layout, bucket, name, layout.state.features.sites().named(name)?).await?;
         if theirs.is_new == Some(true) {
             return Ok(());
         }
@@ -127,7 +144,7 @@ impl Sharing {
                 true => format!(
                     "If {name} has never shared it, export and drop it there. Otherwise use a new bucket or a new cluster"
                 ),
-                false => "Export it here, drop it here, share it, and import the keys again".into(),
+                false => "Export it here, drop it here, and share it. After `starling site wait`, `starling import --keep-newer` adds the exported keys, and replaces older values at all sites".into(),
             };
             return Err(conflict(format!(
                 "neither this site nor {name} is new to bucket {bucket}: each holds keys or deletions of it, or has shared it before. {advice}"
@@ -140,10 +157,14 @@ impl Sharing {
             .copied()
             .map(HexClusterId)
             .collect();
+        if let Some(HexClusterId(missing)) = theirs.sites.difference(&own).next() {
+            return Err(conflict(format!(
+                "site {name} shares bucket {bucket} with cluster {missing} too; add that site here, and name it in the list"
+            )));
+        }
         if theirs.sites != own {
             return Err(conflict(format!(
-                "site {name} has bucket {bucket} with another list of sites. Every site has to name all others: set the list at {name} \
-                 first, and here last"
+                "bucket {bucket} at site {name} does not name all these sites yet; set its list there first, and here last"
             )));
         }
         if theirs.documents != change.has_documents {
@@ -160,8 +181,8 @@ impl Sharing {
         layout: &Layout,
         bucket: &Bucket,
         name: &SiteName,
+        site: &Site,
     ) -> Result<ReplicationResponse, TopologyError> {
-        let site = layout.state.features.sites().named(name)?;
         match timeout(
             DESCRIBE_TIMEOUT,
             self.links.ask(layout, site, bucket, ReplicationAsk::Describe),

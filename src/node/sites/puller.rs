@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::Sharing;
 use crate::coordinator::{PulledMergeError, PurgeNumbers};
 use crate::layout::Layout;
-use crate::links::{puller_of, sites_of};
+use crate::links::sites_of;
 use crate::operation::{ReplicationAsk, ReplicationResponse, SiteFailure};
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{Base64Key, DigestsPage, KeyDigest, MOST_KEYS};
@@ -60,7 +60,8 @@ impl Puller {
         let layout = self.sharing.below.layout.serving().ok()?;
         let pulls = self.sharing.links.pulls_of(&layout, &self.id.bucket);
         let site = pulls.into_iter().find(|pull| pull.id == self.id)?.site.clone();
-        (puller_of(&layout, &self.id.bucket).id == layout.this().id).then_some((layout, site))
+        (self.sharing.links.puller_of(&layout, &self.id).id == layout.this().id)
+            .then_some((layout, site))
     }
 
     /// Pulls one page in one epoch, and notes the outcome.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Sharing;
 use crate::layout::Layout;
-use crate::links::{Pull, puller_of};
+use crate::links::Pull;
 use crate::operation::OperationError;
 use starling_api::sites::{PullState, PullView, SiteView, SitesView};
 use starling_protocol::pull::{PullId, PullTrouble};
@@ -71,7 +71,7 @@ impl Sharing {
             None => (PullState::Following, None),
         };
         let behind_seconds = note.behind_ms.map(|ms| ms as f64 / 1_000.0);
-        PullView { state, behind_seconds, node: puller_of(layout, &id.bucket).id.clone(), error }
+        PullView { state, behind_seconds, node: self.links.puller_of(layout, id).id.clone(), error }
     }
 
     pub(super) fn samples(&self) -> Vec<Sample> {

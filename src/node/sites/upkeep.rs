@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use super::Sharing;
 use super::puller::Puller;
 use crate::layout::Layout;
-use crate::links::puller_of;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_protocol::cluster::StateStamp;
 use starling_protocol::pull::PullId;
@@ -74,7 +73,7 @@ impl SiteUpkeep {
     /// Learns the notes of these pulls, and starts this node's missing pullers.
     async fn follow(&mut self, layout: &Layout, pulls: BTreeSet<PullId>) {
         self.pullers.retain(|_, task| !task.is_finished());
-        let node_of = |id: &PullId| puller_of(layout, &id.bucket).id.clone();
+        let node_of = |id: &PullId| self.sharing.links.puller_of(layout, id).id.clone();
         let mut asked: BTreeSet<NodeId> = pulls.iter().map(node_of).collect();
         let is_missing =
             |id: &PullId| node_of(id) == layout.this().id && !self.pullers.contains_key(id);

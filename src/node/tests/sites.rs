@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
-use super::world::{World, address, keys, path, reading, values_of};
+use super::world::{World, address, id, keys, path, reading, values_of};
 use crate::Node;
 use crate::operation::{
     BoxFuture, OperationError, ReplicationRequest, ReplicationResponse, Service, Session,
@@ -317,4 +317,19 @@ async fn a_clock_that_is_set_back_during_a_restart_hides_no_lag() {
     nyc.start(&[1]).await;
     nyc.settle().await;
     assert!(pull(&nyc).behind_seconds > Some(100.0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_puller_that_alone_has_no_link_hands_over() {
+    let (_internet, fra, mut nyc) = two_sites(3).await;
+    share(&fra, &nyc).await;
+    let puller = (1..=3).find(|i| id(*i) == pull(&nyc).node).unwrap();
+    nyc.stop(puller).await;
+    nyc.sites = Some(Arc::new(Internet::default()));
+    nyc.start(&[puller]).await;
+    nyc.within(10, "the pull fails", |nyc| pull(nyc).state == PullState::Failing).await;
+    fra.put(1, &key(), "v").ok().await;
+    caught_up(&nyc).await;
+    assert_eq!(nyc.values(1, &key()).await, ["v"]);
+    assert_ne!(pull(&nyc).node, id(puller));
 }

@@ -60,7 +60,7 @@ pub(super) struct World {
     pub(super) bug: Option<PlantedBug>,
     /// Nodes that start at the address of another number.
     pub(super) places: BTreeMap<usize, usize>,
-    sites: Option<Arc<dyn SiteTransport>>,
+    pub(super) sites: Option<Arc<dyn SiteTransport>>,
 }
 
 pub(super) fn id(i: usize) -> NodeId {

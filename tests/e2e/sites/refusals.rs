@@ -170,8 +170,8 @@ async fn with_tls_a_revoked_token_stops_the_pull_until_it_is_renewed() {
     wait_text(&nyc, "/v1/sites", "refuses the token").await;
     admin(&fra, Method::PUT, "/v1/kv/carts/ada", json!("green tea"), 204).await;
     let [_, narrow] = site_token(&fra, "narrow", Some("a")).await;
-    admin(&nyc, Method::PUT, OTHER, address(&fra, &narrow), 204).await;
-    wait_text(&nyc, "/v1/sites", "has a prefix").await;
+    let refused = admin(&nyc, Method::PUT, OTHER, address(&fra, &narrow), 503).await;
+    assert!(refused.to_string().contains("has a prefix"), "{refused}");
     let [_, renewed] = site_token(&fra, "nyc", None).await;
     admin(&nyc, Method::PUT, OTHER, address(&fra, &renewed), 204).await;
     wait_text(&nyc, "/v1/kv/carts/ada", "green tea").await;

@@ -8,7 +8,7 @@ use starling_protocol::pull::PullTrouble;
 const WARN_AFTER_MS: u64 = 60_000;
 
 /// This site can't speak for writes that only the other one has.
-const SAFE_HERE: &str = "The data of this site is safe.";
+const MAY_DIFFER: &str = "Sites may differ.";
 
 const STATUS: &str = "starling site status";
 
@@ -44,7 +44,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
         span(age_ms / 1_000)
     );
     Some(
-        Finding::new(Severity::Warn, "site-stuck", SAFE_HERE, act)
+        Finding::new(Severity::Warn, "site-stuck", MAY_DIFFER, act)
             .because(why)
             .advise("First", "See the state and the error of each pull.", Some(STATUS.into()))
             .advise("Then", advice, None),
@@ -61,7 +61,7 @@ pub fn behind(facts: &Facts) -> Option<Finding> {
     let act =
         format!("Bucket {bucket} is {behind} behind site {site}: check that site and the link.");
     Some(
-        Finding::new(Severity::Warn, "site-behind", SAFE_HERE, act)
+        Finding::new(Severity::Warn, "site-behind", MAY_DIFFER, act)
             .because(format!("Newer writes may exist only at {site}, and would be lost with it."))
             .advise(
                 "First",
