@@ -21,9 +21,9 @@ with="$(count "$BINARY")"
 # In a copy of the source, because the product must have no switch that turns its trees off.
 mkdir "$WORK/source"
 git -C "$ROOT" ls-files -z | tar --create --null --directory "$ROOT" --files-from - | tar --extract --directory "$WORK/source"
-IMPRINT="$WORK/source/src/node/replica/imprint.rs"
-sed -i 's/if record.is_absent() {/if true {/' "$IMPRINT"
-grep -q 'if true {' "$IMPRINT" || die "imprint.rs has changed: adjust this script"
+TREE_ENTRY="$WORK/source/src/node/replica/tree_entry.rs"
+sed -i 's/if record.is_absent() {/if true {/' "$TREE_ENTRY"
+grep -q 'if true {' "$TREE_ENTRY" || die "tree_entry.rs has changed: adjust this script"
 # Cargo names its files by their settings, not by the folder of the source. With a setting of its own, this node does not
 # replace the real one in the target folder.
 (cd "$WORK/source" && cargo build --locked --release --bin starling --config profile.release.package.starling-node.debug=1)

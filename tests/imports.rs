@@ -36,11 +36,11 @@ const PARTS: [(&str, &[&str]); 16] = [
     ("disk", &["runtime"]),
     ("replica", &["runtime", "layout", "disk"]),
     ("peers", &["runtime", "layout"]),
-    ("reach", &["below", "runtime", "layout", "replica", "peers"]),
+    ("reach", &["parts", "runtime", "layout", "replica", "peers"]),
     (
         "coordinator",
         &[
-            "below",
+            "parts",
             "runtime",
             "layout",
             "disk",
@@ -55,7 +55,7 @@ const PARTS: [(&str, &[&str]); 16] = [
     (
         "changes",
         &[
-            "below",
+            "parts",
             "runtime",
             "layout",
             "memory",
@@ -67,19 +67,19 @@ const PARTS: [(&str, &[&str]); 16] = [
             "operation",
         ],
     ),
-    ("exact", &["below", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"]),
-    ("handoff", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
-    ("links", &["below", "runtime", "layout", "operation"]),
+    ("exact", &["parts", "runtime", "layout", "disk", "replica", "peers", "memory", "operation"]),
+    ("handoff", &["parts", "runtime", "layout", "disk", "replica", "peers", "reach"]),
+    ("links", &["parts", "runtime", "layout", "operation"]),
     (
         "sites",
-        &["below", "runtime", "layout", "peers", "links", "coordinator", "changes", "operation"],
+        &["parts", "runtime", "layout", "peers", "links", "coordinator", "changes", "operation"],
     ),
-    ("repair", &["below", "runtime", "layout", "disk", "replica", "peers", "reach", "links"]),
-    ("transfer", &["below", "runtime", "layout", "disk", "replica", "peers", "reach"]),
+    ("repair", &["parts", "runtime", "layout", "disk", "replica", "peers", "reach", "links"]),
+    ("transfer", &["parts", "runtime", "layout", "disk", "replica", "peers", "reach"]),
     (
         "cluster",
         &[
-            "below",
+            "parts",
             "runtime",
             "layout",
             "disk",
@@ -93,7 +93,7 @@ const PARTS: [(&str, &[&str]); 16] = [
     (
         "overview",
         &[
-            "below", "runtime", "layout", "disk", "replica", "peers", "repair", "transfer",
+            "parts", "runtime", "layout", "disk", "replica", "peers", "repair", "transfer",
             "cluster", "exact", "quotas", "links",
         ],
     ),

@@ -1,4 +1,4 @@
-//! Checks that what comments cite of docs/correctness.md exists (sections, rules, names), and so do
+//! Checks that what comments cite of docs/internals/correctness.md exists (sections, rules, names), and so do
 //! all documents that comments name, and the source files that documents name.
 
 use std::fs;
@@ -49,7 +49,8 @@ fn is_there(document: &str, part: &str) -> bool {
 #[test]
 fn what_comments_cite_of_the_rules_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document = fs::read_to_string(root.join("docs/correctness.md")).expect("it is there");
+    let document =
+        fs::read_to_string(root.join("docs/internals/correctness.md")).expect("it is there");
     let mut files = Vec::new();
     ["src", "tests", "benches"].iter().for_each(|dir| sources(&root.join(dir), &mut files));
     let (mut cited, mut wrong) = (0, Vec::new());
@@ -110,7 +111,12 @@ fn files_that_the_documents_name_are_there() {
             })
     };
     let mut wrong = Vec::new();
-    for page in ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/correctness.md", "docs/decisions.md"] {
+    for page in [
+        "ARCHITECTURE.md",
+        "CONTRIBUTING.md",
+        "docs/internals/correctness.md",
+        "docs/internals/decisions.md",
+    ] {
         let text = fs::read_to_string(root.join(page)).expect("it is there");
         let missing = named_files(&text).filter(|name| !is_there(name));
         wrong.extend(missing.map(|name| format!("{page} names {name}")));

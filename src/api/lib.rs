@@ -10,9 +10,10 @@
 //!
 //! This crate must never contain routes, handlers or I/O.
 
+#![warn(missing_docs)]
+
 pub mod batch;
 pub mod buckets;
-pub mod changes;
 pub mod checkpoints;
 pub mod cluster;
 pub mod codes;
@@ -35,7 +36,11 @@ pub mod status;
 pub mod tasks;
 pub mod tokens;
 pub mod top;
+pub mod topology;
 pub mod verdict;
+
+/// The released name of [`topology`].
+pub use topology as changes;
 
 /// Shows an enum's value as it is in JSON.
 macro_rules! display_as_in_json {

@@ -20,7 +20,6 @@ pub struct SeenKey {
 
 /// The action of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Deed {
     Get,
     Put(u64),
@@ -98,7 +97,6 @@ impl ExactCall {
 
 /// How calls contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the texts say it")]
 pub enum ExactFault {
     #[error("the history does not end with a list of the bucket")]
     NoLastList,

@@ -10,7 +10,7 @@ use tracing::field::display;
 use super::app::{App, Call};
 use super::error::{Code, Failure};
 use super::line_limit::LineLimit;
-use super::router::Group;
+use super::router::RouteKind;
 use super::shown::Shown;
 use super::target;
 use starling_node::operation::{Caller, CallerError, Grant, Proof, Service};
@@ -214,18 +214,18 @@ pub(super) fn prefix_of<'c>(call: &'c Call<'_>) -> Option<&'c str> {
 
 /// The bucket that the path names. One that is malformed is refused by whoever reads the whole path.
 pub(super) fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
-    let names_one = |group| {
+    let names_one = |kind| {
         matches!(
-            group,
-            Group::Keys
-                | Group::Lists
-                | Group::Queries
-                | Group::Changes
-                | Group::Explain
-                | Group::Replication
+            kind,
+            RouteKind::Keys
+                | RouteKind::Lists
+                | RouteKind::Queries
+                | RouteKind::Changes
+                | RouteKind::Explain
+                | RouteKind::Replication
         )
     };
-    call.route.filter(|route| names_one(route.group))?;
+    call.route.filter(|route| names_one(route.kind))?;
     target::bucket(call.rest().split('/').next().unwrap_or_default()).ok()
 }
 

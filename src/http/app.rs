@@ -29,7 +29,7 @@ use super::limits::HttpLimits;
 use super::line_limit::LineLimit;
 use super::origin::Origins;
 use super::refusal::{Signature, refusal};
-use super::router::{self, Group, Route};
+use super::router::{self, Route, RouteKind};
 use super::shedding::Refusals;
 use super::shown::Shown;
 use super::tenants::{Limiter, Metered};
@@ -250,8 +250,8 @@ impl<'a> Call<'a> {
         last.to_str().ok().filter(|text| text.len() <= 200)
     }
 
-    fn group(&self) -> Option<Group> {
-        self.route.map(|route| route.group)
+    fn kind(&self) -> Option<RouteKind> {
+        self.route.map(|route| route.kind)
     }
 }
 
@@ -311,7 +311,7 @@ impl App {
             Err(failure) => Some(failure.code()),
         };
         let outcome = trouble.map_or("ok", Code::name);
-        if let (Ok(answer), Some(class)) = (&done, class_of(call.group(), &head.method))
+        if let (Ok(answer), Some(class)) = (&done, class_of(call.kind(), &head.method))
             // The time of large values says nothing about other requests.
             && !answer.body().has_share()
             && !body.was_large()
@@ -322,8 +322,7 @@ impl App {
         audit::note(&call, outcome);
         let mut answer = self.finish(&call, done);
         trace::end(&call, span, &answer, outcome);
-        let operation =
-            if call.has_waited { "wait" } else { operation(call.group(), &head.method) };
+        let operation = if call.has_waited { "wait" } else { operation(call.kind(), &head.method) };
         if let Some(timeline) = timeline.filter(|_| !call.has_waited) {
             slow::note(self, &call, &timeline, operation, outcome);
         }
@@ -360,12 +359,12 @@ impl App {
         usable.next().unwrap_or_else(|| self.service.new_request_id())
     }
 
-    fn admit(&self, group: Group) -> Result<Option<Permit<'_>>, Failure> {
+    fn admit(&self, kind: RouteKind) -> Result<Option<Permit<'_>>, Failure> {
         let idle = self.service.memory().waiting();
-        let admitted = match group {
+        let admitted = match kind {
             // An overloaded node must still report its health and metrics, and pass its writes on.
-            Group::Operations | Group::Replication => return Ok(None),
-            _ if group.is_for_data() => self.admission.admit(idle),
+            RouteKind::Operations | RouteKind::Replication => return Ok(None),
+            _ if kind.is_for_data() => self.admission.admit(idle),
             // The node must stay manageable while requests for keys are refused.
             _ => self.admission.admit_first(idle),
         };
@@ -389,7 +388,7 @@ impl App {
 
     /// A request for a key was refused at once.
     pub(super) fn refused_key(&self, method: &Method) {
-        let operation = operation(Some(Group::Keys), method);
+        let operation = operation(Some(RouteKind::Keys), method);
         self.observer.request_finished(operation, "", Code::Overloaded.name(), 0.0);
     }
 
@@ -416,13 +415,13 @@ impl App {
         self.origins.check(head)?;
         self.judge(call, shown, route.need(&head.method).expect("it has a handler"))?;
         let is_key_write =
-            matches!(route.group, Group::Keys | Group::Batch) && !head.method.is_safe();
+            matches!(route.kind, RouteKind::Keys | RouteKind::Batch) && !head.method.is_safe();
         if !is_key_write && head.headers.contains_key(&IDEMPOTENCY_KEY) {
             let detail = "Idempotency-Key is for writes of keys; leave it out here";
             return Err(Failure::new(Code::InvalidRequest, detail));
         }
-        self.limiter.admit_request(call, route.group)?;
-        let permit = self.admit(route.group)?;
+        self.limiter.admit_request(call, route.kind)?;
+        let permit = self.admit(route.kind)?;
         call.others = permit.as_ref().map_or(0, |permit| permit.before);
         body.take_place(permit);
         let done = handler(self, call, body).await;
@@ -431,7 +430,7 @@ impl App {
 
     /// Adds what all answers have in common.
     pub(super) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
-        let is_key = call.group().is_some_and(Group::is_for_data);
+        let is_key = call.kind().is_some_and(RouteKind::is_for_data);
         let is_write = !call.head.method.is_safe();
         let told = ErrorContext { request_id: &call.request_id, is_write };
         let mut answer = done.unwrap_or_else(|failure| {
@@ -540,20 +539,20 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
 }
 
 /// Whether a request reads or writes a key.
-fn class_of(group: Option<Group>, method: &Method) -> Option<Class> {
-    match (group?, method) {
-        (Group::Keys, &Method::PUT | &Method::POST | &Method::PATCH | &Method::DELETE) => {
+fn class_of(kind: Option<RouteKind>, method: &Method) -> Option<Class> {
+    match (kind?, method) {
+        (RouteKind::Keys, &Method::PUT | &Method::POST | &Method::PATCH | &Method::DELETE) => {
             Some(Class::Write)
         }
-        (Group::Keys, &Method::GET | &Method::HEAD) => Some(Class::Read),
+        (RouteKind::Keys, &Method::GET | &Method::HEAD) => Some(Class::Read),
         _ => None,
     }
 }
 
 /// The operation's name in the metrics.
-fn operation(group: Option<Group>, method: &Method) -> &'static str {
-    match group {
-        Some(Group::Keys) => match *method {
+fn operation(kind: Option<RouteKind>, method: &Method) -> &'static str {
+    match kind {
+        Some(RouteKind::Keys) => match *method {
             Method::GET => "get",
             Method::HEAD => "head",
             Method::PUT => "put",
@@ -562,18 +561,18 @@ fn operation(group: Option<Group>, method: &Method) -> &'static str {
             Method::DELETE => "delete",
             _ => "other",
         },
-        Some(Group::Batch) => "batch",
-        Some(Group::Lists) => "list",
-        Some(Group::Queries) => "find",
-        Some(Group::Changes) => "changes",
-        Some(Group::Explain) => "explain",
-        Some(Group::Buckets) => "buckets",
-        Some(Group::Cluster) => "cluster",
-        Some(Group::Repair) => "repair",
-        Some(Group::Replication) => "replication",
-        Some(Group::Access) => "access",
-        Some(Group::Operations) => "operations",
-        Some(Group::Documents) => "documents",
+        Some(RouteKind::Batch) => "batch",
+        Some(RouteKind::Lists) => "list",
+        Some(RouteKind::Queries) => "find",
+        Some(RouteKind::Changes) => "changes",
+        Some(RouteKind::Explain) => "explain",
+        Some(RouteKind::Buckets) => "buckets",
+        Some(RouteKind::Cluster) => "cluster",
+        Some(RouteKind::Repair) => "repair",
+        Some(RouteKind::Replication) => "replication",
+        Some(RouteKind::Access) => "access",
+        Some(RouteKind::Operations) => "operations",
+        Some(RouteKind::Documents) => "documents",
         None => "other",
     }
 }

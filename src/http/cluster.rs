@@ -12,9 +12,9 @@ use super::error::{Code, Failure};
 use super::parameters::{DEFAULT_TIMEOUT, parse_timeout};
 use super::query;
 use super::{audit, json};
-use starling_api::changes::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
 use starling_api::cluster::{ClusterPatch, ClusterView, PhaseView, TransitionView};
 use starling_api::repair::{ChosenCopy, RepairBegun};
+use starling_api::topology::{Accepted, ChangeRequest, RecoverRequest, Upgraded};
 use starling_types::NodeId;
 
 /// `GET /v1/cluster`.

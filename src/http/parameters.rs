@@ -79,7 +79,7 @@ pub struct RawParameters<'a> {
 
 /// The parsed options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct ParsedOptions {
     /// The level for R or W, if the client named one.
     pub level: Option<Level>,
     /// Whether fallbacks may stand in for replicas, if the client said so or denied it.
@@ -303,11 +303,11 @@ impl<'a> RawParameters<'a> {
     ///
     /// # Errors
     /// `invalid-parameter`.
-    pub fn terms(&self, kind: Kind, n: impl Fn() -> u8) -> Result<Terms, Failure> {
+    pub fn terms(&self, kind: Kind, n: impl Fn() -> u8) -> Result<ParsedOptions, Failure> {
         if matches!(kind, Kind::Read | Kind::List) {
             self.refuse_ttl()?;
         }
-        Ok(Terms {
+        Ok(ParsedOptions {
             level: self.level(kind, n)?,
             sloppy: self.sloppy.as_ref().map(parse_flag).transpose()?,
             timeout: match &self.timeout {

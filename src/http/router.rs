@@ -38,7 +38,7 @@ type Operation = (&'static [Method], Need, Handler);
 
 /// What a route is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Group {
+pub(super) enum RouteKind {
     /// Values by their keys.
     Keys,
     /// Many of them in one request.
@@ -69,7 +69,7 @@ pub(super) enum Group {
     Documents,
 }
 
-impl Group {
+impl RouteKind {
     /// Whether its requests read or write keys.
     pub(super) const fn is_for_data(self) -> bool {
         matches!(self, Self::Keys | Self::Batch | Self::Lists | Self::Queries | Self::Changes)
@@ -81,7 +81,7 @@ impl Group {
 pub struct Route {
     /// The path, as OpenAPI writes it.
     pub template: &'static str,
-    pub(super) group: Group,
+    pub(super) kind: RouteKind,
     /// The length of the template up to its first parameter.
     fixed_bytes: usize,
     /// How the key is written that takes all of the rest of the path; `None`: the path has no key.
@@ -89,12 +89,12 @@ pub struct Route {
     operations: &'static [Operation],
 }
 
-const fn route(template: &'static str, group: Group, operations: &'static [Operation]) -> Route {
+const fn route(template: &'static str, kind: RouteKind, operations: &'static [Operation]) -> Route {
     let mut fixed_bytes = 0;
     while fixed_bytes < template.len() && template.as_bytes()[fixed_bytes] != b'{' {
         fixed_bytes += 1;
     }
-    Route { template, group, fixed_bytes, key_form: None, operations }
+    Route { template, kind, fixed_bytes, key_form: None, operations }
 }
 
 const fn with_key(form: KeyForm, route: Route) -> Route {
@@ -151,129 +151,129 @@ const SITE: &[Operation] = &[
 
 /// All routes.
 pub static ROUTES: [Route; 46] = [
-    with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", Group::Keys, KEY)),
-    with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", Group::Keys, KEY)),
+    with_key(KeyForm::Raw, route("/v1/kv/{bucket}/{key}", RouteKind::Keys, KEY)),
+    with_key(KeyForm::Base64, route("/v1/kv64/{bucket}/{key}", RouteKind::Keys, KEY)),
     route(
         "/v1/batch",
-        Group::Batch,
+        RouteKind::Batch,
         &[(POST, Need::OfOperations, |app, call, body| Box::pin(batch::run(app, call, body)))],
     ),
     route(
         "/v1/keys/{bucket}",
-        Group::Lists,
+        RouteKind::Lists,
         &[(READ, TO_READ, |app, call, _| Box::pin(listing::list(app, call)))],
     ),
     route(
         "/v1/index/{bucket}/{name}",
-        Group::Queries,
+        RouteKind::Queries,
         &[(READ, TO_READ, |app, call, _| Box::pin(listing::find(app, call)))],
     ),
     route(
         "/v1/changes/{bucket}",
-        Group::Changes,
+        RouteKind::Changes,
         &[(READ, TO_READ, |app, call, body| Box::pin(changes::follow(app, call, body)))],
     ),
-    with_key(KeyForm::Raw, route("/v1/explain/{bucket}/{key}", Group::Explain, EXPLAIN)),
-    with_key(KeyForm::Base64, route("/v1/explain64/{bucket}/{key}", Group::Explain, EXPLAIN)),
+    with_key(KeyForm::Raw, route("/v1/explain/{bucket}/{key}", RouteKind::Explain, EXPLAIN)),
+    with_key(KeyForm::Base64, route("/v1/explain64/{bucket}/{key}", RouteKind::Explain, EXPLAIN)),
     route(
         "/v1/buckets",
-        Group::Buckets,
+        RouteKind::Buckets,
         &[(READ, Need::Known, |app, call, _| Box::pin(buckets::list(app, call)))],
     ),
-    route("/v1/buckets/{bucket}", Group::Buckets, BUCKET),
+    route("/v1/buckets/{bucket}", RouteKind::Buckets, BUCKET),
     route(
         "/v1/buckets/{bucket}/drop",
-        Group::Buckets,
+        RouteKind::Buckets,
         &[(POST, TO_RULE, |app, call, _| Box::pin(buckets::drop_bucket(app, call)))],
     ),
-    route("/v1/cluster", Group::Cluster, CLUSTER),
+    route("/v1/cluster", RouteKind::Cluster, CLUSTER),
     route(
         "/v1/cluster/ring",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(cluster::ring(app, call)))],
     ),
     route(
         "/v1/cluster/plan",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, body| Box::pin(cluster::plan(app, call, body)))],
     ),
     route(
         "/v1/cluster/apply",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, body| Box::pin(cluster::apply(app, call, body)))],
     ),
     route(
         "/v1/cluster/abort",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, _| Box::pin(cluster::abort(app, call)))],
     ),
     route(
         "/v1/cluster/recover",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, body| Box::pin(cluster::recover(app, call, body)))],
     ),
     route(
         "/v1/cluster/upgrade",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, _| Box::pin(cluster::upgrade(app, call)))],
     ),
-    route("/v1/repair", Group::Repair, REPAIR),
+    route("/v1/repair", RouteKind::Repair, REPAIR),
     route(
         "/v1/tasks",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(cluster::tasks(app, call)))],
     ),
     route(
         "/v1/alarms",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(DELETE, TO_RULE, |app, call, _| Box::pin(ops::acknowledge(app, call)))],
     ),
     route(
         "/v1/top",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ, TO_RULE, |app, call, _| Box::pin(ops::top(app, call)))],
     ),
-    route("/v1/log", Group::Cluster, LOG),
+    route("/v1/log", RouteKind::Cluster, LOG),
     route(
         "/v1/holds/{id}",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ_OR_CHANGE, TO_RULE, |app, call, _| Box::pin(checkpoints::hold(app, call)))],
     ),
     route(
         "/v1/checkpoints/{id}",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ_OR_CHANGE, TO_RULE, |app, call, _| Box::pin(checkpoints::checkpoint(app, call)))],
     ),
     route(
         "/v1/checkpoints/{id}/{file}",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ, TO_RULE, |app, call, _| Box::pin(checkpoints::file(app, call)))],
     ),
     route(
         "/v1/backups",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, _| Box::pin(checkpoints::note_backup(app, call)))],
     ),
     route(
         "/v1/sites",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(sites::list(app, call)))],
     ),
-    route("/v1/sites/{name}", Group::Cluster, SITE),
+    route("/v1/sites/{name}", RouteKind::Cluster, SITE),
     route(
         "/v1/sites/{name}/copy",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, TO_RULE, |app, call, _| Box::pin(sites::copy(app, call)))],
     ),
     route(
         "/v1/replication/{bucket}",
-        Group::Replication,
+        RouteKind::Replication,
         &[(POST, TO_REPLICATE, |app, call, body| Box::pin(sites::replicate(app, call, body)))],
     ),
-    route("/v1/tokens", Group::Access, TOKENS),
+    route("/v1/tokens", RouteKind::Access, TOKENS),
     route(
         "/v1/tokens/{id}",
-        Group::Access,
+        RouteKind::Access,
         &[
             (DELETE, Need::AdminAlways, |app, call, _| Box::pin(tokens::revoke(app, call))),
             (PATCH, Need::AdminAlways, |app, call, body| Box::pin(tokens::patch(app, call, body))),
@@ -281,61 +281,69 @@ pub static ROUTES: [Route; 46] = [
     ),
     route(
         "/healthz",
-        Group::Operations,
+        RouteKind::Operations,
         &[(READ, Need::Nothing, |_, call, _| Box::pin(ops::health(call)))],
     ),
     route(
         "/v1/invitations",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, Need::AdminAlways, |app, call, body| {
             Box::pin(certificates::invite(app, call, body))
         })],
     ),
     route(
         "/v1/invitations/{id}",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(POST, Need::Nothing, |app, call, body| Box::pin(certificates::redeem(app, call, body)))],
     ),
     route(
         "/v1/certificates",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(READ, Need::Known, |app, call, _| Box::pin(certificates::revoked(app, call)))],
     ),
     route(
         "/v1/certificates/{serial}",
-        Group::Cluster,
+        RouteKind::Cluster,
         &[(DELETE, Need::AdminAlways, |app, call, _| Box::pin(certificates::revoke(app, call)))],
     ),
     route(
         "/readyz",
-        Group::Operations,
+        RouteKind::Operations,
         &[(READ, Need::Nothing, |app, call, _| Box::pin(ops::readiness(app, call)))],
     ),
     route(
         "/metrics",
-        Group::Operations,
+        RouteKind::Operations,
         &[(READ, Need::Known, |app, call, _| Box::pin(ops::metrics(app, call)))],
     ),
-    route("/", Group::Documents, &[(READ, Need::Nothing, |_, call, _| Box::pin(ui::index(call)))]),
-    route("/ui", Group::Documents, &[(READ, Need::Nothing, |_, call, _| Box::pin(ui::page(call)))]),
+    route(
+        "/",
+        RouteKind::Documents,
+        &[(READ, Need::Nothing, |_, call, _| Box::pin(ui::index(call)))],
+    ),
+    route(
+        "/ui",
+        RouteKind::Documents,
+        &[(READ, Need::Nothing, |_, call, _| Box::pin(ui::page(call)))],
+    ),
     route(
         "/ui/",
-        Group::Documents,
+        RouteKind::Documents,
         &[(READ, Need::Nothing, |_, call, _| Box::pin(ui::with_slash(call)))],
     ),
     route(
         "/ui/{file}",
-        Group::Documents,
+        RouteKind::Documents,
         &[(READ, Need::Nothing, |_, call, _| Box::pin(ui::file(call)))],
     ),
     route(
         "/openapi.json",
-        Group::Documents,
+        RouteKind::Documents,
         &[(READ, Need::Nothing, |_, call, _| Box::pin(openapi::document(call)))],
     ),
     route(
         "/errors/{code}",
-        Group::Documents,
+        RouteKind::Documents,
         &[(READ, Need::Nothing, |_, call, _| Box::pin(ops::error_page(call, call.rest())))],
     ),
 ];
@@ -395,12 +403,12 @@ where
 
 /// The route of a path that leads to a key, for what has to know that before the router does.
 pub(super) fn find_key(path: &str) -> Option<&'static Route> {
-    ROUTES.iter().find(|route| route.group == Group::Keys && path.starts_with(route.fixed()))
+    ROUTES.iter().find(|route| route.kind == RouteKind::Keys && path.starts_with(route.fixed()))
 }
 
 /// Whether a path is for monitoring the node, for what has to know that before the router does.
 pub(super) fn is_for_operations(path: &str) -> bool {
-    ROUTES.iter().any(|route| route.group == Group::Operations && path == route.template)
+    ROUTES.iter().any(|route| route.kind == RouteKind::Operations && path == route.template)
 }
 
 #[cfg(test)]
@@ -429,9 +437,9 @@ mod tests {
         let request = Request::builder().uri(path).body(Body::empty()).expect("a target");
         let answer = router.call(request).now_or_never().expect("at once").expect("infallible");
         let Led(route) = answer.extensions().get().expect("every request is led somewhere");
-        let is_key = route.is_some_and(|route| route.group == Group::Keys);
+        let is_key = route.is_some_and(|route| route.kind == RouteKind::Keys);
         assert_eq!(find_key(path).is_some(), is_key, "{path}");
-        let is_for_operations = route.is_some_and(|route| route.group == Group::Operations);
+        let is_for_operations = route.is_some_and(|route| route.kind == RouteKind::Operations);
         assert_eq!(super::is_for_operations(path), is_for_operations, "{path}");
         route.map(|route| (route.template, route.rest_of(path)))
     }

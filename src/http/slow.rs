@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::app::{App, Call};
-use super::router::Group;
+use super::router::RouteKind;
 use super::target;
 use starling_node::operation::{StepTime, Timeline};
 
@@ -13,8 +13,10 @@ const SLOW_PART: u32 = 4;
 
 /// Where a request collects its times; `None` if it can't appear in this log.
 pub(super) fn timeline(app: &App, call: &Call<'_>) -> Option<Arc<Timeline>> {
-    let is_for_keys =
-        matches!(call.route?.group, Group::Keys | Group::Batch | Group::Lists | Group::Queries);
+    let is_for_keys = matches!(
+        call.route?.kind,
+        RouteKind::Keys | RouteKind::Batch | RouteKind::Lists | RouteKind::Queries
+    );
     (is_for_keys && !app.limits.slow_request.is_zero()).then(Arc::default)
 }
 
@@ -31,8 +33,8 @@ pub(super) fn note(
         return;
     }
     let Some(left_out) = app.slow_lines.admit() else { return };
-    let path = match call.route.map(|route| route.group) {
-        Some(Group::Keys) => call.key_path().ok(),
+    let path = match call.route.map(|route| route.kind) {
+        Some(RouteKind::Keys) => call.key_path().ok(),
         _ => call.batch.as_ref().and_then(|batch| batch.first.clone()),
     };
     let bucket =

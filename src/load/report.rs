@@ -59,7 +59,6 @@ pub struct Summary {
 
 /// Latencies in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "they say it")]
 pub struct Latency {
     pub mean_us: f64,
     pub p50_us: f64,

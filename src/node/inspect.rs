@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Node;
 use crate::disk::directory::Directory;
 use crate::layout::Place;
-use crate::replica::imprint::{Deleted, Imprint, decode_digest, leaf_of};
+use crate::replica::tree_entry::{Deleted, TreeEntry, decode_digest, leaf_of};
 use crate::replica::{is_left_over, is_to_be_dropped};
 use starling_peer::messages::ExactTrouble;
 use starling_protocol::causality::Record;
@@ -114,18 +114,20 @@ impl Node {
                 wrong.push(format!("{path:?} is damaged"));
                 continue;
             };
-            let imprint = Imprint::of(&record);
+            let tree_entry = TreeEntry::of(&record);
             let tree_key = tree_key(vnode, leaf.0, &path);
             let there = left.remove(&tree_key).and_then(|value| decode_digest(&tree_key, &value));
-            if there != imprint.in_tree() {
-                wrong.push(format!("{path:?} has the digest {there:x?} in place of {imprint:x?}"));
+            if there != tree_entry.in_tree() {
+                wrong.push(format!(
+                    "{path:?} has the digest {there:x?} in place of {tree_entry:x?}"
+                ));
             }
-            let entry = imprint.entry_key(&Place::new(vnode, path.clone())).unwrap_or(key);
+            let entry = tree_entry.entry_key(&Place::new(vnode, path.clone())).unwrap_or(key);
             let there = deleted.remove(&entry).and_then(|value| Deleted::decode(&value).ok());
-            if there.map(|there| (there.kind, there.digest)) != imprint.deleted() {
-                wrong.push(format!("{path:?} is {imprint:?}, and noted as {there:?}"));
+            if there.map(|there| (there.kind, there.digest)) != tree_entry.deleted() {
+                wrong.push(format!("{path:?} is {tree_entry:?}, and noted as {there:?}"));
             }
-            if let Some(digest) = imprint.in_tree() {
+            if let Some(digest) = tree_entry.in_tree() {
                 let tree = trees.entry(vnode).or_insert_with(|| Tree::empty(shape));
                 tree.change(leaf, entry_hash(&path.to_bytes(), digest));
             }

@@ -14,7 +14,7 @@ use crate::coordinator::WriteOutcome;
 use crate::coordinator::fetched::{comparable_digest, heads_of};
 use crate::layout::Place;
 use crate::memory::Growing;
-use crate::operation::{Freshness, Terms, Write};
+use crate::operation::{Freshness, RequestOptions, Write};
 use crate::peers::calls::CallTerms;
 use starling_peer::messages::{
     Answer, Carried, ExtendedMint, ForwardedWrite, Mint, Minted, Part, Refusal, Reply, Request,
@@ -296,8 +296,13 @@ impl Node {
         let drawn = || RequestId::from_random(self.runtime.random.u128());
         let request_id = terms.request_id.clone().unwrap_or_else(drawn);
         let freshness = Freshness { session, max_staleness_ms: None };
-        let terms =
-            Terms { level: Some(level), sloppy: Some(sloppy), deadline, request_id, freshness };
+        let terms = RequestOptions {
+            level: Some(level),
+            sloppy: Some(sloppy),
+            deadline,
+            request_id,
+            freshness,
+        };
         Ok(Write { mutation, kind, intent, sender, lifespan, terms })
     }
 }

@@ -20,7 +20,6 @@
 //! system's randomness.
 
 mod backup;
-mod below;
 mod callers;
 mod census;
 mod changes;
@@ -44,6 +43,7 @@ pub mod memory;
 mod mentions;
 pub mod operation;
 mod overview;
+mod parts;
 mod peers;
 mod quotas;
 mod reach;

@@ -39,9 +39,9 @@ use crate::view::{
 };
 use starling_api::buckets::BucketContents;
 pub use starling_api::buckets::{BucketChange, BucketPatch};
-pub use starling_api::changes::{ChangeRequest, JoinRequest, RecoverRequest};
 pub use starling_api::cluster::ClusterPatch;
 pub use starling_api::limits::LimitsPatch;
+pub use starling_api::topology::{ChangeRequest, JoinRequest, RecoverRequest};
 pub use starling_protocol::causality::Session;
 use starling_protocol::causality::{
     Content, Context, Intent, KeySession, Modified, Shown, VersionHead,
@@ -61,9 +61,12 @@ use starling_types::{
     RequestId, Serial, SiteName, TokenId, Ttl,
 };
 
-/// What goes with every operation on a key.
+/// The released name of [`RequestOptions`].
+pub type Terms = RequestOptions;
+
+/// The options of an operation on a key.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct RequestOptions {
     /// R or W; `None`: the bucket's.
     pub level: Option<Level>,
     /// May fallbacks stand in for replicas? `None`: the bucket's.
@@ -115,7 +118,7 @@ pub struct ReadFreshness {
     pub staleness_ms: Option<u32>,
 }
 
-impl Terms {
+impl RequestOptions {
     /// The terms of the calls to replicas, in a cluster state.
     pub(super) fn of_calls(&self, at: StateStamp) -> CallTerms {
         CallTerms { at, deadline: self.deadline, request_id: Some(self.request_id.clone()) }
@@ -143,7 +146,7 @@ pub struct Get {
     /// Whether the values' bodies are wanted. HEAD does without them.
     pub with_bodies: bool,
     /// Level, deadline, request id.
-    pub terms: Terms,
+    pub terms: RequestOptions,
 }
 
 /// A write of one key.
@@ -160,12 +163,12 @@ pub struct Write {
     /// How long the value lives.
     pub lifespan: Lifespan,
     /// Level, deadline, request id.
-    pub terms: Terms,
+    pub terms: RequestOptions,
 }
 
 impl Write {
     /// A PUT or a DELETE without an `Idempotency-Key`, with the bucket's `ttl`.
-    pub fn new(mutation: Mutation, terms: Terms) -> Self {
+    pub fn new(mutation: Mutation, terms: RequestOptions) -> Self {
         let (kind, lifespan) = (WriteKind::Whole, Lifespan::OfBucket);
         Self { mutation, kind, intent: None, sender: None, lifespan, terms }
     }

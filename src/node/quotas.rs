@@ -8,10 +8,10 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::below::Below;
 use crate::census::share_out;
 use crate::exact::Exact;
 use crate::layout::Layout;
+use crate::parts::CoreParts;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_peer::messages::{Answer, Refusal, Reply, Request};
 use starling_protocol::cluster::StateStamp;
@@ -28,23 +28,23 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 type BucketSizes = BTreeMap<Bucket, u64>;
 
 pub(crate) struct Quotas {
-    below: Below,
+    parts: CoreParts,
     exact: Arc<Exact>,
     used: ArcSwap<BucketSizes>,
 }
 
 impl Quotas {
-    pub fn new(below: &Below, exact: &Arc<Exact>) -> Self {
-        Self { below: below.clone(), exact: Arc::clone(exact), used: ArcSwap::default() }
+    pub fn new(parts: &CoreParts, exact: &Arc<Exact>) -> Self {
+        Self { parts: parts.clone(), exact: Arc::clone(exact), used: ArcSwap::default() }
     }
 
     pub fn start(self: &Arc<Self>) {
         let quotas = Arc::downgrade(self);
-        self.below
+        self.parts
             .runtime
             .metrics
             .register_samples(move || quotas.upgrade().map(|it| it.samples()).unwrap_or_default());
-        self.below.runtime.run(QuotaUpkeep { quotas: Arc::clone(self), seen: None, next: None });
+        self.parts.runtime.run(QuotaUpkeep { quotas: Arc::clone(self), seen: None, next: None });
     }
 
     /// The last sum of a bucket with a quota.
@@ -61,7 +61,7 @@ impl Quotas {
 
     /// Tells a node the sizes of buckets in some of this node's vnodes.
     pub fn answer(&self, at: &StateStamp, buckets: &[Bucket], vnodes: &[VnodeId]) -> Reply {
-        let Below { layout, replica, .. } = &self.below;
+        let CoreParts { layout, replica, .. } = &self.parts;
         layout.serving_at(at)?;
         if vnodes.iter().any(|vnode| replica.vnodes.is_incomplete(*vnode)) {
             return Err(Refusal::Incomplete);
@@ -70,7 +70,7 @@ impl Quotas {
     }
 
     fn samples(&self) -> Vec<Sample> {
-        let Some(layout) = self.below.layout.get() else { return Vec::new() };
+        let Some(layout) = self.parts.layout.get() else { return Vec::new() };
         let sample = |(bucket, quota): (&Bucket, u64)| {
             let ratio = self.used_bytes(bucket)? as f64 / quota as f64;
             let help = "The size of a bucket, divided by its limit stored_bytes";
@@ -143,7 +143,7 @@ impl Quotas {
         let (request, deadline) =
             (Request::Sizes(buckets.to_vec(), vnodes.to_vec()), Instant::now() + ASK_TIMEOUT);
         let Some(peer) = layout.peer(id) else { return BucketSizes::new() };
-        match self.below.peers.call_until_stop(&layout.stamp, peer, request, deadline).await {
+        match self.parts.peers.call_until_stop(&layout.stamp, peer, request, deadline).await {
             Ok(Answer::Sizes(sizes)) => buckets
                 .iter()
                 .zip(sizes)
@@ -168,13 +168,13 @@ impl Recurring for QuotaUpkeep {
     async fn due(&mut self) {
         tokio::select! {
             biased;
-            () = self.quotas.below.layout.present.wait_for(|present| *present != self.seen) => {}
+            () = self.quotas.parts.layout.present.wait_for(|present| *present != self.seen) => {}
             () = sleep_until(self.next.unwrap_or_else(Instant::now)), if self.next.is_some() => {}
         }
     }
 
     async fn round(&mut self, _: &Report) -> Stand {
-        let Some(layout) = self.quotas.below.layout.get() else { return Stand::Done };
+        let Some(layout) = self.quotas.parts.layout.get() else { return Stand::Done };
         (self.seen, self.next) = (Some(layout.stamp), Some(Instant::now() + SUM_EVERY));
         let mut sums = self.quotas.sum_all(&layout).await;
         let mut stand = Stand::Done;

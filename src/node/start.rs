@@ -36,7 +36,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Node;
-use super::below::Below;
 use super::changes::Changes;
 use super::cluster::{Cluster, Epochs, Greeted, RECOVERING, StartError};
 use super::coordinator::Coordinator;
@@ -50,6 +49,7 @@ use super::links::Links;
 use super::mentions;
 use super::operation::SiteTransport;
 use super::overview::Overview;
+use super::parts::CoreParts;
 use super::peers::{Learn, Peers};
 use super::quotas::Quotas;
 use super::repair::{Doubts, Repair};
@@ -182,22 +182,22 @@ impl Node {
         let disk = Arc::new(Disk::new(&runtime, Arc::clone(&store)));
         let replica = Arc::new(Replica::open(&runtime, &layout, &disk).await?);
         let peers = Arc::new(Peers::new(&runtime, &layout, transport, store));
-        let below = Below { runtime, layout, disk, replica, peers };
-        let transfer = Arc::new(Transfer::load(&below).await?);
-        let links = Arc::new(Links::new(&below, seams.sites));
-        let repair = Arc::new(Repair::new(&below, &links));
-        let exact = Arc::new(Exact::open(&below).await.map_err(DirectoryError::from)?);
-        let cluster = Cluster::new(&below, &transfer, &exact);
-        let coordinator = Arc::new(Coordinator::new(&below, &links));
-        let quotas = Arc::new(Quotas::new(&below, &exact));
-        let changes = Arc::new(Changes::new(&below, &coordinator, &exact));
+        let parts = CoreParts { runtime, layout, disk, replica, peers };
+        let transfer = Arc::new(Transfer::load(&parts).await?);
+        let links = Arc::new(Links::new(&parts, seams.sites));
+        let repair = Arc::new(Repair::new(&parts, &links));
+        let exact = Arc::new(Exact::open(&parts).await.map_err(DirectoryError::from)?);
+        let cluster = Cluster::new(&parts, &transfer, &exact);
+        let coordinator = Arc::new(Coordinator::new(&parts, &links));
+        let quotas = Arc::new(Quotas::new(&parts, &exact));
+        let changes = Arc::new(Changes::new(&parts, &coordinator, &exact));
         let node = Arc::new(Self {
-            sharing: Arc::new(Sharing::new(&below, &links, &coordinator, &changes)),
+            sharing: Arc::new(Sharing::new(&parts, &links, &coordinator, &changes)),
             changes,
             coordinator,
-            handoff: Arc::new(Handoff::new(&below)),
+            handoff: Arc::new(Handoff::new(&parts)),
             overview: Overview::new(
-                &below,
+                &parts,
                 &repair,
                 &transfer,
                 &cluster.topology,
@@ -212,14 +212,14 @@ impl Node {
             transfer,
             forwarded: Forwarded::default(),
             has_lost_data,
-            doubts: Doubts::new(&below, doubts),
+            doubts: Doubts::new(&parts, doubts),
             rebuilds,
-            runtime: below.runtime,
-            layout: below.layout,
-            disk: below.disk,
-            hint_store: HintStore::new(&below.replica),
-            replica: below.replica,
-            peers: below.peers,
+            runtime: parts.runtime,
+            layout: parts.layout,
+            disk: parts.disk,
+            hint_store: HintStore::new(&parts.replica),
+            replica: parts.replica,
+            peers: parts.peers,
         });
         node.peers.set_this(Arc::<Self>::downgrade(&node));
         Ok(node)

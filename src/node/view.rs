@@ -7,7 +7,6 @@ use crate::layout::of_documents;
 pub use starling_api::buckets::{
     BucketView, DroppingView, GroupMemberView, GroupView, LevelView, MemberRole,
 };
-pub use starling_api::changes::{BalanceView, MoveView, PlanView};
 pub use starling_api::cluster::{
     ClusterView, LastBackupView, LimitsView, NodeRole, NodeState, NodeView, PartitionView,
     PhaseView, RingView, TransitionView, UpgradeView,
@@ -17,6 +16,7 @@ pub use starling_api::repair::{HintsView, NodeRepairView, PairView, RepairView};
 pub use starling_api::sites::{PullState, PullView, SiteView, SitesView};
 pub use starling_api::status::{CopiesView, LatencyView, RequestsView, StatusView};
 pub use starling_api::tasks::{TaskState, TaskView, TasksView};
+pub use starling_api::topology::{BalanceView, MoveView, PlanView};
 pub use starling_api::verdict::{AdviceView, Severity, VerdictView};
 use starling_config::BucketSettings;
 use starling_protocol::causality::Resolve;

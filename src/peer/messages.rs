@@ -12,6 +12,7 @@ mod answer;
 mod asker;
 mod census;
 mod changes;
+mod encoding;
 mod exact;
 mod fixed;
 mod holdings;
@@ -24,7 +25,6 @@ mod refusal;
 mod starts;
 mod status;
 mod upgrade;
-mod wording;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,7 @@ pub use answer::{
 pub use asker::{Asker, only_joins};
 pub use census::BucketCount;
 pub use changes::{ChangesAnswer, ChangesAsk};
+pub use encoding::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
 pub use exact::{
     CopyCursor, ExactAnswer, ExactAsk, ExactPage, ExactQuery, ExactRequest, ExactTrouble,
     MemberReport, QueriedKeys, Relayed,
@@ -60,7 +61,6 @@ pub use refusal::Refusal;
 pub use starts::{Greeting, GreetingAnswer, Mark, Newcomer, Opinion, PurgeNumbers, StartReport};
 pub use status::{Comparison, KeptHints, Requests, StartStage, Status, Task, VnodeSet};
 pub use upgrade::{Abilities, UpgradeAsk};
-pub use wording::{Aside, Unsayable, Versioned, decode, decode_with, encode, encode_with};
 
 /// The version that release 0.1.0 speaks, under the name that it had there.
 #[doc(hidden)]

@@ -13,8 +13,8 @@ const QUEUE_BATCHES: usize = 65_536;
 const QUEUE_BYTES: usize = 256 << 20;
 
 /// The most that is written, and fsynced, at once. A single larger batch is written alone.
-const GROUP_BATCHES: usize = 1_024;
-const GROUP_BYTES: usize = 4 << 20;
+const COMMIT_BATCHES: usize = 1_024;
+const COMMIT_BYTES: usize = 4 << 20;
 
 /// A batch that waits for the writer.
 pub(super) struct Waiting {
@@ -78,9 +78,9 @@ impl Queue {
         self.changed.notify_one();
     }
 
-    /// Moves all that waits, up to the bounds of a group, into `group`. Waits until there is
+    /// Moves all that waits, up to the bounds of a group, into `commit`. Waits until there is
     /// something; `false`: the queue is closed and drained.
-    pub(super) fn pop_group(&self, group: &mut Vec<Waiting>) -> bool {
+    pub(super) fn pop_commit(&self, commit: &mut Vec<Waiting>) -> bool {
         let mut state = self.lock();
         while state.waiting.is_empty() {
             if state.closed {
@@ -90,17 +90,17 @@ impl Queue {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             state.idle = false;
         }
-        let mut group_bytes = 0;
+        let mut commit_bytes = 0;
         while let Some(next) = state.waiting.front() {
             let bytes = next.batch.bytes();
-            let full = group.len() == GROUP_BATCHES || group_bytes + bytes > GROUP_BYTES;
-            if full && !group.is_empty() {
+            let full = commit.len() == COMMIT_BATCHES || commit_bytes + bytes > COMMIT_BYTES;
+            if full && !commit.is_empty() {
                 break;
             }
-            group_bytes += bytes;
-            group.extend(state.waiting.pop_front());
+            commit_bytes += bytes;
+            commit.extend(state.waiting.pop_front());
         }
-        state.bytes -= group_bytes;
+        state.bytes -= commit_bytes;
         true
     }
 
@@ -144,12 +144,12 @@ mod tests {
         Waiting { batch, syncing: Syncing::AsConfigured, done: oneshot::channel().0 }
     }
 
-    fn group_sizes(queue: &Queue) -> Vec<usize> {
+    fn commit_sizes(queue: &Queue) -> Vec<usize> {
         let mut sizes = Vec::new();
-        let mut group = Vec::new();
-        while queue.pop_group(&mut group) {
-            sizes.push(group.len());
-            group.clear();
+        let mut commit = Vec::new();
+        while queue.pop_commit(&mut commit) {
+            sizes.push(commit.len());
+            commit.clear();
         }
         sizes
     }
@@ -161,22 +161,22 @@ mod tests {
         assert_eq!(queue.push(waiting(1)), Err(NotAppliedCause::QueueFull));
         let fill = queue.fill();
         assert_eq!((fill.batches, fill.refused), (1, 1));
-        assert!(queue.pop_group(&mut Vec::new()));
+        assert!(queue.pop_commit(&mut Vec::new()));
         assert_eq!(queue.fill().bytes, 0);
         assert_eq!(queue.push(waiting(1)), Ok(false), "nobody sleeps");
     }
 
     #[test]
-    fn groups_are_bounded_in_number_and_bytes() {
+    fn commits_are_bounded_in_number_and_bytes() {
         let queue = Queue::default();
-        for _ in 0..=GROUP_BATCHES {
+        for _ in 0..=COMMIT_BATCHES {
             queue.push(waiting(1)).expect("room");
         }
-        for bytes in [GROUP_BYTES / 2, GROUP_BYTES, 1] {
+        for bytes in [COMMIT_BYTES / 2, COMMIT_BYTES, 1] {
             queue.push(waiting(bytes)).expect("room");
         }
         queue.close();
-        assert_eq!(group_sizes(&queue), [GROUP_BATCHES, 2, 1, 1]);
+        assert_eq!(commit_sizes(&queue), [COMMIT_BATCHES, 2, 1, 1]);
         assert_eq!(queue.push(waiting(1)), Err(NotAppliedCause::Closed));
     }
 }

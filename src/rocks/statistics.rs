@@ -40,8 +40,8 @@ pub(super) fn of_writes(counters: &WriteCounters, fill: &Fill, statistics: &mut 
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     statistics.batches = load(&counters.batches);
     statistics.batch_bytes = load(&counters.bytes);
-    statistics.groups = load(&counters.groups);
-    statistics.failed_groups = load(&counters.failed_groups);
+    statistics.groups = load(&counters.commits);
+    statistics.failed_groups = load(&counters.failed_commits);
     statistics.syncs = load(&counters.syncs);
     statistics.sync_seconds = load(&counters.sync_nanos) as f64 / 1e9;
     statistics.queued_batches = fill.batches;

@@ -26,8 +26,8 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct WriteCounters {
     pub(super) batches: AtomicU64,
     pub(super) bytes: AtomicU64,
-    pub(super) groups: AtomicU64,
-    pub(super) failed_groups: AtomicU64,
+    pub(super) commits: AtomicU64,
+    pub(super) failed_commits: AtomicU64,
     pub(super) syncs: AtomicU64,
     pub(super) sync_nanos: AtomicU64,
     synced_sequence: AtomicU64,
@@ -42,16 +42,16 @@ impl WriteCounters {
         self.synced_sequence.fetch_max(sequence, Ordering::Relaxed);
     }
 
-    fn count_group(&self, group: &[Waiting], outcome: &Result<(), CommitError>) {
-        let bytes: usize = group.iter().map(|waiting| waiting.batch.bytes()).sum();
-        self.groups.fetch_add(1, Ordering::Relaxed);
+    fn count_commit(&self, commit: &[Waiting], outcome: &Result<(), CommitError>) {
+        let bytes: usize = commit.iter().map(|waiting| waiting.batch.bytes()).sum();
+        self.commits.fetch_add(1, Ordering::Relaxed);
         match outcome {
             Ok(()) => {
-                self.batches.fetch_add(group.len() as u64, Ordering::Relaxed);
+                self.batches.fetch_add(commit.len() as u64, Ordering::Relaxed);
                 self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             }
             Err(_) => {
-                self.failed_groups.fetch_add(1, Ordering::Relaxed);
+                self.failed_commits.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
@@ -116,13 +116,13 @@ impl WriterThreads {
 /// A group and its outcome. Dropping it answers all callers. If there are several, a task of their runtime
 /// drops it: waking each of them from this thread costs more.
 struct Done {
-    group: Vec<Waiting>,
+    commit: Vec<Waiting>,
     outcome: Result<(), CommitError>,
 }
 
 impl Drop for Done {
     fn drop(&mut self) {
-        for Waiting { batch, done, .. } in self.group.drain(..) {
+        for Waiting { batch, done, .. } in self.commit.drain(..) {
             // Fails if the caller has dropped the future.
             let _ = done.send(Written { outcome: self.outcome.clone(), _batch: batch });
         }
@@ -150,27 +150,27 @@ impl Drop for Writer {
 
 impl Writer {
     fn run(self) {
-        let mut group = Vec::new();
-        while self.queue.pop_group(&mut group) {
-            let outcome = self.write(&group);
-            self.counters.count_group(&group, &outcome);
-            let done = Done { group: std::mem::take(&mut group), outcome };
+        let mut commit = Vec::new();
+        while self.queue.pop_commit(&mut commit) {
+            let outcome = self.write(&commit);
+            self.counters.count_commit(&commit, &outcome);
+            let done = Done { commit: std::mem::take(&mut commit), outcome };
             match &self.runtime {
-                Some(runtime) if done.group.len() > 1 => drop(runtime.spawn(async { drop(done) })),
+                Some(runtime) if done.commit.len() > 1 => drop(runtime.spawn(async { drop(done) })),
                 _ => drop(done),
             }
         }
     }
 
-    fn write(&self, group: &[Waiting]) -> Result<(), CommitError> {
-        let sync = group.iter().any(|waiting| match waiting.syncing {
+    fn write(&self, commit: &[Waiting]) -> Result<(), CommitError> {
+        let sync = commit.iter().any(|waiting| match waiting.syncing {
             Syncing::AsConfigured => self.durability == Durability::Sync,
             Syncing::Later => false,
             Syncing::Always => true,
         });
-        let mut writes = WriteBatch::with_capacity_bytes(encoded_bytes(group));
+        let mut writes = WriteBatch::with_capacity_bytes(encoded_bytes(commit));
         let deleted_ranges: u64 =
-            group.iter().map(|waiting| append(&mut writes, &waiting.batch, &self.database)).sum();
+            commit.iter().map(|waiting| append(&mut writes, &waiting.batch, &self.database)).sum();
         // Counted before the write: afterwards, the number could include an unsynced write of another thread.
         let sequence = self.database.db().latest_sequence_number() + writes.len() as u64;
         let started = Instant::now();
@@ -181,7 +181,7 @@ impl Writer {
         } else {
             let mut options = WriteOptions::default();
             options.set_sync(sync);
-            let batches = group.iter().map(|waiting| &waiting.batch);
+            let batches = commit.iter().map(|waiting| &waiting.batch);
             let write = |db: &DB| db.write_opt(writes, &options);
             self.records.change(batches, || self.monitor.write(&self.database, write))
         };
@@ -203,9 +203,9 @@ impl Writer {
 }
 
 /// About how much a group takes in RocksDB's form.
-fn encoded_bytes(group: &[Waiting]) -> usize {
+fn encoded_bytes(commit: &[Waiting]) -> usize {
     const HEAD_BYTES: usize = 12;
-    group.iter().fold(HEAD_BYTES, |bytes, waiting| bytes + waiting.batch.bytes())
+    commit.iter().fold(HEAD_BYTES, |bytes, waiting| bytes + waiting.batch.bytes())
 }
 
 /// Adds a batch to a group. Returns how many ranges it deletes.

@@ -17,7 +17,7 @@ use super::history::{Claim, ClientOutcome, Known, Reach, Request, ValueId, reque
 use super::scenario::{Call, KeyKind, Step, With};
 use super::world::World;
 use starling_node::operation::{
-    Freshness, Get, GetAnswer, ListAnswer, ListError, Service, Terms, Write,
+    Freshness, Get, GetAnswer, ListAnswer, ListError, RequestOptions, Service, Write,
 };
 use starling_node::{Clock, Node};
 use starling_protocol::causality::{Content, Dot, Intent, Shown, Value, Version};
@@ -413,8 +413,8 @@ impl Client {
         (doubt, Some(Sending { token: Some(token), claim, attempt, ..sending }))
     }
 
-    fn terms(&self, step: &Step, number: usize) -> Terms {
-        Terms {
+    fn terms(&self, step: &Step, number: usize) -> RequestOptions {
+        RequestOptions {
             level: Some(step.level),
             sloppy: Some(step.sloppy),
             deadline: Instant::now() + Duration::from_millis(step.timeout_ms),
@@ -473,7 +473,7 @@ impl Client {
 struct ToWrite {
     path: KeyPath,
     sending: Sending,
-    terms: Terms,
+    terms: RequestOptions,
 }
 
 impl ToWrite {

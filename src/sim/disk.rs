@@ -215,7 +215,7 @@ impl SharedDisk {
     /// Writes the queue, group by group, until it is empty.
     async fn write(self: Arc<Self>) {
         loop {
-            let (group, wait) = {
+            let (commit, wait) = {
                 let mut state = self.lock();
                 if state.queue.is_empty() || state.is_out {
                     state.is_writing = false;
@@ -226,19 +226,19 @@ impl SharedDisk {
             if !wait.is_zero() {
                 sleep(wait).await;
             }
-            self.finish(group);
+            self.finish(commit);
         }
     }
 
     /// Ends the first batches of the queue: all written or all failed, as one write of the system.
-    fn finish(&self, group: usize) {
+    fn finish(&self, commit: usize) {
         let (fate, batches, is_lying) = {
             let mut state = self.lock();
             if state.is_out {
                 return;
             }
             let fate = Self::fate(&mut state);
-            let batches: Vec<Queued> = state.queue.drain(..group).collect();
+            let batches: Vec<Queued> = state.queue.drain(..commit).collect();
             (fate, batches, state.faults.lies)
         };
         for Queued { batch, syncing, done } in batches {

@@ -23,8 +23,8 @@ use super::properties::p17_merged_documents::{
 use super::scenario::Workload;
 use super::world::World;
 use starling_node::operation::{
-    BucketPatch, Freshness, Get, Mutation, OperationError, Seen, Sender, Service, Terms, Write,
-    WriteKind,
+    BucketPatch, Freshness, Get, Mutation, OperationError, RequestOptions, Seen, Sender, Service,
+    Write, WriteKind,
 };
 use starling_protocol::causality::{Content, Intent, MOST_RECEIPTS, Shown, Value};
 use starling_types::{Level, Lifespan, RequestId};
@@ -56,9 +56,9 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-fn terms(level: Level, timeout: Duration, number: u128) -> Terms {
+fn terms(level: Level, timeout: Duration, number: u128) -> RequestOptions {
     let (deadline, request_id) = (Instant::now() + timeout, RequestId::from_random(number));
-    Terms {
+    RequestOptions {
         level: Some(level),
         sloppy: Some(false),
         deadline,

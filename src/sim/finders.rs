@@ -20,8 +20,8 @@ use super::properties::p18_whole_queries::{self as p18, IndexedWrite, Query, TER
 use super::scenario::Workload;
 use super::world::World;
 use starling_node::operation::{
-    BucketPatch, Freshness, Get, IndexQuery, List, Mutation, QueryParts, Seen, Selection, Service,
-    Terms, Write,
+    BucketPatch, Freshness, Get, IndexQuery, List, Mutation, QueryParts, RequestOptions, Seen,
+    Selection, Service, Write,
 };
 use starling_protocol::causality::{Content, Shown, Value};
 use starling_types::{IndexName, Level, Order, RequestId};
@@ -46,10 +46,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn terms(level: Level, number: u128) -> Terms {
+fn terms(level: Level, number: u128) -> RequestOptions {
     let (deadline, request_id) =
         (Instant::now() + Duration::from_secs(2), RequestId::from_random(number));
-    Terms {
+    RequestOptions {
         level: Some(level),
         sloppy: Some(false),
         deadline,

@@ -22,7 +22,7 @@ use super::operators::{self, Helper};
 use super::scenario::{Following, SAFETY_PHASE, Weather};
 use super::sessions::SessionClients;
 use super::world::{World, node_id, node_number};
-use starling_node::operation::{Freshness, Get, Service, Terms};
+use starling_node::operation::{Freshness, Get, RequestOptions, Service};
 use starling_node::{Node, Phase};
 use starling_protocol::cluster::Role;
 use starling_storage::Space;
@@ -385,7 +385,7 @@ async fn sweep(world: &Arc<World>) -> Result<(), String> {
             }
             let there = replicas.iter().filter(|id| is_there(world, id)).count();
             let Some(level) = std::num::NonZeroU8::new(there as u8) else { continue };
-            let terms = Terms {
+            let terms = RequestOptions {
                 level: Some(Level::Count(level)),
                 sloppy: None,
                 deadline: Instant::now() + Duration::from_secs(5),

@@ -19,7 +19,7 @@ use super::followers::reader::through;
 use super::scenario::Workload;
 use super::world::World;
 use starling_node::Node;
-use starling_node::operation::{Freshness, Get, Mutation, Seen, Service, Terms, Write};
+use starling_node::operation::{Freshness, Get, Mutation, RequestOptions, Seen, Service, Write};
 use starling_protocol::causality::{Content, Value};
 use starling_types::{KeyPath, Level, RequestId};
 
@@ -96,10 +96,10 @@ impl AskedFreshness {
     }
 
     /// The terms of a request at `one`, or with the bound. `None` if the node takes no sessions now.
-    pub fn terms(&self, node: &Arc<Node>, path: &KeyPath, id: u128) -> Option<Terms> {
+    pub fn terms(&self, node: &Arc<Node>, path: &KeyPath, id: u128) -> Option<RequestOptions> {
         let open = |token| node.open_session(token, &path.bucket, Some(&path.key)).map(Arc::new);
         let session = self.token.as_deref().map(open).transpose().ok()?;
-        Some(Terms {
+        Some(RequestOptions {
             level: self.bound_ms.is_none().then_some(Level::One),
             sloppy: None,
             deadline: Instant::now() + Duration::from_secs(1),
@@ -180,7 +180,8 @@ impl SessionClient {
         };
         let id = self.random.random();
         let writing = through(&self.world, node, |node| async move {
-            let terms = Terms { level: Some(level), ..asked.terms(&node, &mutation.path, id)? };
+            let terms =
+                RequestOptions { level: Some(level), ..asked.terms(&node, &mutation.path, id)? };
             node.write(Write::new(mutation, terms)).await.ok()
         });
         self.known.failures += 1;

@@ -48,7 +48,6 @@ pub enum Verdict {
 /// The ways to break a promise, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "`describe` says it")]
 pub enum Anomaly {
     LostWrite,
     UnknownValue,

@@ -22,6 +22,8 @@
 //! Calls run on tokio. Their options are named before `.await`: `carts.get("ada").timeout(Duration::from_secs(1)).await`.
 //! A call that is dropped before it ends may have written all the same.
 
+#![warn(missing_docs)]
+
 mod answer;
 mod bucket;
 mod calls;

@@ -16,8 +16,8 @@ use crate::exit::{Outcome, WrongUsage};
 use crate::output;
 use crate::output::tell;
 use crate::table::{Align, Table};
-use starling_api::changes::{BalanceView, ChangeRequest, JoinRequest, PlanView};
 use starling_api::cluster::{ClusterView, NodeRole, PhaseView, TransitionView};
+use starling_api::topology::{BalanceView, ChangeRequest, JoinRequest, PlanView};
 use starling_types::{NodeId, Weight, Zone};
 
 /// How often the progress of a transition is checked.

@@ -7,8 +7,8 @@ use clap::Args;
 use crate::client::{Client, NodeArgs};
 use crate::exit::{Outcome, WrongUsage};
 use crate::output::tell;
-use starling_api::changes::RecoverRequest;
 use starling_api::cluster::{ClusterView, RingView};
+use starling_api::topology::RecoverRequest;
 use starling_types::NodeId;
 
 /// The warning that is shown before a recovery begins.

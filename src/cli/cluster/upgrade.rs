@@ -6,8 +6,8 @@ use clap::Args;
 use crate::client::{NodeArgs, read};
 use crate::exit::{Outcome, in_one_line};
 use crate::output::{self, tell};
-use starling_api::changes::Upgraded;
 use starling_api::cluster::{ClusterView, UpgradeView};
+use starling_api::topology::Upgraded;
 
 const UNFINISHED: &str =
     "before you go back, check with `starling cluster upgrade` that all nodes still can";

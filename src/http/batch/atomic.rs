@@ -14,7 +14,7 @@ use crate::usage::{self, BegunWrite};
 use crate::{headers, kv};
 use starling_api::batch::at_index;
 use starling_node::operation::{
-    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Session, Terms,
+    Atomic, AtomicAnswer, AtomicOperation, AtomicResult, RequestOptions, Session,
 };
 
 /// Carries out an atomic batch, whose body has these bytes.
@@ -128,7 +128,7 @@ fn prepare<'a>(
     requested: &Requested<'_>,
     first: &Operation<'_>,
     operation: &'a Operation<'a>,
-    terms: &mut Terms,
+    terms: &mut RequestOptions,
 ) -> Result<(Both<'a>, AtomicOperation), Failure> {
     if operation.said.bucket != first.said.bucket {
         let detail = "all operations of an atomic batch have to be in one exact bucket";

@@ -13,7 +13,7 @@ use crate::usage::{self, BegunWrite};
 use crate::{body, kv, parameters};
 use starling_api::batch::{BatchMethod, BatchOperation};
 use starling_node::operation::{
-    Freshness, Get, GetAnswer, Mutation, OperationError, Terms, Write, WriteAnswer,
+    Freshness, Get, GetAnswer, Mutation, OperationError, RequestOptions, Write, WriteAnswer,
 };
 use starling_protocol::causality::{Content, Value};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Limit, Right};
@@ -25,7 +25,7 @@ const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 pub struct Requested<'a> {
     app: &'a App,
     /// For reads, and for writes; `None` where the batch has none.
-    terms: [Option<Terms>; 2],
+    terms: [Option<RequestOptions>; 2],
     call: &'a Call<'a>,
 }
 
@@ -89,13 +89,13 @@ impl<'a> Requested<'a> {
         asked: &RawParameters<'_>,
         operations: &[Operation<'_>],
     ) -> Result<Self, Failure> {
-        let terms = |kind| -> Result<Option<Terms>, Failure> {
+        let terms = |kind| -> Result<Option<RequestOptions>, Failure> {
             let is_such = |operation: &&Operation<'_>| operation.is_read() == (kind == Kind::Read);
             let Some(first) = operations.iter().find(is_such) else { return Ok(None) };
             let n =
                 || Bucket::new(&first.said.bucket).map_or(0, |bucket| app.replica_count(&bucket));
             let terms = asked.terms(kind, n)?;
-            Ok(Some(Terms {
+            Ok(Some(RequestOptions {
                 level: terms.level,
                 sloppy: terms.sloppy,
                 deadline: call.complete + terms.timeout,
@@ -111,8 +111,9 @@ impl<'a> Requested<'a> {
     }
 
     /// The terms of an atomic batch with at least one operation. A level that is no quorum wins, so that it is refused.
-    pub(super) fn atomic_terms(&self) -> Terms {
-        let is_usual = |terms: &&Terms| terms.level.is_none_or(|level| level == Level::Quorum);
+    pub(super) fn atomic_terms(&self) -> RequestOptions {
+        let is_usual =
+            |terms: &&RequestOptions| terms.level.is_none_or(|level| level == Level::Quorum);
         let terms = self.terms.iter().flatten().min_by_key(is_usual);
         terms.cloned().expect("there are terms for each kind of operation in the batch")
     }

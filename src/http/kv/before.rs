@@ -4,7 +4,9 @@
 //! read, and that is checked where the write is minted, as an `If-Match` is.
 
 use crate::app::App;
-use starling_node::operation::{Condition, Get, GetAnswer, OperationError, Seen, Terms, Write};
+use starling_node::operation::{
+    Condition, Get, GetAnswer, OperationError, RequestOptions, Seen, Write,
+};
 use starling_node::view::LevelView;
 use starling_types::Level;
 
@@ -36,7 +38,7 @@ pub(super) async fn read(
     // No read can ask for `any`: one replica is the least.
     let level = level.map(|level| if level == Level::Any { Level::One } else { level });
     let get = |level| {
-        let terms = Terms { level, ..write.terms.clone() };
+        let terms = RequestOptions { level, ..write.terms.clone() };
         let with_bodies = wanted != Wanted::Heads;
         app.service.get(Get { path: path.clone(), version: None, with_bodies, terms })
     };

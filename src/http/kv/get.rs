@@ -17,7 +17,9 @@ use crate::headers;
 use crate::parameters::{Kind, RawParameters, give, parse_wait};
 use crate::preconditions::{self, Both};
 use crate::usage;
-use starling_node::operation::{EtagSet, ExactRead, Get, GetAnswer, OperationError, Terms};
+use starling_node::operation::{
+    EtagSet, ExactRead, Get, GetAnswer, OperationError, RequestOptions,
+};
 use starling_protocol::causality::{Content, Shown, Text, Value, Version};
 use starling_types::Level;
 
@@ -106,7 +108,7 @@ async fn read_in_wait(
     if needs_quorum && get.terms.level.is_some_and(|level| level != Level::Quorum) {
         let deadline =
             Instant::now() + get.terms.deadline.saturating_duration_since(Instant::now()) / 2;
-        let terms = Terms { level: Some(Level::Quorum), deadline, ..get.terms.clone() };
+        let terms = RequestOptions { level: Some(Level::Quorum), deadline, ..get.terms.clone() };
         if let Ok(got) = usage::read(app, call, Get { terms, ..get.clone() }).await {
             return Ok(got);
         }

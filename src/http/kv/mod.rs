@@ -13,7 +13,7 @@ use std::sync::Arc;
 use crate::app::{App, Call};
 use crate::error::{Code, Failure};
 use crate::parameters::{Kind, RawParameters};
-use starling_node::operation::{Freshness, Service, Session, Terms, TokenFailure};
+use starling_node::operation::{Freshness, RequestOptions, Service, Session, TokenFailure};
 use starling_types::{Bucket, Key, Level};
 
 pub use edit::{edit, explain_edit, make_edit};
@@ -30,7 +30,7 @@ pub fn terms(
     asked: &RawParameters<'_>,
     kind: Kind,
     (bucket, key): (&Bucket, Option<&Key>),
-) -> Result<Terms, Failure> {
+) -> Result<RequestOptions, Failure> {
     let terms = asked.terms(kind, || app.replica_count(bucket))?;
     let max_staleness_ms = asked.max_staleness_ms(kind)?;
     let session =
@@ -38,7 +38,7 @@ pub fn terms(
     call.level = terms
         .level
         .map_or(if max_staleness_ms.is_some() { "bounded" } else { "default" }, level_label);
-    Ok(Terms {
+    Ok(RequestOptions {
         level: terms.level,
         sloppy: terms.sloppy,
         deadline: call.started + terms.timeout,

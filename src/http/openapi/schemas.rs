@@ -7,7 +7,6 @@ use serde_json::{Map, Value, json};
 
 use starling_api::batch::{Batch, BatchOperation, BatchResults};
 use starling_api::buckets::{BucketChange, BucketPatch, BucketView, BucketsView};
-use starling_api::changes::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
 use starling_api::checkpoints::{CheckpointView, HoldView};
 use starling_api::cluster::{ClusterPatch, ClusterView, RingView};
 use starling_api::edits::{EditBody, Edited};
@@ -29,6 +28,7 @@ use starling_api::status::Acknowledged;
 use starling_api::tasks::TasksView;
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokensView};
 use starling_api::top::TopView;
+use starling_api::topology::{Accepted, ChangeRequest, PlanView, RecoverRequest, Upgraded};
 
 /// Adds the schemas of these types to a generator's.
 macro_rules! define {

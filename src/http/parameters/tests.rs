@@ -1,6 +1,6 @@
 use super::*;
 
-fn terms(query: &str, kind: Kind) -> Result<Terms, Failure> {
+fn terms(query: &str, kind: Kind) -> Result<ParsedOptions, Failure> {
     let headers = HeaderMap::new();
     RawParameters::collect(Some(query), &headers, kind)?.terms(kind, || 3)
 }

@@ -18,7 +18,7 @@ use crate::access::bucket_of;
 use crate::answer::Payload;
 use crate::app::{Call, Observer};
 use crate::error::{Code, Failure};
-use crate::router::Group;
+use crate::router::RouteKind;
 use starling_node::operation::{Caller, Service};
 use starling_protocol::causality::Content;
 use starling_protocol::cluster::Holder;
@@ -122,9 +122,13 @@ impl Limiter {
     }
 
     /// Admits a request by its head, and charges it as one request. The buckets of a batch are not known yet.
-    pub(super) fn admit_request(&self, call: &mut Call<'_>, group: Group) -> Result<(), Failure> {
+    pub(super) fn admit_request(
+        &self,
+        call: &mut Call<'_>,
+        kind: RouteKind,
+    ) -> Result<(), Failure> {
         let has_limits = |caller: &Caller| !caller.entry.grant.tenancy().limits.is_empty();
-        call.may_be_limited = group.is_for_data()
+        call.may_be_limited = kind.is_for_data()
             && (call.caller.as_ref().is_some_and(has_limits) || self.service.has_limited_buckets());
         if !call.may_be_limited {
             return Ok(());

@@ -148,14 +148,14 @@ impl Hub {
                 continue;
             }
             let begun = Instant::now();
-            let mut groups = self.take_groups(changes);
-            groups.sort_by_key(Vec::len);
-            let readers = groups.last().map_or(0, Vec::len);
-            let serve = |group| {
+            let mut cohorts = self.take_cohorts(changes);
+            cohorts.sort_by_key(Vec::len);
+            let readers = cohorts.last().map_or(0, Vec::len);
+            let serve = |cohort| {
                 let (hub, all) = (Arc::clone(self), Arc::clone(changes));
-                changes.runtime.tasks.spawn(async move { hub.serve(&all, group).await })
+                changes.runtime.tasks.spawn(async move { hub.serve(&all, cohort).await })
             };
-            let mut rounds: Vec<_> = groups.into_iter().map(serve).collect();
+            let mut rounds: Vec<_> = cohorts.into_iter().map(serve).collect();
             if let Some(largest) = rounds.pop() {
                 drop(timeout(LONGEST_DELAY, largest).await);
             }
@@ -168,7 +168,7 @@ impl Hub {
     }
 
     /// Takes the waiting readers, in groups that can share a round.
-    fn take_groups(&self, changes: &Changes) -> Vec<Vec<Waiting>> {
+    fn take_cohorts(&self, changes: &Changes) -> Vec<Vec<Waiting>> {
         let mut all = Vec::new();
         self.waiting.change(|waiting| {
             all = std::mem::take(waiting);
@@ -178,30 +178,30 @@ impl Hub {
         let up = layout.peers.iter().filter(|peer| layout.is_up(peer));
         let disks: Vec<DiskId> =
             up.map(|peer| peer.incarnation.into()).chain([DiskId::LOG]).collect();
-        let mut groups: Vec<Vec<Waiting>> = Vec::new();
+        let mut cohorts: Vec<Vec<Waiting>> = Vec::new();
         for reader in all {
-            let is_near = |group: &&mut Vec<Waiting>| {
+            let is_near = |cohort: &&mut Vec<Waiting>| {
                 disks.iter().all(|disk| {
-                    let (one, other) = (group[0].0.stamps.of(*disk), reader.0.stamps.of(*disk));
+                    let (one, other) = (cohort[0].0.stamps.of(*disk), reader.0.stamps.of(*disk));
                     one.start == other.start && one.count.abs_diff(other.count) <= NEAR
                 })
             };
-            match groups.iter_mut().find(is_near) {
-                Some(group) => group.push(reader),
-                None => groups.push(vec![reader]),
+            match cohorts.iter_mut().find(is_near) {
+                Some(cohort) => cohort.push(reader),
+                None => cohorts.push(vec![reader]),
             }
         }
-        groups
+        cohorts
     }
 
-    async fn serve(&self, changes: &Changes, group: Vec<Waiting>) {
-        let (first, _) = &group[0];
-        let most_keys = if group.len() == 1 { first.most_keys } else { MOST_KEYS };
-        let prefixes = group.iter().map(|(ask, _)| ask.prefix.clone()).collect();
-        let with_values = group.iter().any(|(ask, _)| ask.with_values);
+    async fn serve(&self, changes: &Changes, cohort: Vec<Waiting>) {
+        let (first, _) = &cohort[0];
+        let most_keys = if cohort.len() == 1 { first.most_keys } else { MOST_KEYS };
+        let prefixes = cohort.iter().map(|(ask, _)| ask.prefix.clone()).collect();
+        let with_values = cohort.iter().any(|(ask, _)| ask.with_values);
         let mut plan = RoundPlan { after: first.stamps.clone(), prefixes, most_keys, with_values };
-        group.iter().for_each(|(ask, _)| plan.after.lower_to(&ask.stamps));
-        let deadline = group.iter().map(|(ask, _)| ask.deadline).max().unwrap_or(first.deadline);
+        cohort.iter().for_each(|(ask, _)| plan.after.lower_to(&ask.stamps));
+        let deadline = cohort.iter().map(|(ask, _)| ask.deadline).max().unwrap_or(first.deadline);
         let round = async {
             let news = *self.news.borrow();
             let layout = changes.layout.serving()?;
@@ -221,7 +221,7 @@ impl Hub {
             }
         }
         // A reader may have given up.
-        group.into_iter().for_each(|(_, reader)| drop(reader.send(outcome.clone())));
+        cohort.into_iter().for_each(|(_, reader)| drop(reader.send(outcome.clone())));
     }
 
     fn announce(&self) {

@@ -8,7 +8,7 @@ use super::lists::Asking;
 use super::round::RoundPlan;
 use crate::memory::Share;
 use crate::operation::{
-    ExactChanges, FollowError, Freshness, KeyChange, List, ListedKey, Selection, Terms,
+    ExactChanges, FollowError, Freshness, KeyChange, List, ListedKey, RequestOptions, Selection,
 };
 use starling_protocol::causality::Shown;
 use starling_protocol::changes::FeedOrigin;
@@ -90,7 +90,7 @@ impl Asking<'_> {
     ) -> List {
         let (bucket, start) = (self.bucket.clone(), Bytes::new());
         let selection = Selection { bucket, prefix, start, end: None, order: Order::Ascending };
-        let terms = Terms {
+        let terms = RequestOptions {
             level: Some(Level::Quorum),
             sloppy: Some(false),
             deadline: self.terms.deadline,

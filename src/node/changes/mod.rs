@@ -27,11 +27,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use self::hub::Hub;
 use self::key::KeyWait;
 use self::reader::FeedReader;
-use crate::below::Below;
 use crate::coordinator::Coordinator;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout};
 use crate::operation::{Follow, FollowError, Follower, KeyWatch, Patience};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::runtime::Runtime;
 use starling_api::replication::DigestsPage;
@@ -49,8 +49,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    pub fn new(below: &Below, coordinator: &Arc<Coordinator>, exact: &Arc<Exact>) -> Self {
-        let Below { runtime, layout, peers, .. } = below.clone();
+    pub fn new(parts: &CoreParts, coordinator: &Arc<Coordinator>, exact: &Arc<Exact>) -> Self {
+        let CoreParts { runtime, layout, peers, .. } = parts.clone();
         Self {
             runtime,
             layout,

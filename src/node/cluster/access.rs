@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Register;
 use super::register::ProposeError;
-use crate::below::Below;
 use crate::layout::{CurrentLayout, Peer};
 use crate::operation::{LimitsPatch, MadeToken, NewToken, TopologyError};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::peers::calls::Outgoing;
 use crate::runtime::Runtime;
@@ -58,8 +58,8 @@ impl Unconfirmed {
 }
 
 impl Access {
-    pub fn new(below: &Below, register: &Arc<Register>) -> Self {
-        let Below { runtime, layout, peers, .. } = below.clone();
+    pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
+        let CoreParts { runtime, layout, peers, .. } = parts.clone();
         Self { runtime, layout, peers, register: Arc::clone(register) }
     }
 

@@ -17,8 +17,8 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{Epochs, Greetings, Register, StartError};
-use crate::below::Below;
 use crate::layout::{Layout, Peer};
+use crate::parts::CoreParts;
 use crate::peers::Learn;
 use crate::peers::calls::Outgoing;
 use crate::replica::{Disposal, former_of_this};
@@ -101,7 +101,7 @@ impl ToldPurges<'_> {
 
 /// See the module's head.
 pub struct Restoration {
-    below: Below,
+    parts: CoreParts,
     greetings: Arc<Greetings>,
     epochs: Arc<Epochs>,
     register: Arc<Register>,
@@ -109,13 +109,13 @@ pub struct Restoration {
 
 impl Restoration {
     pub(super) fn new(
-        below: &Below,
+        parts: &CoreParts,
         greetings: &Arc<Greetings>,
         epochs: &Arc<Epochs>,
         register: &Arc<Register>,
     ) -> Self {
         let (greetings, epochs) = (Arc::clone(greetings), Arc::clone(epochs));
-        Self { below: below.clone(), greetings, epochs, register: Arc::clone(register) }
+        Self { parts: parts.clone(), greetings, epochs, register: Arc::clone(register) }
     }
 
     /// Waits until this node may serve: enough nodes are not behind, and its own data is sorted.
@@ -123,7 +123,7 @@ impl Restoration {
     /// # Errors
     /// [`StartError`].
     pub async fn prepare(self: &Arc<Self>) -> Result<(), StartError> {
-        let (runtime, past) = (&self.below.runtime, &self.greetings.past);
+        let (runtime, past) = (&self.parts.runtime, &self.greetings.past);
         while !runtime.phase.borrow().is_over() {
             if are_too_many_behind(&self.greetings) {
                 runtime.say(TOO_MANY_BEHIND);
@@ -142,8 +142,8 @@ impl Restoration {
     /// Tells a peer that is behind the purge numbers of this node.
     pub fn answer_purge_numbers(&self) -> Reply {
         self.greetings.refuse_if_ended()?;
-        let stamp = self.below.layout.get().ok_or(Refusal::NotServing)?.stamp;
-        let vnodes = &self.below.replica.vnodes;
+        let stamp = self.parts.layout.get().ok_or(Refusal::NotServing)?.stamp;
+        let vnodes = &self.parts.replica.vnodes;
         let numbers = |vnode| (vnode, vnodes.purge_number(vnode), vnodes.promised_purge(vnode));
         let vnodes = vnodes.known().into_iter().map(numbers).collect();
         let is_behind = self.greetings.past.behind().is_some();
@@ -152,7 +152,7 @@ impl Restoration {
 
     /// Sorts the data if enough nodes answer. Returns whether that is done.
     async fn try_to_sort(&self) -> Result<bool, StartError> {
-        let layout = self.below.layout.get().expect("a node greets in a layout");
+        let layout = self.parts.layout.get().expect("a node greets in a layout");
         let told = self.ask_all(&layout).await;
         let is_sound =
             |peer: &&Arc<Peer>| told.by_node.get(&peer.id).is_some_and(|told| !told.is_behind);
@@ -160,7 +160,7 @@ impl Restoration {
             voting_peers(&layout).filter(is_sound).count() > layout.state.voters().count() / 2;
         // No state is adopted meanwhile.
         let _kept = self.epochs.kept.lock().await;
-        if self.below.layout.is_past(&layout.stamp) || self.below.runtime.phase.borrow().is_over() {
+        if self.parts.layout.is_past(&layout.stamp) || self.parts.runtime.phase.borrow().is_over() {
             return Ok(false);
         }
         if has_majority && self.sort(&told).await? {
@@ -169,7 +169,7 @@ impl Restoration {
             return Ok(true);
         }
         let silent = layout.others().filter(|peer| !is_sound(peer)).map(|peer| peer.id.as_str());
-        self.below.runtime.say(&format!(
+        self.parts.runtime.say(&format!(
             "the data directory is an older copy, and has to receive the present data; waiting for {}. If all nodes run \
              on copies, start each with `--new-cluster NAME`",
             silent.collect::<Vec<_>>().join(", ")
@@ -187,7 +187,7 @@ impl Restoration {
                 ..Outgoing::control(Request::PurgeNumbers, deadline)
             };
             asked.push(async move {
-                (peer, self.below.peers.call_address(&peer.address(), outgoing).await)
+                (peer, self.parts.peers.call_address(&peer.address(), outgoing).await)
             });
         }
         let mut by_node = BTreeMap::new();
@@ -209,7 +209,7 @@ impl Restoration {
     /// Drops what could bring purged keys back, and marks all vnodes as incomplete. False, with nothing changed, if
     /// that depends on a replica that has not answered.
     async fn sort(&self, told: &ToldPurges<'_>) -> Result<bool, RolesError> {
-        let Below { runtime, disk, replica, .. } = &self.below;
+        let CoreParts { runtime, disk, replica, .. } = &self.parts;
         let (layout, vnodes) = (told.layout, &replica.vnodes);
         let held: BTreeSet<VnodeId> =
             layout.own_vnodes().into_iter().chain(layout.next_vnodes()).collect();
@@ -288,14 +288,14 @@ impl Recurring for NextEpoch {
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let Restoration { below, greetings, register, .. } = &*self.0;
+        let Restoration { parts, greetings, register, .. } = &*self.0;
         let behind = greetings.past.behind();
         let proposed = register.propose(|state| match abstains(behind, &state.stamp()) {
             true => Ok(state.next()),
             false => Err(ChangeError::Nothing),
         });
         drop(proposed.await);
-        if abstains(behind, &below.layout.get().expect("a node proposes in a layout").stamp) {
+        if abstains(behind, &parts.layout.get().expect("a node proposes in a layout").stamp) {
             return Stand::Waiting("the other nodes to decide the next epoch".into());
         }
         // The directory may have been found behind once more meanwhile.

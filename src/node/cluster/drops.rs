@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::register::ProposeError;
 use super::transitions::is_first_voter;
 use super::{Access, Epochs, Register, StartError};
-use crate::below::Below;
 use crate::exact::Exact;
 use crate::layout::{Layout, Peer};
 use crate::operation::TopologyError;
+use crate::parts::CoreParts;
 use crate::replica::HintStore;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::runner::{Recurring, Report, Stand};
@@ -56,7 +56,7 @@ struct Confirmation {
 
 /// See the module's head.
 pub struct BucketDrops {
-    below: Below,
+    parts: CoreParts,
     register: Arc<Register>,
     access: Arc<Access>,
     epochs: Arc<Epochs>,
@@ -68,14 +68,14 @@ pub struct BucketDrops {
 
 impl BucketDrops {
     pub fn new(
-        below: &Below,
+        parts: &CoreParts,
         register: &Arc<Register>,
         access: &Arc<Access>,
         epochs: &Arc<Epochs>,
         exact: &Arc<Exact>,
     ) -> Self {
         Self {
-            below: below.clone(),
+            parts: parts.clone(),
             register: Arc::clone(register),
             access: Arc::clone(access),
             epochs: Arc::clone(epochs),
@@ -87,15 +87,15 @@ impl BucketDrops {
 
     /// Carries out drops until the node stops.
     pub fn start(self: &Arc<Self>) {
-        self.below.runtime.run(Emptying { drops: Arc::clone(self), pause: Duration::ZERO });
-        self.below.runtime.run(DropRounds { drops: Arc::clone(self), ready: None });
+        self.parts.runtime.run(Emptying { drops: Arc::clone(self), pause: Duration::ZERO });
+        self.parts.runtime.run(DropRounds { drops: Arc::clone(self), ready: None });
     }
 
     /// Drops a bucket, or joins its running drop. Returns when the drop has finished, or after [`REQUEST_WAITS`].
     pub async fn drop_bucket(self: &Arc<Self>, bucket: &Bucket) -> Result<(), TopologyError> {
         let until = Instant::now() + REQUEST_WAITS;
         let number = loop {
-            let layout = self.below.layout.serving()?;
+            let layout = self.parts.layout.serving()?;
             match self.begin(&layout, bucket).await? {
                 Some(number) => break number,
                 None if self.wait_for(number_of(&layout), until).await => {}
@@ -107,7 +107,7 @@ impl BucketDrops {
         };
         if self.wait_for(number, until).await {
             // A node without this state would refuse the client's next request.
-            drop(self.access.confirm(&self.below.layout.serving()?.state).await);
+            drop(self.access.confirm(&self.parts.layout.serving()?.state).await);
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl BucketDrops {
             Ok(state) => Ok(Some(state.features.drops().finished() + 1)),
             // That drop may have begun, or ended, after the layout was taken.
             Err(ProposeError::Change(ChangeError::Dropping(other))) => {
-                let present = self.below.layout.serving()?;
+                let present = self.parts.layout.serving()?;
                 let drops = present.state.features.drops();
                 let number = drops.finished() + u64::from(drops.running() == Some(bucket));
                 Ok((other == *bucket).then_some(number))
@@ -140,11 +140,11 @@ impl BucketDrops {
     /// A drop waits for every node, and its bucket is closed meanwhile. So it does not begin while a node is away.
     async fn refuse_unless_all_respond(&self, bucket: &Bucket) -> Result<(), TopologyError> {
         loop {
-            let layout = self.below.layout.serving()?;
+            let layout = self.parts.layout.serving()?;
             let mut answers = self.ask_all(&layout).await.into_iter();
             match answers.find(|(_, answer)| answer.is_none()) {
                 None => return Ok(()),
-                Some(_) if self.below.layout.is_past(&layout.stamp) => {}
+                Some(_) if self.parts.layout.is_past(&layout.stamp) => {}
                 Some((node, _)) => {
                     return Err(TopologyError::Silent(format!(
                         "{node} does not respond, and every node has to remove bucket {bucket}. Nothing has changed; \
@@ -157,7 +157,7 @@ impl BucketDrops {
 
     /// Waits until the drop with this number has finished. False if the time is up first.
     async fn wait_for(&self, number: u64, until: Instant) -> bool {
-        let layout = &self.below.layout;
+        let layout = &self.parts.layout;
         let is_done = |_: &Option<StateStamp>| {
             layout.get().is_some_and(|it| it.state.features.drops().finished() >= number)
         };
@@ -173,7 +173,7 @@ impl BucketDrops {
 
     /// Tells a peer whether this node has confirmed the drop that runs in a state.
     pub async fn answer(&self, at: &StateStamp) -> Reply {
-        let layout = self.below.layout.serving_at(at)?;
+        let layout = self.parts.layout.serving_at(at)?;
         let revision = |it: &Option<Confirmation>| Some(it.filter(|it| it.at == *at)?.revision);
         if layout.state.features.drops().running().is_some() {
             drop(
@@ -188,7 +188,7 @@ impl BucketDrops {
     async fn ask_all(&self, layout: &Layout) -> Vec<(NodeId, Option<Option<u64>>)> {
         let deadline = Instant::now() + ASK_TIMEOUT;
         let ask = async |peer: &Arc<Peer>| {
-            let call = self.below.peers.call(&layout.stamp, peer, Request::Dropped, deadline, None);
+            let call = self.parts.peers.call(&layout.stamp, peer, Request::Dropped, deadline, None);
             match if layout.is_up(peer) { call.await.ok() } else { None } {
                 Some(Answer::Dropped(revision)) => (peer.id.clone(), Some(revision)),
                 _ => (peer.id.clone(), None),
@@ -199,7 +199,7 @@ impl BucketDrops {
 
     /// Waits until a drop runs.
     async fn until_running(&self) {
-        let layout = &self.below.layout;
+        let layout = &self.parts.layout;
         let runs = |_: &Option<StateStamp>| {
             layout.get().is_some_and(|it| it.state.features.drops().running().is_some())
         };
@@ -208,7 +208,7 @@ impl BucketDrops {
 
     /// Removes the bucket's records, and confirms if nothing else is left. Otherwise returns what it waits for.
     async fn empty(&self, layout: &Arc<Layout>, bucket: &Bucket) -> anyhow::Result<Stand> {
-        let Below { runtime, replica, .. } = &self.below;
+        let CoreParts { runtime, replica, .. } = &self.parts;
         let has = |bug| runtime.instruments.has(bug);
         replica.remove_records_of(layout, bucket).await?;
         if has(PlantedBug::HintsDeletedAside) {
@@ -248,7 +248,7 @@ impl BucketDrops {
         let revisions = || answers.iter().filter_map(|(node, it)| Some((node, it.flatten()?)));
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) =
             (number_of(layout), revisions().map(|(node, _)| node.clone()).collect());
-        let has = |bug| self.below.runtime.instruments.has(bug);
+        let has = |bug| self.parts.runtime.instruments.has(bug);
         let (count, all) = (revisions().count(), answers.len());
         if count < all && !(has(PlantedBug::MajorityDrops) && 2 * count > all) {
             if has(PlantedBug::DropReopened) && answers.iter().any(|(_, it)| it.is_none()) {
@@ -286,9 +286,9 @@ impl BucketDrops {
     /// # Errors
     /// [`StartError::ForgottenDrops`], or the disk fails.
     pub async fn catch_up(&self, serve: impl FnOnce()) -> Result<(), StartError> {
-        let Below { runtime, replica, .. } = &self.below;
+        let CoreParts { runtime, replica, .. } = &self.parts;
         let _no_adoption = self.epochs.kept.lock().await;
-        let layout = self.below.layout.get().expect("a node starts in a layout");
+        let layout = self.parts.layout.get().expect("a node starts in a layout");
         if replica.lacks_a_drop(&layout.state) {
             let drops = layout.state.features.drops();
             let buckets = match drops.since(replica.last_drop()) {
@@ -317,7 +317,7 @@ impl BucketDrops {
     /// Whether the directory has no record, hint or damaged key. A new one lacks all drops, and has nothing to remove.
     async fn is_empty(&self) -> bool {
         for space in [Space::Records, Space::Hints, Space::Quarantine] {
-            let first = self.below.disk.store.scan(space, KeyRange::all(), ScanLimit::ONE).await;
+            let first = self.parts.disk.store.scan(space, KeyRange::all(), ScanLimit::ONE).await;
             if !first.is_ok_and(|page| page.entries.is_empty()) {
                 return false;
             }
@@ -343,20 +343,20 @@ impl Recurring for Emptying {
 
     async fn due(&mut self) {
         let confirmed = self.drops.confirmation.borrow().map(|it| it.at);
-        self.drops.below.layout.present.wait_for(|present| *present != confirmed).await;
+        self.drops.parts.layout.present.wait_for(|present| *present != confirmed).await;
         self.drops.until_running().await;
         sleep(self.pause).await;
     }
 
     async fn round(&mut self, report: &Report) -> Stand {
-        let layout = self.drops.below.layout.get().expect("only a serving node drops");
+        let layout = self.drops.parts.layout.get().expect("only a serving node drops");
         let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
         report.at(format!("bucket {bucket}"));
         let stand;
         (stand, self.pause) = match self.drops.empty(&layout, bucket).await {
             Ok(Stand::Done) => (Stand::Done, Duration::ZERO),
             Ok(waiting) => (waiting, LOOK_EVERY),
-            Err(_) if self.drops.below.layout.is_past(&layout.stamp) => {
+            Err(_) if self.drops.parts.layout.is_past(&layout.stamp) => {
                 (Stand::Done, Duration::ZERO)
             }
             Err(error) => (Stand::Failed(format!("bucket {bucket}: {error:#}")), AFTER_FAILURE),
@@ -381,7 +381,7 @@ impl Recurring for DropRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let current = &self.drops.below.layout;
+        let current = &self.drops.parts.layout;
         let layout = current.get().expect("only a serving node drops");
         let Some(bucket) = layout.state.features.drops().running() else { return Stand::Done };
         let stand = self.drops.go_on(&layout, bucket, &mut self.ready).await;

@@ -32,13 +32,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::below::Below;
 use crate::cluster::own_past::OwnPast;
 use crate::cluster::recovery::Recoveries;
 use crate::disk::Disk;
 use crate::disk::directory::Directory;
 use crate::layout::CurrentLayout;
 use crate::layout::{Layout, LayoutError};
+use crate::parts::CoreParts;
 use crate::peers::calls::Outgoing;
 use crate::peers::{Learn, Peers};
 use crate::replica::Replica;
@@ -90,8 +90,8 @@ pub enum AdoptError {
 }
 
 impl Epochs {
-    pub fn new(below: &Below, transfer: &Arc<Transfer>, past: &Arc<OwnPast>) -> Self {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+    pub fn new(parts: &CoreParts, transfer: &Arc<Transfer>, past: &Arc<OwnPast>) -> Self {
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         let recoveries = tokio::sync::Mutex::new(Recoveries::new(&runtime.opened));
         Self {
             runtime,

@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::Register;
-use crate::below::Below;
 use crate::exact::{Exact, peer_with};
 use crate::layout::{CurrentLayout, Layout};
 use crate::operation::TopologyError;
+use crate::parts::CoreParts;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, Stand};
 use starling_peer::messages::ExactTrouble;
@@ -51,8 +51,8 @@ impl Recurring for FoundingRounds {
 }
 
 impl GroupFounder {
-    pub fn new(below: &Below, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
-        let Below { runtime, layout, .. } = below.clone();
+    pub fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
+        let CoreParts { runtime, layout, .. } = parts.clone();
         Self { runtime, layout, register: Arc::clone(register), exact: Arc::clone(exact) }
     }
 

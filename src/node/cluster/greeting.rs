@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::below::Below;
 use crate::cluster::StartError;
 use crate::cluster::duplicate::Claim;
 use crate::cluster::own_past::{OwnPast, address_proof};
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::peers::calls::Outgoing;
 use crate::peers::starts::Registration;
@@ -68,8 +68,8 @@ pub(super) enum GreetingEnd {
 }
 
 impl Greetings {
-    pub(super) fn new(below: &Below) -> Self {
-        let Below { runtime, layout, disk, peers, .. } = below.clone();
+    pub(super) fn new(parts: &CoreParts) -> Self {
+        let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
         Self {
             claim: Claim::new(),
             past: Arc::new(OwnPast::new(&runtime, &disk)),

@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep};
 use super::register::ProposeError;
 use super::transitions::is_first_voter;
 use super::{GroupFounder, Register};
-use crate::below::Below;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
-use crate::operation::{Freshness, Terms, TopologyError};
+use crate::operation::{Freshness, RequestOptions, TopologyError};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::runtime::Runtime;
 use crate::runtime::runner::{Recurring, Report, Stand};
@@ -76,12 +76,12 @@ impl Recurring for GroupRounds {
 
 impl Groups {
     pub fn new(
-        below: &Below,
+        parts: &CoreParts,
         register: &Arc<Register>,
         exact: &Arc<Exact>,
         founder: &Arc<GroupFounder>,
     ) -> Self {
-        let Below { runtime, layout, peers, .. } = below.clone();
+        let CoreParts { runtime, layout, peers, .. } = parts.clone();
         Self {
             runtime,
             layout,
@@ -244,7 +244,7 @@ impl Groups {
     /// Fails unless the group of an exact bucket confirms that no key has a value.
     async fn refuse_keys(&self, bucket: &Bucket) -> Result<(), TopologyError> {
         let request_id = RequestId::from_random(self.runtime.random.u128());
-        let terms = Terms {
+        let terms = RequestOptions {
             level: None,
             sloppy: None,
             deadline: Instant::now() + ASK_TIMEOUT,

@@ -34,10 +34,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::exact::Exact;
 use crate::layout::CurrentLayout;
+use crate::parts::CoreParts;
 use crate::peers::{Learn, Peers};
 use crate::replica::Replica;
 use crate::runtime::Runtime;
@@ -128,10 +128,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(below: &Below, transfer: &Arc<Transfer>, exact: &Arc<Exact>) -> Self {
-        let Below { runtime, layout, disk, peers, .. } = below;
-        let greetings = Arc::new(Greetings::new(below));
-        let epochs = Arc::new(Epochs::new(below, transfer, &greetings.past));
+    pub fn new(parts: &CoreParts, transfer: &Arc<Transfer>, exact: &Arc<Exact>) -> Self {
+        let CoreParts { runtime, layout, disk, peers, .. } = parts;
+        let greetings = Arc::new(Greetings::new(parts));
+        let epochs = Arc::new(Epochs::new(parts, transfer, &greetings.past));
         let learner: Weak<Epochs> = Arc::downgrade(&epochs);
         peers.set_learner(learner as Weak<dyn Learn>);
         let first_state = Arc::new(FirstState {
@@ -140,7 +140,7 @@ impl Cluster {
             disk: Arc::clone(disk),
             peers: Arc::clone(peers),
             epochs: Arc::clone(&epochs),
-            replica: Arc::clone(&below.replica),
+            replica: Arc::clone(&parts.replica),
             formation: Mutex::default(),
             callers: Mutex::default(),
             is_merging: AtomicBool::new(runtime.opened.copied_folder().is_some()),
@@ -161,11 +161,11 @@ impl Cluster {
             peers: Arc::clone(peers),
             epochs: Arc::clone(&epochs),
         });
-        let transitions = Arc::new(Transitions::new(below, &register, exact));
-        let upgrades = Arc::new(Upgrades::new(below, &register));
-        let founder = Arc::new(GroupFounder::new(below, &register, exact));
-        let groups = Arc::new(Groups::new(below, &register, exact, &founder));
-        let access = Arc::new(Access::new(below, &register));
+        let transitions = Arc::new(Transitions::new(parts, &register, exact));
+        let upgrades = Arc::new(Upgrades::new(parts, &register));
+        let founder = Arc::new(GroupFounder::new(parts, &register, exact));
+        let groups = Arc::new(Groups::new(parts, &register, exact, &founder));
+        let access = Arc::new(Access::new(parts, &register));
         let topology = Arc::new(Topology {
             runtime: Arc::clone(runtime),
             layout: Arc::clone(layout),
@@ -179,8 +179,8 @@ impl Cluster {
             access: Arc::clone(&access),
         });
         Self {
-            drops: Arc::new(BucketDrops::new(below, &register, &access, &epochs, exact)),
-            restoration: Arc::new(Restoration::new(below, &greetings, &epochs, &register)),
+            drops: Arc::new(BucketDrops::new(parts, &register, &access, &epochs, exact)),
+            restoration: Arc::new(Restoration::new(parts, &greetings, &epochs, &register)),
             greetings,
             first_state,
             epochs,

@@ -13,11 +13,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::below::Below;
 use crate::cluster::Register;
 use crate::cluster::register::ProposeError;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::peers::calls::Outgoing;
 use crate::replica::Replica;
@@ -61,8 +61,8 @@ pub struct Transitions {
 }
 
 impl Transitions {
-    pub fn new(below: &Below, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
-        let Below { runtime, layout, replica, peers, .. } = below.clone();
+    pub fn new(parts: &CoreParts, register: &Arc<Register>, exact: &Arc<Exact>) -> Self {
+        let CoreParts { runtime, layout, replica, peers, .. } = parts.clone();
         Self {
             runtime,
             layout,

@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Register;
 use super::register::ProposeError;
 use super::transitions::is_first_voter;
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Layout, Peer};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
@@ -50,7 +50,7 @@ const FINISH_ATTEMPTS: usize = 8;
 
 /// What a node said when it was asked what it supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Said {
+enum ReportedSupport {
     Supports(Abilities),
     /// It runs a release that does not know the question.
     Old,
@@ -92,7 +92,7 @@ pub struct Upgrades {
     disk: Arc<Disk>,
     peers: Arc<Peers>,
     register: Arc<Register>,
-    said: Mutex<BTreeMap<NodeId, Said>>,
+    reported: Mutex<BTreeMap<NodeId, ReportedSupport>>,
     is_setting_up: AtomicBool,
 }
 
@@ -115,11 +115,11 @@ impl Recurring for UpgradeRounds {
 }
 
 impl Upgrades {
-    pub fn new(below: &Below, register: &Arc<Register>) -> Self {
-        let Below { runtime, layout, disk, peers, .. } = below.clone();
-        let (register, said) = (Arc::clone(register), Mutex::default());
+    pub fn new(parts: &CoreParts, register: &Arc<Register>) -> Self {
+        let CoreParts { runtime, layout, disk, peers, .. } = parts.clone();
+        let (register, reported) = (Arc::clone(register), Mutex::default());
         let is_setting_up = AtomicBool::new(false);
-        Self { runtime, layout, disk, peers, register, said, is_setting_up }
+        Self { runtime, layout, disk, peers, register, reported, is_setting_up }
     }
 
     /// Watches for the time to raise the level, until the node stops.
@@ -188,12 +188,12 @@ impl Upgrades {
         if self.is_done(layout) {
             return None;
         }
-        let said = self.said.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let level = self.next_level(&said);
-        let obstacle = if said.is_empty() { None } else { self.obstacle(layout, level, &said) };
-        let has_promised =
-            |said: &Said| matches!(said, Said::Supports(abilities) if abilities.promised >= level);
-        let promised = said.iter().filter(|(_, said)| has_promised(said));
+        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let level = self.next_level(&reported);
+        let obstacle =
+            if reported.is_empty() { None } else { self.obstacle(layout, level, &reported) };
+        let has_promised = |reported: &ReportedSupport| matches!(reported, ReportedSupport::Supports(abilities) if abilities.promised >= level);
+        let promised = reported.iter().filter(|(_, reported)| has_promised(reported));
         Some(UpgradeView {
             feature_level: level.get(),
             release_needed: level.release_needed().unwrap_or(self.runtime.release.version).into(),
@@ -227,9 +227,9 @@ impl Upgrades {
         if self.is_done(layout) {
             return Ok(());
         }
-        let said = self.ask_all(layout).await;
-        let level = self.next_level(&said);
-        match self.obstacle(layout, level, &said) {
+        let reported = self.ask_all(layout).await;
+        let level = self.next_level(&reported);
+        match self.obstacle(layout, level, &reported) {
             None | Some(Obstacle::Hold(_)) => self.raise(layout, level).await,
             Some(obstacle) => Err(obstacle),
         }
@@ -246,9 +246,9 @@ impl Upgrades {
         if self.is_done(&layout) {
             return Ok(());
         }
-        let said = self.ask_all(&layout).await;
-        let level = self.next_level(&said);
-        match self.obstacle(&layout, level, &said) {
+        let reported = self.ask_all(&layout).await;
+        let level = self.next_level(&reported);
+        match self.obstacle(&layout, level, &reported) {
             Some(obstacle) => Err(obstacle),
             None if is_first_voter(&layout) => self.raise(&layout, level).await,
             None => Err(Obstacle::Decision),
@@ -256,10 +256,10 @@ impl Upgrades {
     }
 
     /// The level that all nodes support; if none is above the present one, the one of this node.
-    fn next_level(&self, said: &BTreeMap<NodeId, Said>) -> FeatureLevel {
-        let supported = said.values().map(|said| match said {
-            Said::Supports(abilities) => abilities.level,
-            Said::Old | Said::Nothing => FeatureLevel::default(),
+    fn next_level(&self, reported: &BTreeMap<NodeId, ReportedSupport>) -> FeatureLevel {
+        let supported = reported.values().map(|reported| match reported {
+            ReportedSupport::Supports(abilities) => abilities.level,
+            ReportedSupport::Old | ReportedSupport::Nothing => FeatureLevel::default(),
         });
         let all = supported.min().unwrap_or_default();
         let present = self.layout.get().map(|layout| layout.state.features.level());
@@ -270,7 +270,7 @@ impl Upgrades {
         &self,
         layout: &Layout,
         level: FeatureLevel,
-        said: &BTreeMap<NodeId, Said>,
+        reported: &BTreeMap<NodeId, ReportedSupport>,
     ) -> Option<Obstacle> {
         if layout.state.transition.is_some() {
             return Some(Obstacle::Transition);
@@ -278,30 +278,38 @@ impl Upgrades {
         if self.runtime.instruments.has(PlantedBug::LevelRaisedTooEarly) {
             return None;
         }
-        let those = |is_it: &dyn Fn(&Said) -> bool| -> Vec<NodeId> {
-            said.iter().filter(|(_, said)| is_it(said)).map(|(id, _)| id.clone()).collect()
+        let those = |is_it: &dyn Fn(&ReportedSupport) -> bool| -> Vec<NodeId> {
+            reported
+                .iter()
+                .filter(|(_, reported)| is_it(reported))
+                .map(|(id, _)| id.clone())
+                .collect()
         };
-        let old = those(&|said| match said {
-            Said::Supports(abilities) => abilities.level < level,
-            Said::Old => true,
-            Said::Nothing => false,
+        let old = those(&|reported| match reported {
+            ReportedSupport::Supports(abilities) => abilities.level < level,
+            ReportedSupport::Old => true,
+            ReportedSupport::Nothing => false,
         });
         if !old.is_empty() {
             return Some(Obstacle::Old(old, level));
         }
-        let silent = those(&|said| *said == Said::Nothing);
+        let silent = those(&|reported| *reported == ReportedSupport::Nothing);
         if !silent.is_empty() {
             return Some(Obstacle::Silent(silent));
         }
-        let left = self.hold_left(level, said);
+        let left = self.hold_left(level, reported);
         (!left.is_zero()).then_some(Obstacle::Hold(left))
     }
 
     /// How long nodes can still go back. Nothing is left to wait for once one of them has promised.
-    fn hold_left(&self, level: FeatureLevel, said: &BTreeMap<NodeId, Said>) -> Duration {
-        let abilities = said.values().filter_map(|said| match said {
-            Said::Supports(abilities) => Some(abilities),
-            Said::Old | Said::Nothing => None,
+    fn hold_left(
+        &self,
+        level: FeatureLevel,
+        reported: &BTreeMap<NodeId, ReportedSupport>,
+    ) -> Duration {
+        let abilities = reported.values().filter_map(|reported| match reported {
+            ReportedSupport::Supports(abilities) => Some(abilities),
+            ReportedSupport::Old | ReportedSupport::Nothing => None,
         });
         let (mut latest, mut is_first, mut is_promised) = (Duration::MAX, true, false);
         for abilities in abilities {
@@ -315,24 +323,24 @@ impl Upgrades {
         self.runtime.settings.upgrade_hold.saturating_sub(latest)
     }
 
-    async fn ask_all(self: &Arc<Self>, layout: &Arc<Layout>) -> BTreeMap<NodeId, Said> {
-        let said = self.ask_each(layout, UpgradeAsk::Tell).await;
-        *self.said.lock().unwrap_or_else(PoisonError::into_inner) = said.clone();
-        said
+    async fn ask_all(self: &Arc<Self>, layout: &Arc<Layout>) -> BTreeMap<NodeId, ReportedSupport> {
+        let reported = self.ask_each(layout, UpgradeAsk::Tell).await;
+        *self.reported.lock().unwrap_or_else(PoisonError::into_inner) = reported.clone();
+        reported
     }
 
     async fn ask_each(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
         ask: UpgradeAsk,
-    ) -> BTreeMap<NodeId, Said> {
+    ) -> BTreeMap<NodeId, ReportedSupport> {
         let asked = layout.peers.iter().map(|peer| async move {
-            let said = match self.ask(layout, peer, ask).await {
-                Some(abilities) => Said::Supports(abilities),
-                None if self.is_old(peer) => Said::Old,
-                None => Said::Nothing,
+            let reported = match self.ask(layout, peer, ask).await {
+                Some(abilities) => ReportedSupport::Supports(abilities),
+                None if self.is_old(peer) => ReportedSupport::Old,
+                None => ReportedSupport::Nothing,
             };
-            (peer.id.clone(), said)
+            (peer.id.clone(), reported)
         });
         join_all(asked).await.into_iter().collect()
     }
@@ -362,20 +370,21 @@ impl Upgrades {
         layout: &Arc<Layout>,
         level: FeatureLevel,
     ) -> Result<(), Obstacle> {
-        let said = self.ask_each(layout, UpgradeAsk::Promise(level)).await;
-        let has_promised =
-            |said: &Said| matches!(said, Said::Supports(abilities) if abilities.promised >= level);
-        let others = said.iter().filter(|(_, said)| !has_promised(said));
+        let reported = self.ask_each(layout, UpgradeAsk::Promise(level)).await;
+        let has_promised = |reported: &ReportedSupport| matches!(reported, ReportedSupport::Supports(abilities) if abilities.promised >= level);
+        let others = reported.iter().filter(|(_, reported)| !has_promised(reported));
         let others: Vec<NodeId> = others.map(|(id, _)| id.clone()).collect();
         let is_hasty = self.runtime.instruments.has(PlantedBug::LevelRaisedTooEarly);
         if !others.is_empty() && !is_hasty {
             return Err(Obstacle::Silent(others));
         }
-        let admin = |(id, said): (&NodeId, &Said)| match said {
-            Said::Supports(abilities) => abilities.admin.map(|admin| (id.clone(), admin)),
-            Said::Old | Said::Nothing => None,
+        let admin = |(id, reported): (&NodeId, &ReportedSupport)| match reported {
+            ReportedSupport::Supports(abilities) => {
+                abilities.admin.map(|admin| (id.clone(), admin))
+            }
+            ReportedSupport::Old | ReportedSupport::Nothing => None,
         };
-        let admins: BTreeMap<NodeId, AdminToken> = said.iter().filter_map(admin).collect();
+        let admins: BTreeMap<NodeId, AdminToken> = reported.iter().filter_map(admin).collect();
         let (at, now_ms) = (layout.stamp, self.runtime.clock.wall_ms());
         let proposed = self.register.propose(|state| {
             // Another node may have come in since they were asked.

@@ -12,7 +12,7 @@ use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::{BodyLengths, ContextToken, Record, Shown};
 use starling_protocol::operation::OperationError;
-use starling_protocol::quorum::{Group, Places, RepairMode};
+use starling_protocol::quorum::{Places, Quorum, RepairMode};
 use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
@@ -37,18 +37,18 @@ impl Coordinator {
         let mut prepared = Vec::with_capacity(keys.len());
         for (path, members) in keys {
             let set = layout.replica_set(path);
-            let mut groups = self.read_groups(&set, Level::Quorum);
-            groups.extend(
+            let mut quorums = self.read_quorums(&set, Level::Quorum);
+            quorums.extend(
                 (members.count() > 0)
-                    .then(|| Group { members: *members, required: members.count() }),
+                    .then(|| Quorum { members: *members, required: members.count() }),
             );
             // Whatever `read_repair` says: a later read must not show a reader less.
             let mut repair = RepairMode::Blocking;
             if self.runtime.instruments.has(PlantedBug::ListersRecordTold) {
-                groups.drain(..groups.len() - 1);
+                quorums.drain(..quorums.len() - 1);
                 repair = RepairMode::Off;
             }
-            let reading = self.reading(path, Cow::Owned(set), groups, repair, Places::default());
+            let reading = self.reading(path, Cow::Owned(set), quorums, repair, Places::default());
             prepared.push(reading.map(|reading| readings.push(reading)));
         }
         self.read(terms, &mut readings).await;

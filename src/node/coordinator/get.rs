@@ -224,9 +224,9 @@ impl Coordinator {
             RepairMode::Blocking if !D::REPAIRS => RepairMode::Async,
             mode => mode,
         };
-        let groups = self.read_groups(&set, level);
+        let quorums = self.read_quorums(&set, level);
         let mut reading =
-            self.reading(&get.path, Cow::Owned(set), groups, repair, Places::default());
+            self.reading(&get.path, Cow::Owned(set), quorums, repair, Places::default());
         if let (Ok(reading), false) = (&mut reading, get.terms.freshness.is_plain()) {
             reading.demand(self.demand_of_get(get, staleness));
         }

@@ -23,11 +23,11 @@ pub use self::list::KeyDigests;
 pub use self::pulled::{PulledMergeError, PurgeNumbers};
 pub use self::write::WriteOutcome;
 use self::write::{KeyQueues, WriteRound};
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::latency::HedgeBudget;
 use crate::layout::{CurrentLayout, Peer, ReplicaSet};
 use crate::links::Links;
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::reach::Reach;
 use crate::replica::{HintStore, Replica};
@@ -38,7 +38,7 @@ use starling_config::ReadRepair;
 use starling_peer::Condition;
 use starling_protocol::causality::Context;
 use starling_protocol::operation::{Acks, OperationError, Reached, ReplicaOutcome, ReplicaReport};
-use starling_protocol::quorum::{Group, RepairMode, ReplicaIndex};
+use starling_protocol::quorum::{Quorum, RepairMode, ReplicaIndex};
 use starling_types::{Level, LevelError};
 
 /// A read that has waited this long for a replica asks another one, even if the hedging budget is
@@ -105,8 +105,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn new(below: &Below, links: &Arc<Links>) -> Self {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+    pub fn new(parts: &CoreParts, links: &Arc<Links>) -> Self {
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
             hint_store: HintStore::new(&replica),
             runtime,
@@ -116,20 +116,20 @@ impl Coordinator {
             peers,
             hedging: HedgeBudget::default(),
             queues: KeyQueues::default(),
-            reach: Reach::new(below),
+            reach: Reach::new(parts),
             links: Arc::clone(links),
             recent_reads: RecentReads::default(),
         }
     }
 
     /// The sets that a read must reach, each with its level.
-    fn read_groups(&self, set: &ReplicaSet, level: Level) -> SmallVec<[Group; 2]> {
-        let mut groups = set.read_groups(level);
+    fn read_quorums(&self, set: &ReplicaSet, level: Level) -> SmallVec<[Quorum; 2]> {
+        let mut quorums = set.read_quorums(level);
         if self.runtime.instruments.has(PlantedBug::ReadFromNewTooEarly) {
-            groups = set.write_groups(level);
-            groups.drain(..groups.len() - 1);
+            quorums = set.write_quorums(level);
+            quorums.drain(..quorums.len() - 1);
         }
-        groups
+        quorums
     }
 
     fn repair_mode(&self, set: &ReplicaSet) -> RepairMode {
@@ -176,19 +176,19 @@ impl Coordinator {
 }
 
 /// Refuses a level for which too few replicas are up, before anything is sent.
-fn refuse_unavailable(set: &ReplicaSet, groups: &[Group]) -> Result<(), OperationError> {
-    let up = |group: &Group| {
-        let up = set.indices().filter(|r| group.members.has(*r) && set.is_up(*r));
+fn refuse_unavailable(set: &ReplicaSet, quorums: &[Quorum]) -> Result<(), OperationError> {
+    let up = |quorum: &Quorum| {
+        let up = set.indices().filter(|r| quorum.members.has(*r) && set.is_up(*r));
         up.count() as u8
     };
-    if groups.iter().any(|group| up(group) < group.required) {
-        let required = required_of(groups);
+    if quorums.iter().any(|quorum| up(quorum) < quorum.required) {
+        let required = required_of(quorums);
         return Err(OperationError::Unavailable(Reports::new(set).reached(set, 0, required)));
     }
     Ok(())
 }
 
 /// The number of required replicas that answers report: that of the present set.
-fn required_of(groups: &[Group]) -> u8 {
-    groups.first().map_or(0, |group| group.required)
+fn required_of(quorums: &[Quorum]) -> u8 {
+    quorums.first().map_or(0, |quorum| quorum.required)
 }

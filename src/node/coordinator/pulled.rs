@@ -13,7 +13,7 @@ use crate::layout::{Layout, ReplicaSet};
 use crate::peers::calls::{CallTerms, PeerFailure};
 use crate::reach::Calls;
 use starling_peer::messages::{Answer, Carried, Part, Refusal, Request};
-use starling_protocol::quorum::{Group, Places, ReplicaIndex};
+use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_types::{KeyPath, Level, PurgeNumber, VnodeId};
 
 /// The purge numbers that vnodes had reached before a fetch.
@@ -51,16 +51,16 @@ impl KeyQuorum {
 
     fn is_met(&self) -> bool {
         self.set
-            .write_groups(Level::Quorum)
+            .write_quorums(Level::Quorum)
             .iter()
-            .all(|group| group.members.among(self.holders).count() >= group.required)
+            .all(|quorum| quorum.members.among(self.holders).count() >= quorum.required)
     }
 
     fn is_decided(&self) -> bool {
-        let is_lost = |group: &Group| {
-            group.members.count() - group.members.among(self.others).count() < group.required
+        let is_lost = |quorum: &Quorum| {
+            quorum.members.count() - quorum.members.among(self.others).count() < quorum.required
         };
-        self.is_met() || self.set.write_groups(Level::Quorum).iter().any(is_lost)
+        self.is_met() || self.set.write_quorums(Level::Quorum).iter().any(is_lost)
     }
 
     /// Counts a replica's response. Returns whether that has decided the key.

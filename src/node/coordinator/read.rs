@@ -20,7 +20,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, Refusal};
 use starling_protocol::operation::{OperationError, Reached, ReplicaOutcome};
 use starling_protocol::quorum::{
-    Finished, Get, GetCommand, GetPlan, Group, Places, RepairMode, ReplicaAnswer, ReplicaIndex,
+    Finished, Get, GetCommand, GetPlan, Places, Quorum, RepairMode, ReplicaAnswer, ReplicaIndex,
     Want,
 };
 
@@ -103,17 +103,18 @@ impl Coordinator {
         &self,
         subject: &'a D::Subject,
         set: Cow<'a, ReplicaSet>,
-        groups: SmallVec<[Group; 2]>,
+        quorums: SmallVec<[Quorum; 2]>,
         repair: RepairMode,
         told: Places,
     ) -> Result<Reading<'a, D>, OperationError> {
-        refuse_unavailable(&set, &groups)?;
+        refuse_unavailable(&set, &quorums)?;
         let mut candidates = self.candidates(&set);
         if told != Places::default() {
             candidates.sort_by_key(|replica| !told.has(*replica));
         }
-        let (required, mended, places) = (required_of(&groups), set.mended(), set.places());
-        let plan = GetPlan { groups, mended, places, candidates, digests: D::DIGESTS, repair };
+        let (required, mended, places) = (required_of(&quorums), set.mended(), set.places());
+        let plan =
+            GetPlan { groups: quorums, mended, places, candidates, digests: D::DIGESTS, repair };
         Ok(Reading {
             subject,
             reports: Reports::new(&set),

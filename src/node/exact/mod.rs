@@ -35,9 +35,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use self::routing::GroupRoute;
 use self::running::RunningMember;
 pub use self::stored::{ExactStoreError, StoredBucket};
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, Layout, Peer, ReplicaSet};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
@@ -73,8 +73,8 @@ pub struct Exact {
 
 impl Exact {
     /// Finds the groups in which this node has a seat. No member runs yet.
-    pub async fn open(below: &Below) -> Result<Self, ReadError> {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+    pub async fn open(parts: &CoreParts) -> Result<Self, ReadError> {
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Ok(Self {
             seated: Mutex::new(seats::groups_on(&*disk.store).await?),
             runtime,

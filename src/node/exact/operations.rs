@@ -18,8 +18,8 @@ use crate::layout::{Layout, Peer};
 use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, ExactChanges, ExactRead, FindError,
-    FoundPage, Get, GetAnswer, List, ListAnswer, ListError, ListedKey, ReadFreshness, Terms, Write,
-    WriteKind,
+    FoundPage, Get, GetAnswer, List, ListAnswer, ListError, ListedKey, ReadFreshness,
+    RequestOptions, Write, WriteKind,
 };
 use crate::runtime::instruments::PlantedBug;
 use crate::view::{
@@ -57,7 +57,7 @@ struct BucketCall<'a> {
     layout: Arc<Layout>,
     bucket: &'a Bucket,
     group: GroupId,
-    terms: &'a Terms,
+    terms: &'a RequestOptions,
     /// One member may serve it: it is a read at the level `one`, or with `max_staleness`.
     is_stale: bool,
     /// The members that have taken part, as the leader has counted them. Below feature level 3 it does not tell.
@@ -76,7 +76,7 @@ impl Exact {
     fn begin<'a>(
         &'a self,
         bucket: &'a Bucket,
-        terms: &'a Terms,
+        terms: &'a RequestOptions,
         is_read: bool,
     ) -> Result<BucketCall<'a>, OperationError> {
         let layout = self.layout.serving()?;
@@ -177,7 +177,11 @@ impl Exact {
     }
 
     /// How many keys have values, behind all writes that were begun before. In a closed bucket that stays so.
-    pub async fn count_keys(&self, bucket: &Bucket, terms: &Terms) -> Result<u64, OperationError> {
+    pub async fn count_keys(
+        &self,
+        bucket: &Bucket,
+        terms: &RequestOptions,
+    ) -> Result<u64, OperationError> {
         Ok(self.begin(bucket, terms, false)?.transact(Vec::new(), None).await?.keys)
     }
 
@@ -224,7 +228,7 @@ impl Exact {
         index: &IndexName,
         range: IndexRange,
     ) -> Result<FoundPage, FindError> {
-        let terms = Terms { level: None, sloppy: None, ..list.terms.clone() };
+        let terms = RequestOptions { level: None, sloppy: None, ..list.terms.clone() };
         let mut call = self.begin(&list.selection.bucket, &terms, false)?;
         let page = call.query(QueriedKeys::Indexed(range), list.limit, list.with_values).await?;
         let last = match page.index_end {

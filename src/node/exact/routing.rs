@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::disk_work::time_for;
 use super::{Exact, disk_of, holders, lock, peer_with};
 use crate::layout::{Layout, Peer};
-use crate::operation::Terms;
+use crate::operation::RequestOptions;
 use crate::peers::calls::PeerFailure;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::Condition;
@@ -138,7 +138,7 @@ impl Exact {
         bucket: &Bucket,
         group: GroupId,
         ask: &ExactAsk,
-        terms: &Terms,
+        terms: &RequestOptions,
     ) -> Result<ExactAnswer, OperationError> {
         let (is_write, is_stale) =
             (matches!(ask, ExactAsk::Transact(_)), matches!(ask, ExactAsk::ReadStale(_)));

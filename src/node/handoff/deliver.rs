@@ -48,19 +48,19 @@ pub enum Delivery {
 impl Handoff {
     /// Delivers some hints, sorted by target and vnode; false if a delivery failed.
     pub async fn deliver_piece(self: &Arc<Self>, entries: &[(Bytes, Bytes)]) -> bool {
-        let mut groups: Vec<Vec<(KeptHint, Hint)>> = Vec::new();
+        let mut chunks: Vec<Vec<(KeptHint, Hint)>> = Vec::new();
         for (key, value) in entries {
             let Some(next) = self.parse_kept(key, value) else { continue };
-            match groups.last_mut() {
-                Some(group) if goes_along(group, &next) => group.push(next),
-                _ => groups.push(vec![next]),
+            match chunks.last_mut() {
+                Some(chunk) if goes_along(chunk, &next) => chunk.push(next),
+                _ => chunks.push(vec![next]),
             }
         }
         let has_failed = Arc::new(AtomicBool::new(false));
-        let deliveries = groups.into_iter().map(|group| {
+        let deliveries = chunks.into_iter().map(|chunk| {
             let (handoff, has_failed) = (Arc::clone(self), Arc::clone(&has_failed));
             async move {
-                if !has_failed.load(Ordering::Relaxed) && !handoff.deliver_group(&group).await {
+                if !has_failed.load(Ordering::Relaxed) && !handoff.deliver_chunk(&chunk).await {
                     has_failed.store(true, Ordering::Relaxed);
                 }
             }
@@ -82,11 +82,11 @@ impl Handoff {
     }
 
     /// Delivers the hints of one vnode, together if there are several; false if a delivery failed.
-    async fn deliver_group(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> bool {
-        if group.len() > 1 {
-            warm(&self.replica, group.iter().map(|(kept, _)| &kept.place)).await;
+    async fn deliver_chunk(self: &Arc<Self>, chunk: &[(KeptHint, Hint)]) -> bool {
+        if chunk.len() > 1 {
+            warm(&self.replica, chunk.iter().map(|(kept, _)| &kept.place)).await;
         }
-        let (mut left, mut most) = (group, group.len());
+        let (mut left, mut most) = (chunk, chunk.len());
         while let Some((kept, hint)) = left.first() {
             most = most.min(left.len());
             if most > 1 {
@@ -105,7 +105,7 @@ impl Handoff {
                 Delivery::Pointless => {}
                 Delivery::Failed => return false,
             }
-            (left, most) = (&left[1..], group.len());
+            (left, most) = (&left[1..], chunk.len());
         }
         true
     }
@@ -113,12 +113,12 @@ impl Handoff {
     /// Delivers several hints for which this node holds the records itself, in one message. Returns how many hints were
     /// delivered, counted from the first. `None`: deliver them one by one, because the target is not the only replica to
     /// deliver to, a record can't be read, or the target refuses one.
-    pub async fn deliver_together(self: &Arc<Self>, group: &[(KeptHint, Hint)]) -> Option<usize> {
+    pub async fn deliver_together(self: &Arc<Self>, chunk: &[(KeptHint, Hint)]) -> Option<usize> {
         let layout = self.layout.get().expect("hints are of a layout");
-        let (first, _) = group.first()?;
+        let (first, _) = chunk.first()?;
         let vnode = first.place.vnode;
-        let (mut records, mut bytes) = (Vec::with_capacity(group.len()), 0);
-        for (kept, _) in group {
+        let (mut records, mut bytes) = (Vec::with_capacity(chunk.len()), 0);
+        for (kept, _) in chunk {
             if !is_replica(&layout, kept) {
                 return None;
             }
@@ -138,7 +138,7 @@ impl Handoff {
         // Anti-entropy brings here what only the target has.
         let Ok(Answer::Pushed(_)) = pushed else { return None };
         let delivered =
-            group.iter().zip(sent).map(|((kept, _), sent)| (kept, Unchanged::Own(Some(sent))));
+            chunk.iter().zip(sent).map(|((kept, _), sent)| (kept, Unchanged::Own(Some(sent))));
         let delivered: Vec<_> = delivered.collect();
         self.hint_store.remove_all(&delivered).await.then_some(delivered.len())
     }
@@ -284,11 +284,11 @@ impl Handoff {
 
 /// Whether a hint can go into one message with a group: all have the same target and vnode, and this node
 /// holds all the records itself.
-fn goes_along(group: &[(KeptHint, Hint)], (next, hint): &(KeptHint, Hint)) -> bool {
-    let (first, first_hint) = &group[0];
+fn goes_along(chunk: &[(KeptHint, Hint)], (next, hint): &(KeptHint, Hint)) -> bool {
+    let (first, first_hint) = &chunk[0];
     let is_own = first_hint.record.is_none() && hint.record.is_none();
     let is_of_them = first.target == next.target && first.place.vnode == next.place.vnode;
-    is_own && is_of_them && group.len() < TOGETHER
+    is_own && is_of_them && chunk.len() < TOGETHER
 }
 
 /// The places of a hint's target in the key's replica set. None if the target lost its disk and only its new

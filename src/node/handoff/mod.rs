@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::{CurrentLayout, ReplicaSet};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::reach::Reach;
 use crate::replica::HintStore;
@@ -91,8 +91,8 @@ impl Recurring for HandoffRounds {
 }
 
 impl Handoff {
-    pub fn new(below: &Below) -> Self {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+    pub fn new(parts: &CoreParts) -> Self {
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         let (hint_store, sent_bytes) = (HintStore::new(&replica), AtomicU64::default());
         Self {
             hint_store,
@@ -103,7 +103,7 @@ impl Handoff {
             peers,
             sent_bytes,
             epoch_seen: AtomicU64::default(),
-            reach: Reach::new(below),
+            reach: Reach::new(parts),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::layout::latency::Latency;
 use crate::view::NodeState;
 use starling_peer::PeerAddress;
 use starling_protocol::cluster::{ClusterNode, ClusterState, Role, StateStamp, TransitionPhase};
-use starling_protocol::quorum::{Group, Places, ReplicaIndex};
+use starling_protocol::quorum::{Places, Quorum, ReplicaIndex};
 use starling_protocol::ring::Table;
 use starling_types::{Bucket, DataIncarnation, KeyPath, Level, NodeId, PartitionId, VnodeId};
 
@@ -474,20 +474,20 @@ impl ReplicaSet {
     }
 
     /// The sets that a write must reach, each with its level.
-    pub fn write_groups(&self, level: Level) -> SmallVec<[Group; 2]> {
-        let of = |members: Places| Group { members, required: level.clamped(members.count()) };
-        let mut groups = smallvec![of(Places::first(self.present))];
-        groups.extend(self.next.map(of));
-        groups
+    pub fn write_quorums(&self, level: Level) -> SmallVec<[Quorum; 2]> {
+        let of = |members: Places| Quorum { members, required: level.clamped(members.count()) };
+        let mut quorums = smallvec![of(Places::first(self.present))];
+        quorums.extend(self.next.map(of));
+        quorums
     }
 
     /// The sets that a read must reach, each with its level.
-    pub fn read_groups(&self, level: Level) -> SmallVec<[Group; 2]> {
-        let mut groups = self.write_groups(level);
+    pub fn read_quorums(&self, level: Level) -> SmallVec<[Quorum; 2]> {
+        let mut quorums = self.write_quorums(level);
         if !self.is_switched {
-            groups.truncate(1);
+            quorums.truncate(1);
         }
-        groups
+        quorums
     }
 
     /// The sets in which a merged record must reach a majority once it was sent to any replica.

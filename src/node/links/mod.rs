@@ -10,11 +10,11 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 pub use self::notes::PullNotes;
-use crate::below::Below;
 use crate::layout::{Layout, Peer};
 use crate::operation::{
     ReplicationAsk, ReplicationRequest, ReplicationResponse, SiteFailure, SiteTransport,
 };
+use crate::parts::CoreParts;
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{ExpectedRecord, HexClusterId};
@@ -48,11 +48,11 @@ pub fn sites_of(layout: &Layout, bucket: &Bucket) -> BTreeSet<HexClusterId> {
 }
 
 impl Links {
-    pub fn new(below: &Below, transport: Option<Arc<dyn SiteTransport>>) -> Self {
+    pub fn new(parts: &CoreParts, transport: Option<Arc<dyn SiteTransport>>) -> Self {
         Self {
-            runtime: Arc::clone(&below.runtime),
+            runtime: Arc::clone(&parts.runtime),
             transport,
-            notes: PullNotes::new(below),
+            notes: PullNotes::new(parts),
             first_urls: Mutex::default(),
         }
     }

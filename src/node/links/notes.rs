@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::below::Below;
 use crate::layout::{Layout, Peer};
+use crate::parts::CoreParts;
 use starling_peer::messages::{Answer, Request};
 use starling_protocol::pull::{PullId, PullNote};
 use starling_storage::schema::MetaKey;
@@ -36,13 +36,13 @@ struct DatedNote {
 }
 
 pub struct PullNotes {
-    below: Below,
+    parts: CoreParts,
     notes: Mutex<BTreeMap<PullId, DatedNote>>,
 }
 
 impl PullNotes {
-    pub fn new(below: &Below) -> Self {
-        Self { below: below.clone(), notes: Mutex::default() }
+    pub fn new(parts: &CoreParts) -> Self {
+        Self { parts: parts.clone(), notes: Mutex::default() }
     }
 
     /// A pull's note with its present ages.
@@ -69,9 +69,9 @@ impl PullNotes {
     /// Takes the newer notes of another node, if it responds.
     pub async fn learn_from(&self, layout: &Layout, peer: &Peer) {
         let (asked_at, deadline) =
-            (self.below.runtime.clock.steady(), Instant::now() + ASK_TIMEOUT);
+            (self.parts.runtime.clock.steady(), Instant::now() + ASK_TIMEOUT);
         let answer = self
-            .below
+            .parts
             .peers
             .call_until_stop(&layout.stamp, peer, Request::PullNotes, deadline)
             .await;
@@ -82,7 +82,7 @@ impl PullNotes {
 
     /// Reads the stored notes. Unreadable notes are skipped: at worst, all keys are compared again.
     pub async fn load(&self) {
-        let Below { runtime, disk, .. } = &self.below;
+        let CoreParts { runtime, disk, .. } = &self.parts;
         let stored =
             disk.store.get(Space::Meta, MetaKey::PullNotes.to_bytes()).await.ok().flatten();
         let StoredNotes { wall_ms, steady, notes } =
@@ -96,7 +96,7 @@ impl PullNotes {
 
     /// Stores the notes without an fsync. A lost note only repeats work.
     pub async fn store(&self) {
-        let Below { runtime, disk, .. } = &self.below;
+        let CoreParts { runtime, disk, .. } = &self.parts;
         if disk.refusal().is_some() {
             return;
         }
@@ -113,7 +113,7 @@ impl PullNotes {
     }
 
     fn present(&self, DatedNote { note, at }: &DatedNote) -> PullNote {
-        let passed = self.below.runtime.clock.steady().saturating_sub(*at);
+        let passed = self.parts.runtime.clock.steady().saturating_sub(*at);
         note.clone().aged(passed.as_nanos().div_ceil(1_000_000) as u64)
     }
 

@@ -1,6 +1,6 @@
 //! What only exact buckets offer.
 
-use super::{Condition, GetAnswer, ListedKey, OperationError, Terms, Write, WriteAnswer};
+use super::{Condition, GetAnswer, ListedKey, OperationError, RequestOptions, Write, WriteAnswer};
 use crate::memory::Share;
 use starling_protocol::causality::Intent;
 use starling_types::{Bucket, GroupId, Key};
@@ -15,7 +15,7 @@ pub struct Atomic {
     /// The `Idempotency-Key` of all of them together.
     pub intent: Option<Intent>,
     /// Level, deadline, request id.
-    pub terms: Terms,
+    pub terms: RequestOptions,
 }
 
 /// One of the operations of an [`Atomic`].

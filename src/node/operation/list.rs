@@ -1,6 +1,6 @@
 //! Listing the keys of a bucket.
 
-use super::{EtagSet, OperationError, ReadFreshness, Terms};
+use super::{EtagSet, OperationError, ReadFreshness, RequestOptions};
 use crate::memory::Share;
 use starling_protocol::causality::{BodyLengths, Shown};
 pub use starling_protocol::listing::{CursorError, Selection};
@@ -18,7 +18,7 @@ pub struct List {
     /// Where the page before ended.
     pub cursor: Option<String>,
     /// Level, deadline, request id.
-    pub terms: Terms,
+    pub terms: RequestOptions,
 }
 
 /// A key that has a value, as a GET at the list's level would show it.

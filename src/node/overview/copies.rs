@@ -8,7 +8,7 @@ use crate::layout::{Layout, ReplicaSet};
 use crate::view::CopiesView;
 use starling_peer::messages::VnodeSet;
 use starling_protocol::cluster::StateStamp;
-use starling_protocol::quorum::{Group, ReplicaIndex};
+use starling_protocol::quorum::{Quorum, ReplicaIndex};
 use starling_types::{Level, NodeId, ReplicationFactor, VnodeId};
 
 /// The vnodes of each node that may lack acknowledged data.
@@ -113,8 +113,8 @@ impl Count<'_> {
 
     /// Adds what holds of a partition; returns how many live copies it has.
     fn add_partition(&mut self, set: &ReplicaSet, is_in_use: bool) -> u8 {
-        let groups = set.write_groups(Level::Quorum);
-        let (present, next) = groups.split_first().expect("there is always a present set");
+        let quorums = set.write_quorums(Level::Quorum);
+        let (present, next) = quorums.split_first().expect("there is always a present set");
         let live = self.live(set, present, true);
         if is_in_use {
             self.copies.left.partitions += 1;
@@ -134,38 +134,38 @@ impl Count<'_> {
             self.note_needed(set, present, &writable);
         }
         // Writes need the next set as well. Its new replicas need not have the data for that.
-        for group in next {
-            let ready = self.live(set, group, false);
+        for quorum in next {
+            let ready = self.live(set, quorum, false);
             let is_served = live.len() >= usize::from(present.required) || !is_in_use;
-            if ready.len() < usize::from(group.required) && is_served {
+            if ready.len() < usize::from(quorum.required) && is_served {
                 self.copies.left.blocked += 1;
             }
-            self.note_needed(set, group, &ready);
+            self.note_needed(set, quorum, &ready);
         }
         live.len() as u8
     }
 
     /// The replicas of a group that answer. Where data is wanted of them, they must be complete.
-    fn live(&self, set: &ReplicaSet, group: &Group, with_data: bool) -> Vec<ReplicaIndex> {
+    fn live(&self, set: &ReplicaSet, quorum: &Quorum, with_data: bool) -> Vec<ReplicaIndex> {
         let lacks = |replica: &ReplicaIndex| {
             let of = self.lacking.incomplete.get(&set.peer(*replica).id);
             with_data && of.is_some_and(|vnodes| vnodes.has(set.vnode_at(*replica)))
         };
-        let members = set.indices().filter(|replica| group.members.has(*replica));
+        let members = set.indices().filter(|replica| quorum.members.has(*replica));
         members.filter(|replica| set.is_up(*replica) && !lacks(replica)).collect()
     }
 
-    fn note_needed(&mut self, set: &ReplicaSet, group: &Group, live: &[ReplicaIndex]) {
-        if live.len() <= usize::from(group.required) {
+    fn note_needed(&mut self, set: &ReplicaSet, quorum: &Quorum, live: &[ReplicaIndex]) {
+        if live.len() <= usize::from(quorum.required) {
             let needed = live.iter().map(|replica| set.peer(*replica).id.clone());
             self.copies.needed.extend(needed);
         }
     }
 
     /// Keeps only those that bring back this quorum too.
-    fn note_rescuers(&mut self, set: &ReplicaSet, group: &Group, live: usize) {
-        let is_one_enough = live + 1 == usize::from(group.required);
-        let members = set.indices().filter(|replica| group.members.has(*replica) && is_one_enough);
+    fn note_rescuers(&mut self, set: &ReplicaSet, quorum: &Quorum, live: usize) {
+        let is_one_enough = live + 1 == usize::from(quorum.required);
+        let members = set.indices().filter(|replica| quorum.members.has(*replica) && is_one_enough);
         let away = members.map(|replica| set.peer(replica)).filter(|peer| !peer.is_up());
         let here = away.filter(|peer| !peer.is_gone()).map(|peer| peer.id.clone());
         let here: BTreeSet<NodeId> = here.collect();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::copies::Copies;
 use super::groups::ReportedGroup;
 use super::verdict::{Away, Change, DifferingLimit, ExpiringToken, Facts, PullFacts, UnreadyIndex};
-use super::{Overview, Said, clocks};
+use super::{Overview, ReportedStatus, clocks};
 use crate::layout::{Layout, Peer};
 use crate::links::Pull;
 use crate::view::{ClusterView, NodeRole, NodeState, PhaseView};
@@ -41,7 +41,7 @@ const MOST_OTHERS: usize = 4;
 pub(super) struct Look<'a> {
     pub(super) layout: &'a Arc<Layout>,
     pub(super) view: &'a ClusterView,
-    pub(super) said: &'a BTreeMap<NodeId, Said>,
+    pub(super) said: &'a BTreeMap<NodeId, ReportedStatus>,
     pub(super) copies: &'a Copies,
     pub(super) groups: &'a [ReportedGroup<'a>],
     /// Why this node can't tell how the others are.

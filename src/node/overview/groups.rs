@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Said;
+use super::ReportedStatus;
 use super::verdict::{GroupFacts, OfferedCopy};
 use crate::exact::{holders, peer_with};
 use crate::layout::Layout;
@@ -23,7 +23,7 @@ pub(super) struct ReportedGroup<'a> {
 /// All exact buckets.
 pub(super) fn reported<'a>(
     layout: &'a Layout,
-    said: &'a BTreeMap<NodeId, Said>,
+    said: &'a BTreeMap<NodeId, ReportedStatus>,
 ) -> Vec<ReportedGroup<'a>> {
     let group = |(bucket, group)| ReportedGroup::new(layout, said, bucket, group);
     layout.state.features.exact_buckets().map(group).collect()
@@ -32,12 +32,12 @@ pub(super) fn reported<'a>(
 impl<'a> ReportedGroup<'a> {
     fn new(
         layout: &'a Layout,
-        said: &'a BTreeMap<NodeId, Said>,
+        said: &'a BTreeMap<NodeId, ReportedStatus>,
         bucket: &'a Bucket,
         group: &ExactGroup,
     ) -> Self {
         let is_up = |id: &NodeId| layout.peer(id).is_some_and(|peer| layout.is_up(peer));
-        let report_of = |said: &'a Said| {
+        let report_of = |said: &'a ReportedStatus| {
             let mut all = said.status.members.iter();
             all.find(|it| it.bucket == *bucket && it.generation == group.generation)
         };
@@ -59,8 +59,9 @@ impl<'a> ReportedGroup<'a> {
             GroupMembers { voters, ..GroupMembers::default() }
         });
         reports.retain(|id, _| is_up(id));
-        let trouble_of =
-            |said: &Said| said.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1);
+        let trouble_of = |said: &ReportedStatus| {
+            said.status.exact.iter().find(|it| it.0 == *bucket).map(|it| it.1)
+        };
         let up = said.iter().filter(|(id, _)| is_up(id));
         let troubles = up.filter_map(|(id, said)| Some((id, trouble_of(said)?))).collect();
         Self { layout, bucket, members, reports, troubles }

@@ -21,12 +21,12 @@ use tokio::time::Instant;
 
 use self::alarms::Alarms;
 use self::copies::{Counted, Lacking};
-use crate::below::Below;
 use crate::cluster::Topology;
 use crate::disk::Disk;
 use crate::exact::Exact;
 use crate::layout::{CurrentLayout, Layout, Peer};
 use crate::links::Links;
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::quotas::Quotas;
 use crate::repair::Repair;
@@ -64,14 +64,14 @@ pub struct Overview {
     reached: Counted,
     own: Mutex<Option<(Instant, Status)>>,
     /// What the other nodes said last.
-    said: Mutex<BTreeMap<NodeId, Said>>,
+    said: Mutex<BTreeMap<NodeId, ReportedStatus>>,
     /// When they were last asked. Held while they are: whoever comes meanwhile waits for the same answers.
     asked: tokio::sync::Mutex<Option<Instant>>,
 }
 
 /// What a node said of itself.
 #[derive(Clone)]
-struct Said {
+struct ReportedStatus {
     incarnation: DataIncarnation,
     at: Instant,
     status: Arc<Status>,
@@ -79,7 +79,7 @@ struct Said {
     clock_ahead_ms: Option<i64>,
 }
 
-impl Said {
+impl ReportedStatus {
     /// Whether the node served when it said this, and has not been replaced by another one of its name since.
     fn still_counts(&self, id: &NodeId, layout: &Layout) -> bool {
         self.status.starting.is_none()
@@ -89,7 +89,7 @@ impl Said {
 
 impl Overview {
     pub(crate) fn new(
-        below: &Below,
+        parts: &CoreParts,
         repair: &Arc<Repair>,
         transfer: &Arc<Transfer>,
         topology: &Arc<Topology>,
@@ -97,7 +97,7 @@ impl Overview {
         quotas: &Arc<Quotas>,
         links: &Arc<Links>,
     ) -> Self {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
             started_ms: runtime.clock.wall_ms(),
             begun: Instant::now(),
@@ -148,14 +148,22 @@ impl Overview {
         *asked = Some(Instant::now());
     }
 
-    async fn ask(&self, layout: &Layout, peer: &Peer, deadline: Instant) -> Option<(NodeId, Said)> {
+    async fn ask(
+        &self,
+        layout: &Layout,
+        peer: &Peer,
+        deadline: Instant,
+    ) -> Option<(NodeId, ReportedStatus)> {
         let asked_ms = self.runtime.clock.wall_ms();
         let answer = self.peers.call(&layout.stamp, peer, Request::Status, deadline, None).await;
         let Ok(Answer::Status(status)) = answer else { return None };
         let (incarnation, at) = (peer.incarnation, Instant::now());
         let call_ms = asked_ms..=self.runtime.clock.wall_ms();
         let clock_ahead_ms = status.now_ms.map(|theirs_ms| clocks::ahead_ms(theirs_ms, &call_ms));
-        Some((peer.id.clone(), Said { incarnation, at, status: Arc::new(*status), clock_ahead_ms }))
+        Some((
+            peer.id.clone(),
+            ReportedStatus { incarnation, at, status: Arc::new(*status), clock_ahead_ms },
+        ))
     }
 
     /// The nodes that run and do not serve yet.
@@ -167,19 +175,24 @@ impl Overview {
     }
 
     /// What all nodes said last while they served, this one included.
-    fn all_said(&self, layout: &Layout) -> BTreeMap<NodeId, Said> {
+    fn all_reported(&self, layout: &Layout) -> BTreeMap<NodeId, ReportedStatus> {
         let mut all = self.said().clone();
         all.retain(|id, said| said.still_counts(id, layout));
         let me = layout.this();
         if let Ok(status) = self.own_status() {
             let (incarnation, at) = (me.incarnation, Instant::now());
-            let said = Said { incarnation, at, status: Arc::new(status), clock_ahead_ms: Some(0) };
+            let said = ReportedStatus {
+                incarnation,
+                at,
+                status: Arc::new(status),
+                clock_ahead_ms: Some(0),
+            };
             all.insert(me.id.clone(), said);
         }
         all
     }
 
-    fn said(&self) -> MutexGuard<'_, BTreeMap<NodeId, Said>> {
+    fn said(&self) -> MutexGuard<'_, BTreeMap<NodeId, ReportedStatus>> {
         self.said.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

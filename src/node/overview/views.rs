@@ -4,7 +4,7 @@ use super::copies::Lacking;
 use super::facts::Look;
 use super::groups::{self, ReportedGroup};
 use super::verdict::verdict;
-use super::{Overview, Said};
+use super::{Overview, ReportedStatus};
 use crate::layout::Layout;
 use crate::view::{
     ClusterView, HintsView, LatencyView, NodeRepairView, NodeRole, NodeView, PairView, RepairView,
@@ -27,7 +27,7 @@ impl Overview {
         self.ask_all(&self.layout.serving()?).await;
         let mut view = self.topology.cluster_view()?;
         let layout = self.layout.serving()?;
-        let said = self.all_said(&layout);
+        let said = self.all_reported(&layout);
         let incomplete = said.iter().map(|(id, said)| (id.clone(), said.status.incomplete.clone()));
         let refusing = said.iter().filter(|(_, said)| said.status.refuses_writes.is_some());
         let refusing = refusing.map(|(id, _)| id.clone()).collect();
@@ -70,7 +70,7 @@ impl Overview {
     pub async fn repair_view(&self, own: RepairView) -> Result<RepairView, OperationError> {
         let layout = self.layout.serving()?;
         self.ask_all(&layout).await;
-        let nodes = self.all_said(&layout).into_iter().map(|(node, said)| NodeRepairView {
+        let nodes = self.all_reported(&layout).into_iter().map(|(node, said)| NodeRepairView {
             node,
             age_seconds: said.at.elapsed().as_secs(),
             hints: said.status.hints.iter().cloned().map(hints_view).collect(),
@@ -94,8 +94,8 @@ impl Overview {
         if !layout.peer(node).is_some_and(|peer| layout.is_up(peer)) {
             return Ok(None);
         }
-        let all = self.all_said(&layout);
-        let view = |said: &Said| {
+        let all = self.all_reported(&layout);
+        let view = |said: &ReportedStatus| {
             let tasks = said.status.tasks.iter().cloned().map(task_view).collect();
             TasksView { node: node.clone(), tasks }
         };
@@ -127,7 +127,7 @@ fn of_node<T: Copy>(all: &[(NodeId, T)], id: &NodeId) -> Option<T> {
     all.iter().find(|(node, _)| node == id).map(|(_, value)| *value)
 }
 
-fn status_view(said: &Said) -> StatusView {
+fn status_view(said: &ReportedStatus) -> StatusView {
     let status = &*said.status;
     let Requests { reads, writes, refused, failed } = status.requests;
     let ms = |us: Option<u32>| us.map(|us| f64::from(us) / 1_000.0);

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::below::Below;
 use crate::layout::{Layout, Peer, Place};
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::peers::calls::PeerFailure;
 use crate::reach::Answered;
@@ -44,8 +44,8 @@ pub struct Reach {
 }
 
 impl Reach {
-    pub fn new(below: &Below) -> Self {
-        Self { replica: Arc::clone(&below.replica), peers: Arc::clone(&below.peers) }
+    pub fn new(parts: &CoreParts) -> Self {
+        Self { replica: Arc::clone(&parts.replica), peers: Arc::clone(&parts.peers) }
     }
 
     /// Has a node merge records into a vnode. Returns the records that the node took. Those that were purged meanwhile

@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
 use crate::layout::{CurrentLayout, Place};
+use crate::parts::CoreParts;
 use crate::repair::indexed::read_page;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
-use crate::replica::imprint::Imprint;
+use crate::replica::tree_entry::TreeEntry;
 use crate::replica::trees::PAGE;
 use crate::runtime::Runtime;
 use starling_peer::messages::Refusal;
@@ -45,8 +45,8 @@ pub struct Doubts {
 }
 
 impl Doubts {
-    pub fn new(below: &Below, ranges: Vec<Doubtful>) -> Self {
-        let Below { runtime, layout, disk, replica, .. } = below.clone();
+    pub fn new(parts: &CoreParts, ranges: Vec<Doubtful>) -> Self {
+        let CoreParts { runtime, layout, disk, replica, .. } = parts.clone();
         Self { runtime, layout, disk, replica, ranges, are_open: AtomicBool::new(false) }
     }
 
@@ -211,7 +211,7 @@ impl Edit for Doubted {
 
     fn next(self, now: &Stored) -> Result<Next, Refusal> {
         Ok(match now.health {
-            Health::WrongIndexes(Imprint::Absent) => Next::Remove,
+            Health::WrongIndexes(TreeEntry::Absent) => Next::Remove,
             Health::WrongIndexes(_) => Next::Quarantine,
             _ => Next::Keep,
         })

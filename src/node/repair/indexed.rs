@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::disk::Disk;
 use crate::layout::Place;
-use crate::replica::imprint::Imprint;
+use crate::replica::tree_entry::TreeEntry;
 use crate::replica::trees::{PAGE, Trees};
 use starling_protocol::causality::Summary;
 use starling_storage::schema::parse_record_key;
@@ -22,7 +22,7 @@ impl Indexed {
     /// Whether the record is whole, and the one that the indexes are of.
     pub(super) fn is_right(&self) -> bool {
         Summary::from_stored_bytes(&self.stored)
-            .is_ok_and(|summary| Imprint::of(&summary).in_tree() == self.digest)
+            .is_ok_and(|summary| TreeEntry::of(&summary).in_tree() == self.digest)
     }
 
     /// Whether the hash tree has the key. It has no deleted one whose tombstones are purged.

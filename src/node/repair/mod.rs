@@ -15,10 +15,10 @@ mod single_keys;
 
 use std::sync::Arc;
 
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::layout::CurrentLayout;
 use crate::links::Links;
+use crate::parts::CoreParts;
 use crate::peers::Peers;
 use crate::reach::Reach;
 use crate::replica::Disposal;
@@ -46,8 +46,8 @@ pub struct Repair {
 }
 
 impl Repair {
-    pub fn new(below: &Below, links: &Arc<Links>) -> Self {
-        let Below { runtime, layout, disk, replica, peers } = below.clone();
+    pub fn new(parts: &CoreParts, links: &Arc<Links>) -> Self {
+        let CoreParts { runtime, layout, disk, replica, peers } = parts.clone();
         Self {
             proofs: Proofs::new(&runtime, &layout, &replica.uncompared),
             disposal: Disposal::new(&replica),
@@ -56,7 +56,7 @@ impl Repair {
             disk,
             replica,
             peers,
-            reach: Reach::new(below),
+            reach: Reach::new(parts),
             links: Arc::clone(links),
         }
     }

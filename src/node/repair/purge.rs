@@ -33,7 +33,7 @@ use crate::layout::{Layout, Peer, Place, ReplicaSet};
 use crate::peers::calls::PeerFailure;
 use crate::repair::Repair;
 use crate::repair::purge_sites::NextStep;
-use crate::replica::imprint::{Deleted, DeletedKind, Imprint};
+use crate::replica::tree_entry::{Deleted, DeletedKind, TreeEntry};
 use crate::runtime::Phase;
 use crate::runtime::instruments::PlantedBug;
 use crate::runtime::pace::Pace;
@@ -285,7 +285,7 @@ impl Round<'_> {
         let mut husks = Vec::new();
         for (path, _) in stripped {
             let place = Place::new(self.vnode, path.clone());
-            if let Some(Imprint::Husk(digest)) = self.repair.replica.imprint(&place).await {
+            if let Some(TreeEntry::Husk(digest)) = self.repair.replica.tree_entry(&place).await {
                 husks.push((path, digest));
             }
         }

@@ -10,9 +10,9 @@ use crate::layout::Place;
 use crate::repair::Repair;
 use crate::repair::purge::CHANGES_AT_ONCE;
 use crate::replica::edit::{ChangeTerms, Changed, Edit, Health, Next, Stored};
-use crate::replica::imprint::{Deleted, Imprint};
 use crate::replica::reading::warm;
 use crate::replica::sending::Sending;
+use crate::replica::tree_entry::{Deleted, TreeEntry};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, PurgeAnswer, PurgeKey, PurgeOrder, Refusal, Reply};
 use starling_protocol::causality::Record;
@@ -43,16 +43,16 @@ impl Edit for StripTombstones {
     type Refused = Refusal;
 
     fn next(self, now: &Stored) -> Result<Next, Refusal> {
-        let are_they = may_go(now.imprint, self.digest).is_some();
+        let are_they = may_go(now.tree_entry, self.digest).is_some();
         Ok(if are_they && now.health == Health::Sound { Next::Strip } else { Next::Keep })
     }
 }
 
 /// From when on a record may be purged, in ms since 1970, if it is this one and has such a date; 0: at any time.
-fn may_go(imprint: Imprint, digest: u64) -> Option<u64> {
-    match imprint {
-        Imprint::Tombstones(held) if held == digest => Some(0),
-        Imprint::Dated(held, from_ms) if held == digest => Some(from_ms),
+fn may_go(tree_entry: TreeEntry, digest: u64) -> Option<u64> {
+    match tree_entry {
+        TreeEntry::Tombstones(held) if held == digest => Some(0),
+        TreeEntry::Dated(held, from_ms) if held == digest => Some(from_ms),
         _ => None,
     }
 }
@@ -66,7 +66,7 @@ impl Edit for DeleteHusk {
     type Refused = Refusal;
 
     fn next(self, now: &Stored) -> Result<Next, Refusal> {
-        let is_it = now.imprint == Imprint::Husk(self.digest);
+        let is_it = now.tree_entry == TreeEntry::Husk(self.digest);
         Ok(if is_it && now.health == Health::Sound { Next::Remove } else { Next::Keep })
     }
 }
@@ -140,8 +140,8 @@ impl Repair {
             PurgeOrder::Strip(keys) => self.strip(at, vnode, &keys).await,
             PurgeOrder::Check(keys) => {
                 let held = self.idle(at, vnode, &keys).await;
-                let is_gone = |held: &Option<Imprint>, digest| {
-                    *held == Some(Imprint::Absent) || *held == Some(Imprint::Husk(digest))
+                let is_gone = |held: &Option<TreeEntry>, digest| {
+                    *held == Some(TreeEntry::Absent) || *held == Some(TreeEntry::Husk(digest))
                 };
                 held.iter().zip(&keys).map(|(held, (_, digest))| is_gone(held, *digest)).collect()
             }
@@ -189,13 +189,13 @@ impl Repair {
         all
     }
 
-    /// The imprints of keys whose records are sound and not being sent to other replicas.
+    /// The tree entries of keys whose records are sound and not being sent to other replicas.
     async fn idle(
         self: &Arc<Self>,
         at: &StateStamp,
         vnode: VnodeId,
         keys: &[PurgeKey],
-    ) -> Vec<Option<Imprint>> {
+    ) -> Vec<Option<TreeEntry>> {
         let sending = &self.replica.sending;
         let look = |(path, _): &PurgeKey| {
             let place = Place::new(vnode, path.clone());
@@ -244,16 +244,16 @@ impl Repair {
         let held = self.idle(at, vnode, &keys).await;
         self.disk.store.sync().await.map_err(|_| Refusal::StoreFailed)?;
         let is_one_of = |held, digests: &[u64; 2]| match held {
-            Imprint::Absent => {
+            TreeEntry::Absent => {
                 digests.contains(&Record::absent().digest())
                     || self.runtime.instruments.has(PlantedBug::AbsentConfirms)
             }
             // The other site's clock may be ahead. Its husk would later remove a value that still lives here.
-            Imprint::Dated(_, from_ms) if from_ms > self.runtime.shared_ms() => false,
-            Imprint::Live(digest)
-            | Imprint::Dated(digest, _)
-            | Imprint::Tombstones(digest)
-            | Imprint::Husk(digest) => digests.contains(&digest),
+            TreeEntry::Dated(_, from_ms) if from_ms > self.runtime.shared_ms() => false,
+            TreeEntry::Live(digest)
+            | TreeEntry::Dated(digest, _)
+            | TreeEntry::Tombstones(digest)
+            | TreeEntry::Husk(digest) => digests.contains(&digest),
         };
         Ok(held
             .into_iter()
@@ -262,8 +262,8 @@ impl Repair {
             .collect())
     }
 
-    /// Whether a record with this imprint is the one that is meant, and has been deleted for long enough.
-    async fn is_due(&self, place: &Place, held: Imprint, digest: u64) -> bool {
+    /// Whether a record with this tree entry is the one that is meant, and has been deleted for long enough.
+    async fn is_due(&self, place: &Place, held: TreeEntry, digest: u64) -> bool {
         let (Some(from_ms), Some(key)) = (may_go(held, digest), held.entry_key(place)) else {
             return false;
         };
@@ -285,7 +285,7 @@ impl Repair {
     ) -> Vec<bool> {
         let strip = |(_, digest): &PurgeKey| StripTombstones { digest: *digest };
         let stripped = self.edit_each(at, vnode, keys, strip).await.into_iter();
-        stripped.map(|it| it.is_some_and(|it| matches!(it.after, Imprint::Husk(_)))).collect()
+        stripped.map(|it| it.is_some_and(|it| matches!(it.after, TreeEntry::Husk(_)))).collect()
     }
 
     /// Removes exactly these husks. Returns which are gone.
@@ -297,7 +297,7 @@ impl Repair {
     ) -> Vec<bool> {
         let delete = |(_, digest): &PurgeKey| DeleteHusk { digest: *digest };
         let deleted = self.edit_each(at, vnode, keys, delete).await.into_iter();
-        deleted.map(|it| it.is_some_and(|it| it.after == Imprint::Absent)).collect()
+        deleted.map(|it| it.is_some_and(|it| it.after == TreeEntry::Absent)).collect()
     }
 
     /// Raises the floor to this node's highest counter in these husks. This comes before they are

@@ -24,12 +24,12 @@ use crate::replica::edit::{
 };
 use crate::replica::feed::moves::{EntryMove, EntryMoves};
 use crate::replica::hints::HintsOfBatch;
-use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::index::BATCH_ROW_BYTES;
 use crate::replica::locks::KeyGuard;
 use crate::replica::reading::Unreadable;
 use crate::replica::sizes::{SizeChange, stored_bytes};
 use crate::replica::staged::{Act, Staged};
+use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;
@@ -43,13 +43,13 @@ use starling_types::NodeId;
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) place: Place,
-    pub(super) change: ImprintChange,
+    pub(super) change: TreeEntryChange,
     pub(super) ends_quarantine: bool,
     pub(super) size: SizeChange,
 }
 
 /// The latest record of a key that comes more than once in a batch, and where its change is queued.
-type Repeated = Option<(usize, Box<Record>, Imprint)>;
+type Repeated = Option<(usize, Box<Record>, TreeEntry)>;
 
 /// A batch, and what is held until it has ended.
 struct Changing {
@@ -182,14 +182,14 @@ impl Replica {
         self: &Arc<Self>,
         place: &Place,
         edit: E,
-        known: Option<&(usize, Box<Record>, Imprint)>,
+        known: Option<&(usize, Box<Record>, TreeEntry)>,
         terms: &ChangeTerms,
         held: &KeyGuard,
     ) -> Result<(Staged, Option<Box<EntryMove>>), E::Refused> {
         let mut stored = match known {
-            Some((_, record, imprint)) => Stored {
+            Some((_, record, tree_entry)) => Stored {
                 record: record.clone(),
-                imprint: *imprint,
+                tree_entry: *tree_entry,
                 health: Health::Sound,
                 actor: None,
             },
@@ -237,19 +237,20 @@ impl Replica {
         if terms.verify {
             self.disk.store.doubt(Space::Records, place.key());
         }
-        let (record, imprint) = match self.load(place, |bytes| decode_with_digest(&bytes)).await {
+        let (record, tree_entry) = match self.load(place, |bytes| decode_with_digest(&bytes)).await
+        {
             Ok(Some((record, digest))) => {
-                let imprint = Imprint::with_digest(&record, digest);
-                (Box::new(record), imprint)
+                let tree_entry = TreeEntry::with_digest(&record, digest);
+                (Box::new(record), tree_entry)
             }
-            Ok(None) => (Box::default(), Imprint::Absent),
+            Ok(None) => (Box::default(), TreeEntry::Absent),
             Err(Unreadable::Failed) => return Err(Refusal::StoreFailed),
             Err(Unreadable::Corrupt) => {
                 // Persist the quarantine before the record is overwritten: after a crash the key must not
                 // look complete.
                 Box::pin(self.put_into_quarantine(place, held)).await?;
-                let (record, imprint) = (Box::default(), Imprint::Absent);
-                return Ok(Stored { record, imprint, health: Health::Damaged, actor: None });
+                let (record, tree_entry) = (Box::default(), TreeEntry::Absent);
+                return Ok(Stored { record, tree_entry, health: Health::Damaged, actor: None });
             }
         };
         let mut health = match self.quarantine.has(place) {
@@ -257,13 +258,13 @@ impl Replica {
             false => Health::Sound,
         };
         if terms.verify {
-            let indexed = Box::pin(self.trees.imprint_in_indexes(place, Some(imprint))).await;
+            let indexed = Box::pin(self.trees.tree_entry_in_indexes(place, Some(tree_entry))).await;
             let indexed = indexed.map_err(|_| Refusal::StoreFailed)?;
-            if indexed != imprint {
+            if indexed != tree_entry {
                 health = Health::WrongIndexes(indexed);
             }
         }
-        Ok(Stored { record, imprint, health, actor: None })
+        Ok(Stored { record, tree_entry, health, actor: None })
     }
 
     /// Adds to a batch all that a change writes.
@@ -376,8 +377,8 @@ impl Replica {
     }
 
     /// Finds out whether a failed batch has changed this record, and updates the tree accordingly.
-    async fn settle(&self, place: &Place, change: ImprintChange) {
-        match self.imprint(place).await {
+    async fn settle(&self, place: &Place, change: TreeEntryChange) {
+        match self.tree_entry(place).await {
             Some(found) if found == change.after => self.trees.change_tree(place, change),
             Some(found) if found == change.before => {}
             _ => self.trees.doubt(place.vnode),

@@ -4,10 +4,10 @@ use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::change::Queued;
 use crate::replica::edit::{ChangeTerms, Edit, Health, Next, Stored};
-use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::locks::KeyGuard;
 use crate::replica::quarantine::Quarantine;
 use crate::replica::sizes::SizeChange;
+use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use starling_peer::messages::Refusal;
 use starling_storage::{Batch, Space, Syncing};
 use std::sync::Arc;
@@ -29,10 +29,10 @@ impl Replica {
         };
         let before = self
             .trees
-            .imprint_in_indexes(place, None)
+            .tree_entry_in_indexes(place, None)
             .await
             .map_err(|error| failed(error.to_string()))?;
-        let change = ImprintChange { before, after: Imprint::Absent };
+        let change = TreeEntryChange { before, after: TreeEntry::Absent };
         let mut batch = Batch::default();
         batch.delete(Space::Records, place.key().clone());
         change.add_to(&mut batch, place, self.layout.shape(), self.runtime.time());

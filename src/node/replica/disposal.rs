@@ -8,7 +8,7 @@ use crate::layout::{Layout, Place};
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Edit, Next, Stored};
 use crate::replica::holds::HELD;
-use crate::replica::imprint::leaf_of;
+use crate::replica::tree_entry::leaf_of;
 use crate::replica::vnodes::Retirement;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Refusal;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::replica::imprint::Imprint;
 use crate::replica::merge::Received;
+use crate::replica::tree_entry::TreeEntry;
 use crate::runtime::Runtime;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{Context, Dot, New, Record};
@@ -44,7 +44,7 @@ pub trait Edit: Send {
 pub struct Stored {
     /// On the heap, as all that becomes of it is handed on from step to step.
     pub record: Box<Record>,
-    pub imprint: Imprint,
+    pub tree_entry: TreeEntry,
     pub health: Health,
     /// The actor that mints the next version, if the edit needs it.
     pub actor: Option<ActorId>,
@@ -54,8 +54,8 @@ pub struct Stored {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Sound,
-    /// The record's indexes hold this imprint instead of its own. Detected only with [`ChangeTerms::verify`].
-    WrongIndexes(Imprint),
+    /// The record's indexes hold this tree entry instead of its own. Detected only with [`ChangeTerms::verify`].
+    WrongIndexes(TreeEntry),
     /// The record was damaged earlier, and no other replica's record has replaced it yet.
     Quarantined,
     /// The record was found damaged just now: it is deleted, and its key is in quarantine.
@@ -140,8 +140,8 @@ impl ChangeTerms {
 /// The result of a change, even if there was nothing to change.
 #[derive(Clone, Debug)]
 pub struct Changed {
-    pub before: Imprint,
-    pub after: Imprint,
+    pub before: TreeEntry,
+    pub after: TreeEntry,
     pub health: Health,
     pub record: Box<Record>,
     /// The record as it is sent to other nodes. After a merge, only if it differs from the received one.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::replica::Replica;
-use crate::replica::imprint::{Deleted, Imprint};
+use crate::replica::tree_entry::{Deleted, TreeEntry};
 use starling_peer::messages::{Holdings, Refusal};
 use starling_protocol::causality::{Liveness, Summary};
 use starling_protocol::cluster::StateStamp;
@@ -113,8 +113,8 @@ impl Replica {
     async fn grace_left_ms(&self, key: Bytes, record: &Summary) -> u64 {
         let Ok((_, path)) = parse_record_key(&key) else { return 0 };
         let grace_ms = self.layout.grace_ms(&path.bucket);
-        let (entry, from_ms) = match Imprint::of(record) {
-            Imprint::Dated(_, from_ms) => (dated_key(from_ms, &key), from_ms),
+        let (entry, from_ms) = match TreeEntry::of(record) {
+            TreeEntry::Dated(_, from_ms) => (dated_key(from_ms, &key), from_ms),
             _ => (key, 0),
         };
         let to_come_ms = from_ms.saturating_sub(self.runtime.shared_ms());

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Look};
-use crate::replica::imprint::Imprint;
+use crate::replica::tree_entry::TreeEntry;
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
 use starling_protocol::causality::{DecodeError, Record, Summary};
@@ -133,9 +133,9 @@ impl Replica {
     }
 
     /// What kind of record is stored; `None` where it can't be read.
-    pub async fn imprint(&self, place: &Place) -> Option<Imprint> {
+    pub async fn tree_entry(&self, place: &Place) -> Option<TreeEntry> {
         let loaded = self.load(place, |bytes| Summary::from_stored_bytes(&bytes)).await;
-        loaded.ok().map(|summary| Imprint::of(&summary.unwrap_or_default()))
+        loaded.ok().map(|summary| TreeEntry::of(&summary.unwrap_or_default()))
     }
 
     /// The record of a key, for operators. Does not count towards R.

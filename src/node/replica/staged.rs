@@ -7,10 +7,10 @@ use bytes::Bytes;
 use crate::layout::Place;
 use crate::replica::Replica;
 use crate::replica::edit::{ChangeTerms, Changed, Health, Next, Stored, Wrote};
-use crate::replica::imprint::{Imprint, ImprintChange};
 use crate::replica::locks::KeyGuard;
 use crate::replica::merge::Received;
 use crate::replica::sizes::SizeChange;
+use crate::replica::tree_entry::{TreeEntry, TreeEntryChange};
 use crate::replica::vnodes::{Minter, PurgeStanding};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Carried, Refusal};
@@ -38,9 +38,15 @@ pub(super) struct Staged {
 impl Staged {
     /// One that leaves the record as it is.
     fn keeping(stored: Stored) -> Self {
-        let Stored { record, imprint, health, .. } = stored;
-        let changed =
-            Changed { before: imprint, after: imprint, health, record, carried: None, wrote: None };
+        let Stored { record, tree_entry, health, .. } = stored;
+        let changed = Changed {
+            before: tree_entry,
+            after: tree_entry,
+            health,
+            record,
+            carried: None,
+            wrote: None,
+        };
         Self {
             changed,
             act: Act::Nothing,
@@ -57,12 +63,12 @@ impl Staged {
     }
 
     /// What changes in the indexes.
-    pub fn in_indexes(&self) -> ImprintChange {
+    pub fn in_indexes(&self) -> TreeEntryChange {
         let before = match self.changed.health {
             Health::WrongIndexes(indexed) => indexed,
             _ => self.changed.before,
         };
-        ImprintChange { before, after: self.changed.after }
+        TreeEntryChange { before, after: self.changed.after }
     }
 }
 
@@ -130,7 +136,7 @@ impl Replica {
                 let mut staged = Staged::keeping(stored);
                 if let Some(husk) = husk {
                     let (bytes, digest) = encode_with_digest(&husk);
-                    staged.changed.after = Imprint::with_digest(&husk, digest);
+                    staged.changed.after = TreeEntry::with_digest(&husk, digest);
                     *staged.changed.record = husk;
                     staged.act = Act::Put(bytes);
                 }
@@ -138,17 +144,17 @@ impl Replica {
             }
             Next::Remove => {
                 let mut staged = Staged::keeping(stored);
-                staged.changed.after = Imprint::Absent;
+                staged.changed.after = TreeEntry::Absent;
                 *staged.changed.record = Record::absent();
                 staged.act = Act::Delete;
                 staged.ends_quarantine = self.quarantine.has(place);
                 Ok(staged)
             }
             Next::Quarantine => {
-                let (record, imprint) = (Box::default(), Imprint::Absent);
+                let (record, tree_entry) = (Box::default(), TreeEntry::Absent);
                 Ok(Staged::keeping(Stored {
                     record,
-                    imprint,
+                    tree_entry,
                     health: Health::Damaged,
                     actor: None,
                 }))
@@ -181,7 +187,7 @@ impl Replica {
         let stamp = self.runtime.next_stamp(new.after_s);
         let dot = record.update(&seen, new, stamp, actor, floor);
         let (bytes, digest) = encode_with_digest(record);
-        staged.changed.after = Imprint::with_digest(record, digest);
+        staged.changed.after = TreeEntry::with_digest(record, digest);
         let purge = self.vnodes.purge_number(place.vnode);
         staged.changed.carried = Some(Carried { record: bytes.clone(), purge });
         staged.changed.wrote = Some(Wrote { dot, seen, replaced });
@@ -227,7 +233,7 @@ impl Replica {
             staged.changed.carried = Some(Carried { record: bytes.clone(), purge });
         }
         if merge.changed {
-            staged.changed.after = Imprint::with_digest(record, digest);
+            staged.changed.after = TreeEntry::with_digest(record, digest);
             staged.act = Act::Put(bytes);
         }
         staged

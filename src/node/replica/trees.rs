@@ -16,8 +16,8 @@ use crate::disk::Disk;
 use crate::disk::directory::{Directory, DirectoryError};
 use crate::layout::{CurrentLayout, Place};
 use crate::replica::Replica;
-use crate::replica::imprint::{Deleted, DeletedKind, Imprint, ImprintChange, decode_digest};
 use crate::replica::locks::KeyGuard;
+use crate::replica::tree_entry::{Deleted, DeletedKind, TreeEntry, TreeEntryChange, decode_digest};
 use crate::runtime::Runtime;
 use crate::runtime::instruments::PlantedBug;
 use starling_protocol::causality::Summary;
@@ -72,7 +72,7 @@ impl Trees {
     }
 
     /// Changes a tree, and the counts of deleted records.
-    pub fn change(&self, shape: Shape, place: &Place, change: ImprintChange) {
+    pub fn change(&self, shape: Shape, place: &Place, change: TreeEntryChange) {
         let in_leaf = change.of_leaf(place);
         if in_leaf != 0 {
             let leaf = place.leaf(shape);
@@ -154,8 +154,8 @@ impl Trees {
         self.doubts().iter().copied().collect()
     }
 
-    fn count(&self, vnode: VnodeId, imprint: Imprint, by: i64) {
-        let Some((kind, _)) = imprint.deleted() else { return };
+    fn count(&self, vnode: VnodeId, tree_entry: TreeEntry, by: i64) {
+        let Some((kind, _)) = tree_entry.deleted() else { return };
         let mut deleted = self.deleted_by_vnode();
         let counts = deleted.entry(vnode).or_default();
         match kind {
@@ -226,9 +226,9 @@ impl Trees {
                 let Ok((vnode, _)) = parse_record_key(key) else { continue };
                 match Deleted::decode(value) {
                     Ok(Deleted { kind: DeletedKind::Tombstones, digest, .. }) => {
-                        self.count(vnode, Imprint::Tombstones(digest), 1);
+                        self.count(vnode, TreeEntry::Tombstones(digest), 1);
                     }
-                    Ok(Deleted { digest, .. }) => self.count(vnode, Imprint::Husk(digest), 1),
+                    Ok(Deleted { digest, .. }) => self.count(vnode, TreeEntry::Husk(digest), 1),
                     Err(_) => self.doubt(vnode),
                 }
             }
@@ -331,9 +331,9 @@ impl Trees {
     }
 
     /// Updates the tree of a record that has changed.
-    pub fn change_tree(&self, place: &Place, change: ImprintChange) {
+    pub fn change_tree(&self, place: &Place, change: TreeEntryChange) {
         if self.runtime.instruments.has(PlantedBug::TreeNotUpdated)
-            && change.before != Imprint::Absent
+            && change.before != TreeEntry::Absent
         {
             return;
         }
@@ -388,7 +388,7 @@ impl Trees {
                     continue;
                 };
                 let change =
-                    ImprintChange { before: Imprint::Absent, after: Imprint::of(&summary) };
+                    TreeEntryChange { before: TreeEntry::Absent, after: TreeEntry::of(&summary) };
                 change.add_to(&mut batch, &Place::new(vnode, path), shape, self.runtime.time());
             }
             if !batch.is_empty() {
@@ -417,13 +417,13 @@ impl Trees {
         }
     }
 
-    /// The imprint of a key's record according to the indexes. `record` is that of the record itself, unless it is
+    /// The tree entry of a key's record according to the indexes. `record` is that of the record itself, unless it is
     /// damaged.
-    pub async fn imprint_in_indexes(
+    pub async fn tree_entry_in_indexes(
         &self,
         place: &Place,
-        record: Option<Imprint>,
-    ) -> Result<Imprint, ReadError> {
+        record: Option<TreeEntry>,
+    ) -> Result<TreeEntry, ReadError> {
         let key = place.tree_key(self.layout.shape());
         let deleted = self.disk.store.get(Space::Deletes, place.key().clone()).await?;
         let deleted = deleted.and_then(|value| Deleted::decode(&value).ok());
@@ -435,12 +435,12 @@ impl Trees {
         }
         Ok(match (digest, deleted) {
             (Some(digest), None) => match self.date_in_indexes(place, digest, record).await? {
-                Some(from_ms) => Imprint::Dated(digest, from_ms),
-                None => Imprint::Live(digest),
+                Some(from_ms) => TreeEntry::Dated(digest, from_ms),
+                None => TreeEntry::Live(digest),
             },
-            (Some(digest), Some(_)) => Imprint::Tombstones(digest),
-            (None, Some(deleted)) => Imprint::Husk(deleted.digest),
-            (None, None) => Imprint::Absent,
+            (Some(digest), Some(_)) => TreeEntry::Tombstones(digest),
+            (None, Some(deleted)) => TreeEntry::Husk(deleted.digest),
+            (None, None) => TreeEntry::Absent,
         })
     }
 
@@ -449,10 +449,10 @@ impl Trees {
         &self,
         place: &Place,
         digest: u64,
-        record: Option<Imprint>,
+        record: Option<TreeEntry>,
     ) -> Result<Option<u64>, ReadError> {
         let record = record.filter(|record| record.in_tree() == Some(digest));
-        if let Some(Imprint::Dated(_, from_ms)) = record {
+        if let Some(TreeEntry::Dated(_, from_ms)) = record {
             let key = dated_key(from_ms, place.key());
             let noted = self.disk.store.get(Space::Deletes, key).await?;
             return Ok(noted.map(|_| from_ms));

@@ -38,7 +38,7 @@ impl Sharing {
         name: &SiteName,
         address: &SiteAddress,
     ) -> Result<ClusterId, TopologyError> {
-        let layout = self.below.layout.serving()?;
+        let layout = self.parts.layout.serving()?;
         require_level(&layout)?;
         let transport =
             self.links.transport().map_err(|failure| unreachable(name, &failure.to_string()))?;
@@ -102,7 +102,7 @@ impl Sharing {
         else {
             return Ok(None);
         };
-        let layout = self.below.layout.serving()?;
+        let layout = self.parts.layout.serving()?;
         let features = &layout.state.features;
         let has_documents = patch.has_documents().unwrap_or(features.has_documents(bucket));
         let mut change = SiteListChange {
@@ -200,9 +200,9 @@ impl Sharing {
     pub(super) async fn is_new(&self, bucket: &Bucket) -> Result<bool, TopologyError> {
         let deadline = Instant::now() + LOCAL_TIMEOUT;
         loop {
-            let layout = self.below.layout.serving()?;
+            let layout = self.parts.layout.serving()?;
             match self.is_new_in(&layout, bucket, deadline).await {
-                Err(_) if self.below.layout.is_past(&layout.stamp) && Instant::now() < deadline => {
+                Err(_) if self.parts.layout.is_past(&layout.stamp) && Instant::now() < deadline => {
                 }
                 outcome => return outcome,
             }
@@ -226,7 +226,7 @@ impl Sharing {
         }
         let request = Request::Holdings { bucket: bucket.clone() };
         let asked = layout.peers.iter().map(|peer| {
-            self.below.peers.call_until_stop(&layout.stamp, peer, request.clone(), deadline)
+            self.parts.peers.call_until_stop(&layout.stamp, peer, request.clone(), deadline)
         });
         let mut silent = None;
         for (answer, peer) in join_all(asked).await.into_iter().zip(&layout.peers) {

@@ -21,11 +21,11 @@ use tokio::time::Instant;
 
 use self::status::FetchCounts;
 use self::upkeep::SiteUpkeep;
-use crate::below::Below;
 use crate::changes::Changes;
 use crate::coordinator::Coordinator;
 use crate::layout::Layout;
 use crate::links::Links;
+use crate::parts::CoreParts;
 use crate::peers::calls::CallTerms;
 use crate::runtime::instruments::PlantedBug;
 
@@ -33,7 +33,7 @@ use crate::runtime::instruments::PlantedBug;
 const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Sharing {
-    below: Below,
+    parts: CoreParts,
     pub links: Arc<Links>,
     coordinator: Arc<Coordinator>,
     changes: Arc<Changes>,
@@ -42,13 +42,13 @@ pub struct Sharing {
 
 impl Sharing {
     pub fn new(
-        below: &Below,
+        parts: &CoreParts,
         links: &Arc<Links>,
         coordinator: &Arc<Coordinator>,
         changes: &Arc<Changes>,
     ) -> Self {
         Self {
-            below: below.clone(),
+            parts: parts.clone(),
             links: Arc::clone(links),
             coordinator: Arc::clone(coordinator),
             changes: Arc::clone(changes),
@@ -57,7 +57,7 @@ impl Sharing {
     }
 
     pub fn start(self: &Arc<Self>) {
-        let (runtime, sharing) = (&self.below.runtime, Arc::downgrade(self));
+        let (runtime, sharing) = (&self.parts.runtime, Arc::downgrade(self));
         runtime
             .metrics
             .register_samples(move || sharing.upgrade().map(|it| it.samples()).unwrap_or_default());
@@ -66,11 +66,11 @@ impl Sharing {
 
     /// The terms of a step that moves records between this site's nodes.
     fn record_terms(&self, layout: &Layout) -> CallTerms {
-        let deadline = Instant::now() + self.below.runtime.time_for_records(LOCAL_TIMEOUT);
+        let deadline = Instant::now() + self.parts.runtime.time_for_records(LOCAL_TIMEOUT);
         CallTerms { at: layout.stamp, deadline, request_id: None }
     }
 
     fn has(&self, bug: PlantedBug) -> bool {
-        self.below.runtime.instruments.has(bug)
+        self.parts.runtime.instruments.has(bug)
     }
 }

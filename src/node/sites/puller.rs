@@ -43,7 +43,7 @@ impl Puller {
 
     /// Pulls until the node stops, another node is the puller, or the pull has ended.
     pub async fn run(mut self) {
-        let phase = self.sharing.below.runtime.phase();
+        let phase = self.sharing.parts.runtime.phase();
         let pulling = async {
             while let Some((layout, site)) = self.assignment() {
                 self.attempt(&layout, &site).await;
@@ -57,7 +57,7 @@ impl Puller {
     }
 
     fn assignment(&self) -> Option<(Arc<Layout>, Site)> {
-        let layout = self.sharing.below.layout.serving().ok()?;
+        let layout = self.sharing.parts.layout.serving().ok()?;
         let pulls = self.sharing.links.pulls_of(&layout, &self.id.bucket);
         let site = pulls.into_iter().find(|pull| pull.id == self.id)?.site.clone();
         (self.sharing.links.puller_of(&layout, &self.id).id == layout.this().id)
@@ -67,7 +67,7 @@ impl Puller {
     /// Pulls one page in one epoch, and notes the outcome.
     async fn attempt(&mut self, layout: &Layout, site: &Site) {
         let (sharing, id) = (Arc::clone(&self.sharing), self.id.clone());
-        let (notes, asked_at) = (&sharing.links.notes, sharing.below.runtime.clock.steady());
+        let (notes, asked_at) = (&sharing.links.notes, sharing.parts.runtime.clock.steady());
         let note = notes.get(&id);
         let pulled = async {
             let (changes, page) = self.next_page(layout, site, note.position.clone()).await?;
@@ -78,7 +78,7 @@ impl Puller {
         };
         match pulled.await {
             Ok(page) => notes.offer(id, note.after_page(page), asked_at),
-            Err(_) if sharing.below.layout.is_past(&layout.stamp) => {}
+            Err(_) if sharing.parts.layout.is_past(&layout.stamp) => {}
             Err(trouble) => {
                 let was_failing = matches!(note.trouble, Some((PullTrouble::Failing(_), _)));
                 if let (PullTrouble::Failing(error), false) = (&trouble, was_failing) {
@@ -160,7 +160,7 @@ impl Puller {
             paths.len() / 4
         };
         self.fetch_size = size.clamp(1, MOST_KEYS);
-        let budget = &self.sharing.below.runtime.memory.peers;
+        let budget = &self.sharing.parts.runtime.memory.peers;
         let records: Vec<_> =
             response?.records.into_iter().map(|record| Some(budget.count(record?.0))).collect();
         if !(1..=paths.len()).contains(&records.len()) {
@@ -177,9 +177,9 @@ impl Puller {
         fetched: Vec<Option<Bytes>>,
         numbers: &mut PurgeNumbers,
     ) -> Result<(), PulledMergeError> {
-        let Sharing { coordinator, below, .. } = &*self.sharing;
+        let Sharing { coordinator, parts, .. } = &*self.sharing;
         let planted =
-            self.sharing.has(PlantedBug::EpochNotNoted).then(|| below.layout.get()).flatten();
+            self.sharing.has(PlantedBug::EpochNotNoted).then(|| parts.layout.get()).flatten();
         let planted = planted.filter(|present| present.stamp != layout.stamp);
         let layout = planted.as_deref().unwrap_or(layout);
         if self.sharing.has(PlantedBug::NumberNotedLate) || planted.is_some() {

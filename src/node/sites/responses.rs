@@ -43,7 +43,7 @@ impl Sharing {
         bucket: Bucket,
         request: ReplicationRequest,
     ) -> Result<ReplicationResponse, TopologyError> {
-        let layout = self.below.layout.serving()?;
+        let layout = self.parts.layout.serving()?;
         check_request(&layout, &bucket, &request)?;
         let (sites, documents) =
             (sites_of(&layout, &bucket), layout.state.features.has_documents(&bucket));
@@ -72,10 +72,10 @@ impl Sharing {
             bucket,
             prefix: Bytes::new(),
             since: since.map_or(Since::Beginning, Since::Position),
-            limit: self.below.runtime.instruments.site_page(MOST_KEYS),
+            limit: self.parts.runtime.instruments.site_page(MOST_KEYS),
             with_values: false,
             timeout: LOCAL_TIMEOUT,
-            request_id: RequestId::from_random(self.below.runtime.random.u128()),
+            request_id: RequestId::from_random(self.parts.runtime.random.u128()),
         };
         let patience =
             Patience { until: Instant::now() + CHANGES_WAIT, stop: CancellationToken::new() };
@@ -93,7 +93,7 @@ impl Sharing {
         bucket: &Bucket,
         keys: &[Base64Key],
     ) -> Result<Vec<Option<Base64Record>>, OperationError> {
-        let (terms, budget) = (self.record_terms(layout), &self.below.runtime.memory.clients);
+        let (terms, budget) = (self.record_terms(layout), &self.parts.runtime.memory.clients);
         let (mut records, mut bytes, mut largest) = (Vec::new(), 0, 1);
         while records.len() < keys.len() && bytes < RESPONSE_BYTES {
             let step = (STEP_GROWTH * records.len()).min(RESPONSE_BYTES / largest).max(1);
@@ -159,7 +159,7 @@ impl Sharing {
         );
         let live: Vec<&Arc<Peer>> = set.peers.iter().filter(|peer| layout.is_up(peer)).collect();
         let asked = live.into_iter().map(|peer| {
-            self.below.peers.call_until_stop(&layout.stamp, peer, request.clone(), deadline)
+            self.parts.peers.call_until_stop(&layout.stamp, peer, request.clone(), deadline)
         });
         let mut holders = vec![0; count];
         for answer in join_all(asked).await {

@@ -42,7 +42,7 @@ impl FetchCounts {
 
 impl Sharing {
     pub fn view(&self) -> Result<SitesView, OperationError> {
-        let layout = self.below.layout.serving()?;
+        let layout = self.parts.layout.serving()?;
         let (pulls, mut sites) = (self.links.pulls(&layout), BTreeMap::new());
         for (name, site) in layout.state.features.sites().all() {
             let own = pulls.iter().filter(|pull| pull.name == name);
@@ -75,7 +75,7 @@ impl Sharing {
     }
 
     pub(super) fn samples(&self) -> Vec<Sample> {
-        let Some(layout) = self.below.layout.get() else { return Vec::new() };
+        let Some(layout) = self.parts.layout.get() else { return Vec::new() };
         self.links.pulls(&layout).iter().flat_map(|pull| self.samples_of(&layout, pull)).collect()
     }
 

@@ -34,14 +34,14 @@ impl Recurring for SiteUpkeep {
     async fn due(&mut self) {
         tokio::select! {
             biased;
-            () = self.sharing.below.layout.present.wait_for(|present| *present != self.seen) => {}
+            () = self.sharing.parts.layout.present.wait_for(|present| *present != self.seen) => {}
             () = sleep(ROUND_EVERY), if self.has_pulls => {}
         }
     }
 
     async fn round(&mut self, _: &Report) -> Stand {
         let sharing = Arc::clone(&self.sharing);
-        let Some(layout) = sharing.below.layout.get() else { return Stand::Done };
+        let Some(layout) = sharing.parts.layout.get() else { return Stand::Done };
         let pulls: BTreeSet<PullId> =
             sharing.links.pulls(&layout).into_iter().map(|pull| pull.id).collect();
         (self.seen, self.has_pulls) = (Some(layout.stamp), !pulls.is_empty());
@@ -86,7 +86,7 @@ impl SiteUpkeep {
         join_all(peers.map(|peer| self.sharing.links.notes.learn_from(layout, peer))).await;
         for id in missing {
             let puller = Puller::new(&self.sharing, id.clone());
-            self.pullers.insert(id, self.sharing.below.runtime.tasks.spawn(puller.run()));
+            self.pullers.insert(id, self.sharing.parts.runtime.tasks.spawn(puller.run()));
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::groups::{grouped, of_group};
+use super::key_groups::{grouped, of_group};
 use super::lists::{listed, page};
 use super::topology::write_all;
 use super::world::{World, address, path};

@@ -9,7 +9,7 @@ use super::world::{World, address, id, keys, path};
 use crate::Phase;
 use crate::layout::Place;
 use crate::operation::{BucketChange, ChangeRequest, JoinRequest, Service, TopologyError};
-use crate::replica::imprint::encode_digest;
+use crate::replica::tree_entry::encode_digest;
 use crate::replica::trees::Trees;
 use starling_peer::messages::{Answer, Carried, Recovery, Refusal};
 use starling_protocol::cluster::{Change, ClusterState, TransitionPhase};

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::clocks::TestClock;
 use super::late_handler::LateHandler;
 use crate::operation::{
-    ChangeRequest, Freshness, Get, GetAnswer, Service, SiteTransport, Terms, TopologyError, Write,
+    ChangeRequest, Freshness, Get, GetAnswer, RequestOptions, Service, SiteTransport,
+    TopologyError, Write,
 };
 use crate::view::PlanView;
 use crate::{Instruments, Node, PlantedBug, Process, Randomness, Seams, StartError};
@@ -492,8 +493,8 @@ pub(super) fn reading(key: &KeyPath, level: Level) -> Get {
     Get { path: key.clone(), version: None, with_bodies: true, terms: terms(Some(level)) }
 }
 
-pub(super) fn terms(level: Option<Level>) -> Terms {
-    Terms {
+pub(super) fn terms(level: Option<Level>) -> RequestOptions {
+    RequestOptions {
         level,
         sloppy: None,
         deadline: Instant::now() + Duration::from_secs(5),

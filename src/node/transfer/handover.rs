@@ -72,16 +72,16 @@ impl Handover {
         // Drop these vnodes now. The roots only prove that the others have the data at this moment, and comparing the rest
         // takes long.
         let everywhere = self.held_by_all(&layout, &former).await;
-        for group in everywhere.chunks(DROPPED_TOGETHER) {
-            if !self.drop_in_foreground(&layout, group.to_vec()).await {
+        for chunk in everywhere.chunks(DROPPED_TOGETHER) {
+            if !self.drop_in_foreground(&layout, chunk.to_vec()).await {
                 return Some(next());
             }
         }
         let mut open = None;
-        for (number, group) in former.chunks(DROPPED_TOGETHER).enumerate() {
+        for (number, chunk) in former.chunks(DROPPED_TOGETHER).enumerate() {
             report.at(format!("{} of {} vnodes", number * DROPPED_TOGETHER, former.len()));
             let mut brought = Vec::new();
-            for (vnode, bucket) in group {
+            for (vnode, bucket) in chunk {
                 if self.runtime.phase.borrow().is_over() || self.layout.is_past(&layout.stamp) {
                     return Some(next());
                 }

@@ -15,10 +15,10 @@ mod source;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::below::Below;
 use crate::disk::Disk;
 use crate::disk::directory::DirectoryError;
 use crate::layout::{CurrentLayout, Place};
+use crate::parts::CoreParts;
 use crate::reach::Reach;
 use crate::replica::{Disposal, Replica};
 use crate::runtime::Runtime;
@@ -81,15 +81,15 @@ pub struct Transfer {
 
 impl Transfer {
     /// Loads the progress of receiving vnodes.
-    pub async fn load(below: &Below) -> Result<Self, DirectoryError> {
-        let Below { runtime, layout, disk, replica, .. } = below.clone();
+    pub async fn load(parts: &CoreParts) -> Result<Self, DirectoryError> {
+        let CoreParts { runtime, layout, disk, replica, .. } = parts.clone();
         let source = Arc::new(Source {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),
             disk: Arc::clone(&disk),
             replica: Arc::clone(&replica),
         });
-        let reach = Reach::new(below);
+        let reach = Reach::new(parts);
         let mending = Arc::new(Mending {
             runtime: Arc::clone(&runtime),
             layout: Arc::clone(&layout),

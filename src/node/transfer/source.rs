@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::layout::{Layout, Place};
 use crate::replica::edit::{ChangeTerms, Look};
-use crate::replica::imprint::{Deleted, DeletedKind, decode_digest, leaf_of};
+use crate::replica::tree_entry::{Deleted, DeletedKind, decode_digest, leaf_of};
 use crate::runtime::instruments::PlantedBug;
 use crate::transfer::Source;
 use starling_peer::messages::{

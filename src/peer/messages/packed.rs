@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::wording::append;
+use super::encoding::append;
 use super::{Refusal, Versioned};
 
 /// A message that is decoded only when it is opened. So no message can hold others to any depth, which would take a

@@ -142,7 +142,6 @@ pub enum DocumentLimit {
 
 /// The type of a JSON value, as errors name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the names are those of JSON")]
 pub enum JsonType {
     Object,
     Array,

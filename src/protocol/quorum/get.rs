@@ -14,7 +14,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Group, Places, ReplicaIndex, majority};
+use super::{Places, Quorum, ReplicaIndex, majority};
 use crate::causality::{Context, Summary};
 
 /// The state of a key on a replica, as reads merge it: a record, or its heads.
@@ -90,7 +90,7 @@ pub enum RepairMode {
 #[derive(Clone, Debug)]
 pub struct GetPlan {
     /// The sets that are read, each with its R.
-    pub groups: SmallVec<[Group; 2]>,
+    pub groups: SmallVec<[Quorum; 2]>,
     /// The sets in each of which a majority must hold the merge, once it had to be sent to any
     /// replica.
     pub mended: SmallVec<[Places; 2]>,
@@ -192,12 +192,12 @@ impl<D: Mergeable> Get<D> {
     }
 
     fn has_level(&self) -> bool {
-        self.plan.groups.iter().all(|group| self.got_of(group.members) >= group.required)
+        self.plan.groups.iter().all(|quorum| self.got_of(quorum.members) >= quorum.required)
     }
 
     /// The replicas of all sets that are read.
     fn members(&self) -> Places {
-        self.plan.groups.iter().map(|group| group.members).fold(Places::default(), Places::and)
+        self.plan.groups.iter().map(|quorum| quorum.members).fold(Places::default(), Places::and)
     }
 
     /// Begins the read, or begins it again. The commands ask as many of the first candidates as the levels need.
@@ -279,7 +279,7 @@ impl<D: Mergeable> Get<D> {
 
     /// The answers that count so far, of the first set.
     pub fn got(&self) -> u8 {
-        self.plan.groups.first().map_or(0, |group| self.got_of(group.members))
+        self.plan.groups.first().map_or(0, |quorum| self.got_of(quorum.members))
     }
 
     fn got_of(&self, set: Places) -> u8 {
@@ -323,11 +323,11 @@ impl<D: Mergeable> Get<D> {
     fn collect(&mut self) -> Vec<GetCommand> {
         let mut commands = Vec::new();
         for index in 0..self.plan.groups.len() {
-            let group = self.plan.groups[index];
-            while self.got_of(group.members) + self.outstanding(group.members) < group.required {
+            let quorum = self.plan.groups[index];
+            while self.got_of(quorum.members) + self.outstanding(quorum.members) < quorum.required {
                 let is_on_its_way = self.heard.contains(&Heard::Asked(Want::Full));
                 let has_full = is_on_its_way || self.merged.as_ref().is_some_and(D::is_full);
-                match self.ask_spare(group.members, has_full) {
+                match self.ask_spare(quorum.members, has_full) {
                     Some(command) => commands.push(command),
                     None => return self.end(GetCommand::Fail),
                 }
@@ -376,7 +376,7 @@ impl<D: Mergeable> Get<D> {
 
     /// Repairs stale replicas, as far as the answer has to wait for it.
     fn mend(&mut self) -> Vec<GetCommand> {
-        let is_quorum = |group: &Group| group.required >= majority(group.members.count());
+        let is_quorum = |quorum: &Quorum| quorum.required >= majority(quorum.members.count());
         let blocking = self.plan.repair == RepairMode::Blocking;
         let is_waited_for = blocking && self.plan.groups.iter().all(is_quorum);
         let is_pushed = self.merged.as_ref().is_some_and(D::is_pushed);
@@ -413,7 +413,7 @@ impl<D: Mergeable> Get<D> {
     /// sent to any; or else a majority of each set in `mended`.
     fn stands(&self) -> bool {
         let is_on = |set: Places| self.standing(set) >= majority(set.count());
-        (!self.was_sent && self.plan.groups.iter().all(|group| is_on(group.members)))
+        (!self.was_sent && self.plan.groups.iter().all(|quorum| is_on(quorum.members)))
             || self.plan.mended.iter().all(|set| is_on(*set))
     }
 

@@ -10,7 +10,7 @@
 //! - a failure is reported as soon as it is certain, not at the deadline.
 //!
 //! While the ring changes, a key has an old and a new set, and a level must be reached in each of
-//! them: a [`Group`] for each. A replica in both counts in both (correctness, section 7, rules 10
+//! them: a [`Quorum`] for each. A replica in both counts in both (correctness, section 7, rules 10
 //! and 12).
 
 mod get;
@@ -79,14 +79,17 @@ impl Places {
 
 /// A set in which a level must be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct Quorum {
     /// Its replicas.
     pub members: Places,
     /// How many of them have to answer.
     pub required: u8,
 }
 
-impl Group {
+/// The released name of [`Quorum`].
+pub type Group = Quorum;
+
+impl Quorum {
     /// One set of `n`, alone.
     pub const fn of(required: u8, n: u8) -> Self {
         Self { members: Places::first(n), required }

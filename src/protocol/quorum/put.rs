@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Group, Places, ReplicaIndex};
+use super::{Places, Quorum, ReplicaIndex};
 
 /// Where a write stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ enum Fate {
 /// The state of one write that was sent to replicas.
 #[derive(Debug)]
 pub struct Put {
-    groups: SmallVec<[Group; 2]>,
+    quorums: SmallVec<[Quorum; 2]>,
     fates: SmallVec<[Fate; 5]>,
 }
 
@@ -33,12 +33,12 @@ impl Put {
     /// A write that is being sent to all of `places` replicas but those that `is_down` names, and
     /// is done when it has reached each group's level.
     pub fn start(
-        groups: SmallVec<[Group; 2]>,
+        quorums: SmallVec<[Quorum; 2]>,
         places: u8,
         is_down: impl Fn(ReplicaIndex) -> bool,
     ) -> Self {
         let fate = |i| if is_down(ReplicaIndex(i)) { Fate::Failed } else { Fate::Sent };
-        Self { groups, fates: (0..places).map(fate).collect() }
+        Self { quorums, fates: (0..places).map(fate).collect() }
     }
 
     /// A replica has it, durable to the level of `durability`.
@@ -55,7 +55,7 @@ impl Put {
 
     /// How many replicas of the first group have it.
     pub fn got(&self) -> u8 {
-        self.groups.first().map_or(0, |group| self.count(group.members, Fate::Acknowledged))
+        self.quorums.first().map_or(0, |quorum| self.count(quorum.members, Fate::Acknowledged))
     }
 
     /// Whether a replica has it.
@@ -65,11 +65,11 @@ impl Put {
 
     /// Where it stands.
     pub fn progress(&self) -> PutProgress {
-        let got = |group: &Group| self.count(group.members, Fate::Acknowledged);
-        let open = |group: &Group| self.count(group.members, Fate::Sent);
-        if self.groups.iter().all(|group| got(group) >= group.required) {
+        let got = |quorum: &Quorum| self.count(quorum.members, Fate::Acknowledged);
+        let open = |quorum: &Quorum| self.count(quorum.members, Fate::Sent);
+        if self.quorums.iter().all(|quorum| got(quorum) >= quorum.required) {
             PutProgress::Reached
-        } else if self.groups.iter().any(|group| got(group) + open(group) < group.required) {
+        } else if self.quorums.iter().any(|quorum| got(quorum) + open(quorum) < quorum.required) {
             PutProgress::OutOfReach
         } else {
             PutProgress::Waiting
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_write_is_done_when_w_replicas_have_it() {
-        let mut put = Put::start(smallvec![Group::of(2, 3)], 3, NONE_DOWN);
+        let mut put = Put::start(smallvec![Quorum::of(2, 3)], 3, NONE_DOWN);
         assert_eq!(put.acknowledged(ReplicaIndex(2)), PutProgress::Waiting);
         assert_eq!(put.failed(ReplicaIndex(1)), PutProgress::Waiting);
         assert_eq!(put.acknowledged(ReplicaIndex(0)), PutProgress::Reached);
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_write_fails_as_soon_as_too_few_are_left() {
-        let mut put = Put::start(smallvec![Group::of(2, 3)], 3, |r| r == ReplicaIndex(1));
+        let mut put = Put::start(smallvec![Quorum::of(2, 3)], 3, |r| r == ReplicaIndex(1));
         assert_eq!(put.progress(), PutProgress::Waiting);
         assert_eq!(put.failed(ReplicaIndex(2)), PutProgress::OutOfReach);
     }
@@ -112,8 +112,8 @@ mod tests {
             set.insert(r);
             set
         });
-        let groups = smallvec![Group::of(2, 3), Group { members: new, required: 2 }];
-        let mut put = Put::start(groups, 4, NONE_DOWN);
+        let quorums = smallvec![Quorum::of(2, 3), Quorum { members: new, required: 2 }];
+        let mut put = Put::start(quorums, 4, NONE_DOWN);
         assert_eq!(put.acknowledged(ReplicaIndex(0)), PutProgress::Waiting);
         assert_eq!(put.acknowledged(ReplicaIndex(1)), PutProgress::Waiting, "one of the new set");
         assert_eq!(put.failed(ReplicaIndex(2)), PutProgress::Waiting);

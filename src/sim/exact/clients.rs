@@ -16,7 +16,7 @@ use super::Stage;
 use starling_checkers::exact::{Deed, ExactCall, ExactResponse, ExactStep, SeenKey};
 use starling_node::operation::{
     Atomic, AtomicAnswer, AtomicOperation, AtomicResult, Condition, EtagSet, Freshness, Get,
-    GetAnswer, List, Mutation, Seen, Selection, Service, Terms, Write,
+    GetAnswer, List, Mutation, RequestOptions, Seen, Selection, Service, Write,
 };
 use starling_protocol::causality::{Content, Intent, Shown, Value};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Order, RequestId};
@@ -56,8 +56,8 @@ pub struct ExactClients {
     pub revisions: Mutex<BTreeMap<u64, (String, Instant)>>,
 }
 
-pub fn terms(level: Option<Level>) -> Terms {
-    Terms {
+pub fn terms(level: Option<Level>) -> RequestOptions {
+    RequestOptions {
         level,
         sloppy: None,
         deadline: Instant::now() + TIMEOUT,

@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::operators::in_process;
 use crate::world::World;
 use starling_node::operation::{
-    Follow, Freshness, KeyChange, List, ListedKey, Patience, Selection, Service, Since, Terms,
+    Follow, Freshness, KeyChange, List, ListedKey, Patience, RequestOptions, Selection, Service,
+    Since,
 };
 use starling_node::{Node, PlantedBug};
 use starling_protocol::causality::{Context, Dot, Shown, Version};
@@ -89,8 +90,8 @@ fn versions_of(shown: &Shown) -> &[Version] {
 }
 
 /// The terms of a request at quorum that is in no client's history.
-pub fn quorum_terms() -> Terms {
-    Terms {
+pub fn quorum_terms() -> RequestOptions {
+    RequestOptions {
         level: Some(Level::Quorum),
         sloppy: Some(false),
         deadline: Instant::now() + Duration::from_secs(5),

@@ -15,7 +15,7 @@ use crate::disk::{DiskFaults, Ending};
 use crate::phases::last_state;
 use crate::properties::p15_latest_states as p15;
 use crate::world::World;
-use starling_node::operation::{Mutation, Seen, Service, Terms, Write};
+use starling_node::operation::{Mutation, RequestOptions, Seen, Service, Write};
 use starling_node::{Clock, Node};
 use starling_protocol::causality::{Content, Liveness, New, Record, Resolve, Value};
 use starling_types::{Bucket, Level};
@@ -118,7 +118,7 @@ impl Stage {
         let put = |key| {
             let (path, content) = (self.world.path(key), self.new_value());
             let mutation = Mutation { path, content, seen: Seen::OwnRead, conditions: Vec::new() };
-            let terms = Terms { level: Some(level), ..quorum_terms() };
+            let terms = RequestOptions { level: Some(level), ..quorum_terms() };
             let write = Write::new(mutation, terms);
             through(&self.world, node, |node| async move { node.write(write).await.ok() })
         };

@@ -17,7 +17,7 @@ use crate::world::node_number;
 use starling_api::sites::PullView;
 use starling_node::Node;
 use starling_node::operation::{
-    Get, GetAnswer, Mutation, Seen, Service, SiteError, Terms, TopologyError, Write,
+    Get, GetAnswer, Mutation, RequestOptions, Seen, Service, SiteError, TopologyError, Write,
 };
 use starling_protocol::causality::{Content, Record, Shown, Value};
 use starling_storage::Space;
@@ -43,8 +43,8 @@ fn content(value: ValueId) -> Content {
     Content::Value(Value { body: format!("v{value}").into(), ..Value::default() })
 }
 
-fn at_all() -> Terms {
-    Terms { level: Some(Level::All), ..quorum_terms() }
+fn at_all() -> RequestOptions {
+    RequestOptions { level: Some(Level::All), ..quorum_terms() }
 }
 
 impl SiteStage<'_> {

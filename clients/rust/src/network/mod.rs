@@ -1,4 +1,4 @@
-//! Connections to the nodes, and HTTP on them. `docs/decisions.md` says why this is not reqwest.
+//! Connections to the nodes, and HTTP on them. `docs/internals/decisions.md` says why this is not reqwest.
 
 pub(crate) mod address;
 pub(crate) mod connection;

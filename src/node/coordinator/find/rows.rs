@@ -15,7 +15,7 @@ use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::{Answer, IndexAnswer, IndexAsk, Request, VnodeSet};
 use starling_protocol::index::{RowPage, positions_after};
 use starling_protocol::operation::{OperationError, ReplicaOutcome};
-use starling_protocol::quorum::{Group, ReplicaIndex};
+use starling_protocol::quorum::{Quorum, ReplicaIndex};
 use starling_types::{Level, NodeId};
 
 /// The response of one node.
@@ -31,7 +31,7 @@ enum NodeRows {
 struct Responses(BTreeMap<NodeId, NodeRows>);
 
 /// The replicas of a partition, and one set of them that needs a majority.
-type Quorum = (ReplicaSet, Group);
+type SetQuorum = (ReplicaSet, Quorum);
 
 impl Responses {
     fn of(&self, set: &ReplicaSet, replica: ReplicaIndex) -> Option<&NodeRows> {
@@ -40,18 +40,18 @@ impl Responses {
     }
 
     /// How many replicas of a quorum count, or would count if they had built the index.
-    fn count(&self, (set, group): &Quorum, with_building: bool) -> u8 {
+    fn count(&self, (set, needed): &SetQuorum, with_building: bool) -> u8 {
         let counts = |replica: &ReplicaIndex| match self.of(set, *replica) {
             Some(NodeRows::Sent(uncounted)) => !uncounted.has(set.vnode_at(*replica)),
             Some(NodeRows::Building) => with_building,
             Some(NodeRows::Failed(_)) | None => false,
         };
-        set.indices().filter(|replica| group.members.has(*replica)).filter(counts).count() as u8
+        set.indices().filter(|replica| needed.members.has(*replica)).filter(counts).count() as u8
     }
 
     /// The error for a partition that lacks a majority, whatever the builds do.
-    fn failure(&self, quorum: &Quorum) -> FindError {
-        let (set, group) = quorum;
+    fn failure(&self, quorum: &SetQuorum) -> FindError {
+        let (set, needed) = quorum;
         let mut reports = Reports::new(set);
         for replica in set.indices() {
             let outcome = match self.of(set, replica) {
@@ -64,7 +64,7 @@ impl Responses {
             };
             reports.set(replica, outcome);
         }
-        let reached = reports.reached(set, self.count(quorum, false), group.required);
+        let reached = reports.reached(set, self.count(quorum, false), needed.required);
         match reached.replicas.iter().any(|it| it.outcome == ReplicaOutcome::Timeout) {
             true => OperationError::Timeout { reached, maybe_applied: false, context: None }.into(),
             false => FindError::Unavailable(reached),
@@ -95,7 +95,7 @@ impl Finding<'_> {
         let mut calls: FuturesUnordered<_> = up.map(|peer| self.ask_for_rows(peer)).collect();
         let (mut responses, mut pages, mut open) =
             (Responses::default(), Vec::new(), self.quorums());
-        let is_open = |responses: &Responses, quorum: &Quorum, with_building| {
+        let is_open = |responses: &Responses, quorum: &SetQuorum, with_building| {
             responses.count(quorum, with_building) < quorum.1.required
         };
         while let Some((node, answer)) = calls.next().await {
@@ -122,15 +122,15 @@ impl Finding<'_> {
     }
 
     /// The sets that reads use, in every partition.
-    fn quorums(&self) -> Vec<Quorum> {
+    fn quorums(&self) -> Vec<SetQuorum> {
         let has = |bug| self.coordinator.runtime.instruments.has(bug);
         let level = if has(PlantedBug::OneReplicaQueried) { Level::One } else { Level::Quorum };
         let most_sets = if has(PlantedBug::OldSetQueried) { 1 } else { 2 };
         let mut quorums = Vec::with_capacity(self.layout.state.partitions.get() as usize);
         for partition in self.layout.state.partitions.iter() {
             let set = self.layout.set_in(&self.list.selection.bucket, partition);
-            let groups = self.coordinator.read_groups(&set, level).into_iter().take(most_sets);
-            quorums.extend(groups.map(|group| (set.clone(), group)));
+            let of_set = self.coordinator.read_quorums(&set, level).into_iter().take(most_sets);
+            quorums.extend(of_set.map(|needed| (set.clone(), needed)));
         }
         quorums
     }

@@ -230,7 +230,7 @@ impl Coordinator {
             true => Level::One,
             false => self.level_of(layout, list),
         };
-        let (groups, repair) = (self.read_groups(&set, level), self.repair_mode(&set));
+        let (groups, repair) = (self.read_quorums(&set, level), self.repair_mode(&set));
         let mut reading =
             self.reading(&path, Cow::Owned(set), groups, repair, Places::default())?;
         let (terms, mut share) = (list.terms.of_calls(layout.stamp), Growing::default());

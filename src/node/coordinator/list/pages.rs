@@ -97,7 +97,7 @@ impl Coordinator {
         let mut readings = Vec::with_capacity(sets.len());
         for set in sets {
             job.level.for_read(set.n())?;
-            let groups = self.read_groups(&set, job.level);
+            let groups = self.read_quorums(&set, job.level);
             let told = Places::default();
             match self.reading::<Pages>(job, Cow::Owned(set), groups, RepairMode::Off, told) {
                 Ok(reading) => readings.push(reading),

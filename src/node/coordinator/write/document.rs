@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::coordinator::fetched::{Fetched, ReadRecord};
-use crate::coordinator::write::group::{Setback, WriteGroup, Writing};
+use crate::coordinator::write::bundle::{Setback, WriteBundle, Writing};
 use crate::coordinator::write::mint::{MintError, NewVersion, WriteEdit};
 use crate::memory::Growing;
 use crate::reach::Calls;
@@ -37,7 +37,7 @@ pub(super) struct DocumentOutcome {
     pub is_current: bool,
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Refuses a write that does not fit the kind of its bucket.
     pub(super) fn check_kind(&self, writing: &Writing) -> Result<(), OperationError> {
         let bucket = &writing.path().bucket;
@@ -60,9 +60,9 @@ impl WriteGroup {
     pub(super) async fn fetch_lacking(&mut self) -> Result<(), Setback> {
         let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
         let (path, set) = (writing.path(), &writing.set);
-        let groups = coordinator.read_groups(set, writing.level);
+        let quorums = coordinator.read_quorums(set, writing.level);
         let (asked, told) = (Cow::Borrowed(set), Places::default());
-        let mut reading = coordinator.reading(path, asked, groups, RepairMode::Off, told)?;
+        let mut reading = coordinator.reading(path, asked, quorums, RepairMode::Off, told)?;
         reading.demand(self.demand_of(writing));
         let mut share = Growing::default();
         let terms = if writing.has_demand() { self.read_terms() } else { self.terms.clone() };
@@ -93,7 +93,7 @@ fn lacks(here: &Record, read: &Summary) -> bool {
 impl WriteEdit<'_> {
     /// Applies the writes to the joined document, and notes the outcome of each.
     pub(super) fn next_document(mut self, now: &Stored) -> Result<Next, MintError> {
-        let (coordinator, here) = (&self.group.coordinator, &*now.record);
+        let (coordinator, here) = (&self.bundle.coordinator, &*now.record);
         let (runtime, mut seen) = (&coordinator.runtime, here.context().clone());
         match &self.writing().read {
             Some(read) if runtime.instruments.has(PlantedBug::UnjoinedVersionsReplaced) => {
@@ -157,7 +157,7 @@ impl WriteEdit<'_> {
             return Err(first.clone());
         }
         self.reserved.documents = outcomes.into_iter().map(Result::ok).collect();
-        Ok(draft.finish(self.group.coordinator.runtime.settings.max_value_bytes)?)
+        Ok(draft.finish(self.bundle.coordinator.runtime.settings.max_value_bytes)?)
     }
 
     /// Checks the conditions of a write. Its context is one of them.
@@ -176,7 +176,7 @@ impl WriteEdit<'_> {
         }
         let (context, reached) =
             self.told(&if is_live { Summary::from(here) } else { Summary::absent() });
-        let (set, epoch) = (is_live.then_some(set), self.group.layout.state.epoch);
+        let (set, epoch) = (is_live.then_some(set), self.bundle.layout.state.epoch);
         Err(OperationError::PreconditionFailed { set, context, reached, epoch })
     }
 }
@@ -186,10 +186,10 @@ impl NewVersion {
     pub(super) fn document_cover(
         &self,
         outcome: &DocumentOutcome,
-        group: &WriteGroup,
+        bundle: &WriteBundle,
         room: TokenRoom,
     ) -> Context {
-        let runtime = &group.coordinator.runtime;
+        let runtime = &bundle.coordinator.runtime;
         let is_live = self.record.at(runtime.shared_ms()).has_live_value();
         let mut cover = token_cover_for_get(&self.record, room);
         if !outcome.is_current {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::coordinator::write::group::{
-    Setback, WriteGroup, WriteOutcome, Writing, begun, unbegun,
+use crate::coordinator::write::bundle::{
+    Setback, WriteBundle, WriteOutcome, Writing, begun, unbegun,
 };
 use crate::coordinator::{Reports, refuse_unavailable};
 use crate::layout::{Peer, Place};
@@ -25,7 +25,7 @@ use starling_protocol::operation::{Acks, OperationError, ReplicaOutcome, WriteAn
 use starling_protocol::quorum::ReplicaIndex;
 use starling_types::{ActorId, Bucket, Level, Lifespan, OperationId};
 
-impl WriteGroup {
+impl WriteBundle {
     /// Gives each write a minter, or a setback.
     pub(super) fn choose_minters(&mut self) {
         for index in 0..self.writes.len() {
@@ -44,7 +44,7 @@ impl WriteGroup {
         self.check_kind(writing)?;
         level.for_write(set.n()).map_err(OperationError::from)?;
         let available =
-            refuse_unavailable(&writing.counted_set(&self.layout), &set.write_groups(*level));
+            refuse_unavailable(&writing.counted_set(&self.layout), &set.write_quorums(*level));
         let minter = available.and_then(|()| {
             search.minter.or_else(|| self.next_minter(writing)).ok_or_else(|| unminted(writing))
         });

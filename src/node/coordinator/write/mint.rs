@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::coordinator::Reports;
+use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing};
 use crate::coordinator::write::document::DocumentOutcome;
-use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
 use crate::coordinator::write::retried::refuse_known;
 use crate::layout::Place;
 use crate::memory::{Growing, PATIENCE, SMALL_BYTES, Share};
@@ -49,7 +49,7 @@ pub(super) struct NewVersion {
 
 /// The edit that a write makes of the record here.
 pub(super) struct WriteEdit<'a> {
-    pub group: &'a WriteGroup,
+    pub bundle: &'a WriteBundle,
     /// One write, or the edits of a document's round.
     pub writings: &'a [Writing],
     /// The time by which values have expired and receipts are old, in ms since 1970.
@@ -86,7 +86,7 @@ impl From<Refusal> for MintError {
     }
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Mints the writes in one batch. Returns the new versions of the writes that have no setback, in their order.
     pub(super) async fn mint(&mut self) -> (Vec<NewVersion>, Committing) {
         // How many writes become one version.
@@ -138,7 +138,7 @@ impl WriteGroup {
             let edits =
                 self.writes.chunks(together).zip(&mut *reserved).map(|(writings, reserved)| {
                     let place = Place::new(writings[0].set.vnode, writings[0].path().clone());
-                    (place, WriteEdit { group: self, writings, now_ms, reserved })
+                    (place, WriteEdit { bundle: self, writings, now_ms, reserved })
                 });
             let edits: Vec<(Place, WriteEdit<'_>)> = edits.collect();
             if !self.is_round {
@@ -282,7 +282,7 @@ impl Edit for WriteEdit<'_> {
     }
 
     fn next(mut self, now: &Stored) -> Result<Next, MintError> {
-        let (coordinator, write) = (&self.group.coordinator, &self.writing().write);
+        let (coordinator, write) = (&self.bundle.coordinator, &self.writing().write);
         let is_whole = || {
             !matches!(now.health, Health::Quarantined | Health::Damaged)
                 && coordinator.replica.is_whole(self.writing().set.vnode)
@@ -326,9 +326,10 @@ impl<'a> WriteEdit<'a> {
         let values = self.writings.iter().filter_map(|it| it.write.mutation.content.value());
         let bytes = values.map(|value| value.body.len()).sum();
         let (held, room) =
-            (here.value_bytes() + bytes, &self.group.coordinator.runtime.memory.writes);
+            (here.value_bytes() + bytes, &self.bundle.coordinator.runtime.memory.writes);
         // Each write of a round holds a copy of the record, so a large record takes only the first.
-        let is_later = self.group.is_round && !std::ptr::eq(self.writing(), &self.group.writes[0]);
+        let is_later =
+            self.bundle.is_round && !std::ptr::eq(self.writing(), &self.bundle.writes[0]);
         if held > SMALL_BYTES
             && (is_later || !self.reserved.share.has_room(room, HELD_BY_WRITE * held))
         {
@@ -362,7 +363,7 @@ impl<'a> WriteEdit<'a> {
     fn origin(&self) -> Origin {
         let mutation = &self.writing().write.mutation;
         match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
-            _ if !self.group.writes_meet() => Origin::Plain,
+            _ if !self.bundle.writes_meet() => Origin::Plain,
             (false, _) => Origin::Condition,
             (true, true) => Origin::Context,
             (true, false) => Origin::Plain,
@@ -373,7 +374,7 @@ impl<'a> WriteEdit<'a> {
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
         self.writing().write.intent.is_some()
             && self.origin() != Origin::Plain
-            && self.group.layout.state.features.level() >= ATTEMPTS_SINCE
+            && self.bundle.layout.state.features.level() >= ATTEMPTS_SINCE
             && self.known(here).context().covers(seen)
     }
 
@@ -388,13 +389,13 @@ impl<'a> WriteEdit<'a> {
         let write = &self.writing().write;
         let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
         let replaced = known.iter().flat_map(Summary::heads).filter(|head| seen.contains(head.dot));
-        let ttl = self.group.coordinator.layout.ttl_of(&write.mutation.path.bucket);
+        let ttl = self.bundle.coordinator.layout.ttl_of(&write.mutation.path.bucket);
         write.expires_ms(self.now_ms, ttl, replaced)
     }
 
     /// Checks the conditions against the read before the write, and against the versions that have arrived here since.
     fn check_conditions(&self, here: &Record) -> Result<(), OperationError> {
-        let (WriteGroup { coordinator, layout, .. }, path) = (self.group, self.writing().path());
+        let (WriteBundle { coordinator, layout, .. }, path) = (self.bundle, self.writing().path());
         let conditions = &self.writing().write.mutation.conditions;
         if conditions.is_empty() {
             return Ok(());
@@ -419,7 +420,7 @@ impl<'a> WriteEdit<'a> {
         seen: &Context,
         bytes: usize,
     ) -> Result<(), OperationError> {
-        let settings = &self.group.coordinator.runtime.settings;
+        let settings = &self.bundle.coordinator.runtime.settings;
         let beside = || here.versions().iter().filter(|version| !seen.contains(version.dot()));
         let length = |version: &Version| version.value().map_or(0, |value| value.body.len());
         let siblings = beside().count() + 1;
@@ -428,14 +429,14 @@ impl<'a> WriteEdit<'a> {
         if siblings <= settings.max_siblings && (siblings == 1 || !is_too_large()) {
             return Ok(());
         }
-        let (count, epoch) = (here.versions().len(), self.group.layout.state.epoch);
+        let (count, epoch) = (here.versions().len(), self.bundle.layout.state.epoch);
         let (context, reached) = self.told(&Summary::from(here));
         Err(OperationError::TooManySiblings { count, context, reached, epoch })
     }
 
     /// What the client of a refused write is told: the token of these versions, and who has answered the read.
     pub fn told(&self, versions: &Summary) -> (String, Reached) {
-        let WriteGroup { coordinator, layout, .. } = self.group;
+        let WriteBundle { coordinator, layout, .. } = self.bundle;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());
         let key = coordinator.layout.token_key_of(layout);
         let reached = self.writing().reached.clone();

@@ -6,18 +6,18 @@
 //!                 └─ elsewhere ─▶ probe ─▶ forward
 //! ```
 //!
-//! Writes pass these steps as a [`WriteGroup`], with one message for each node and one commit. A write that can't go on
+//! Writes pass these steps as a [`WriteBundle`], with one message for each node and one commit. A write that can't go on
 //! gets a [`Setback`] and leaves its group, so that it holds up no other write. It then fails, or starts again in a new
 //! group. A PUT is a group of one, unless it has to wait for its key: the writes that wait then share a *round*.
 //!
 //! Each group runs in its own task. A client that hangs up changes nothing, and sends that the client did not wait for go
 //! on until the deadline.
 
+mod bundle;
 mod document;
 mod forward;
-mod group;
-mod look;
 mod mint;
+mod prepare;
 mod probe;
 mod queue;
 mod replicate;
@@ -30,8 +30,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub use self::group::WriteOutcome;
-use self::group::{Setback, WriteGroup, Writing, begun, unbegun};
+pub use self::bundle::WriteOutcome;
+use self::bundle::{Setback, WriteBundle, Writing, begun, unbegun};
 pub(super) use self::queue::KeyQueues;
 use self::queue::Ticket;
 pub(super) use self::round::WriteRound;
@@ -100,7 +100,7 @@ impl Coordinator {
             return Vec::new();
         };
         let (deadline, request_id) = (first.terms.deadline, Some(first.terms.request_id.clone()));
-        let mut group = WriteGroup {
+        let mut bundle = WriteBundle {
             coordinator: Arc::clone(self),
             layout: Arc::clone(layout),
             terms: CallTerms { at: layout.stamp, deadline, request_id },
@@ -114,9 +114,9 @@ impl Coordinator {
         for write in writes {
             let (client, outcome) = oneshot::channel();
             let path = write.mutation.path.clone();
-            awaited.push(group.add(write, client).map(|level| (path, level, outcome)));
+            awaited.push(bundle.add(write, client).map(|level| (path, level, outcome)));
         }
-        group.start();
+        bundle.start();
         let until = deadline + if is_forwarded { FORWARDED_MARGIN } else { ANSWER_MARGIN };
         let mut outcomes = Vec::with_capacity(awaited.len());
         for awaited in awaited {
@@ -131,7 +131,7 @@ impl Coordinator {
                     }
                     Err(_) => {
                         let set = layout.replica_set(&path);
-                        let required = required_of(&set.write_groups(level));
+                        let required = required_of(&set.write_quorums(level));
                         let reached = Reports::new(&set).reached(&set, 0, required);
                         let (maybe_applied, context) = (true, None);
                         Err(begun(OperationError::Timeout { reached, maybe_applied, context }))
@@ -143,7 +143,7 @@ impl Coordinator {
     }
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Chooses the minter of each write, and starts a task for the writes of each minter.
     fn start(mut self) {
         self.choose_minters();
@@ -161,7 +161,7 @@ impl WriteGroup {
         let runtime = Arc::clone(&self.coordinator.runtime);
         let work: BoxFuture<'static, ()> = match self.writes[0].is_minted_here() {
             true => match self.enter_queue() {
-                Some(mut group) => Box::pin(async move { group.write_here().await }),
+                Some(mut bundle) => Box::pin(async move { bundle.write_here().await }),
                 None => return,
             },
             false => Box::pin(async move {
@@ -208,8 +208,8 @@ impl WriteGroup {
         for mut writing in leaving {
             match writing.setback.take().expect("it left for a setback") {
                 Setback::Done(receipt) => {
-                    let (group, scope) = self.alone(writing);
-                    tasks.spawn(scope.run(group.answer_retried(receipt)));
+                    let (bundle, scope) = self.alone(writing);
+                    tasks.spawn(scope.run(bundle.answer_retried(receipt)));
                 }
                 Setback::LeftRound => self.start_again(writing),
                 _ if may_start_over => later.push(writing),
@@ -236,10 +236,10 @@ impl WriteGroup {
         else {
             return writing.answer(Err(unbegun(error)));
         };
-        let group = self.with(vec![writing]);
+        let bundle = self.with(vec![writing]);
         self.coordinator.runtime.tasks.spawn(async move {
             sleep(pause).await;
-            group.start();
+            bundle.start();
         });
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::coordinator::write::group::WriteGroup;
+use crate::coordinator::write::bundle::WriteBundle;
 use crate::reach::Calls;
 use starling_peer::messages::{Part, Request};
 use starling_protocol::operation::ReplicaOutcome;
@@ -18,7 +18,7 @@ const JUST_NOW: Duration = Duration::from_millis(2);
 /// How often to check whether a probed minter is still live.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-impl WriteGroup {
+impl WriteBundle {
     /// Passes over the group's minter if it stops being live before it responds to a probe.
     pub(super) async fn probe_minter(&mut self) {
         if self.is_minter_silent().await {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
-use crate::coordinator::write::group::{WriteGroup, WriteOutcome, WriteTurn, Writing, begun};
+use crate::coordinator::write::bundle::{WriteBundle, WriteOutcome, WriteTurn, Writing, begun};
 use crate::coordinator::write::mint::NewVersion;
 use crate::coordinator::{Reports, required_of};
 use crate::layout::{Peer, Place};
@@ -30,7 +30,7 @@ use starling_types::{KeyPath, NodeId, PurgeNumber};
 
 /// The sends of a group in one epoch.
 struct Sends<'a> {
-    group: &'a mut WriteGroup,
+    bundle: &'a mut WriteBundle,
     /// One for each write of the group, and so is `copies`.
     versions: &'a mut [NewVersion],
     /// The earlier writes of a round. The record of the group's one write has them too, so they end as it does.
@@ -80,7 +80,7 @@ struct OwnCopy {
     is_stored: bool,
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Returns when every send has ended, and hints are kept for the replicas that did not take a write. If the node
     /// stops, it waits only for the clients' answers and for its own copy.
     pub(super) async fn replicate(
@@ -146,17 +146,17 @@ impl WriteGroup {
 
 impl<'a> Sends<'a> {
     fn begin(
-        group: &'a mut WriteGroup,
+        bundle: &'a mut WriteBundle,
         versions: &'a mut [NewVersion],
         earlier: &'a mut Vec<(Writing, NewVersion)>,
         is_first: bool,
     ) -> Self {
         let count = versions.len();
-        let calls = Calls::new(&group.coordinator.peers, group.terms.clone(), count);
-        let unanswered = group.writes.iter().filter(|writing| writing.client.is_some()).count();
+        let calls = Calls::new(&bundle.coordinator.peers, bundle.terms.clone(), count);
+        let unanswered = bundle.writes.iter().filter(|writing| writing.client.is_some()).count();
         let copies = Vec::with_capacity(count);
         let mut sends = Self {
-            group,
+            bundle,
             versions,
             earlier,
             copies,
@@ -171,7 +171,7 @@ impl<'a> Sends<'a> {
 
     /// Sends a write to all replicas that are up, and to fallbacks for the others.
     fn send(&mut self, write: usize) {
-        let (writing, version) = (&self.group.writes[write], &mut self.versions[write]);
+        let (writing, version) = (&self.bundle.writes[write], &mut self.versions[write]);
         let set = &writing.set;
         if set.vnode != version.vnode {
             // Purge numbers belong to one vnode. The replicas of the other vnode tell theirs.
@@ -179,7 +179,7 @@ impl<'a> Sends<'a> {
         }
         let mut fallbacks = VecDeque::new();
         if writing.is_sloppy {
-            fallbacks.extend(self.group.layout.fallbacks(set));
+            fallbacks.extend(self.bundle.layout.fallbacks(set));
         }
         let (mut reports, mut hopeless) = (Reports::new(set), Places::default());
         for replica in set.indices() {
@@ -196,18 +196,19 @@ impl<'a> Sends<'a> {
                 hopeless.insert(replica);
             }
         }
-        let mut groups = set.write_groups(writing.level);
-        let required = required_of(&groups);
-        let instruments = &self.group.coordinator.runtime.instruments;
+        let mut quorums = set.write_quorums(writing.level);
+        let required = required_of(&quorums);
+        let instruments = &self.bundle.coordinator.runtime.instruments;
         if instruments.has(PlantedBug::EarlyAcknowledgement) && required > 1 {
-            groups.iter_mut().for_each(|group| group.required -= 1);
+            quorums.iter_mut().for_each(|quorum| quorum.required -= 1);
         }
-        let put = Put::start(groups, set.places(), |replica| hopeless.has(replica));
+        let put = Put::start(quorums, set.places(), |replica| hopeless.has(replica));
         self.copies.push(Copies { put, required, reports, fallbacks });
     }
 
     async fn run(&mut self, own: &mut OwnCopy) {
-        let (phase, deadline) = (self.group.coordinator.runtime.phase(), self.group.terms.deadline);
+        let (phase, deadline) =
+            (self.bundle.coordinator.runtime.phase(), self.bundle.terms.deadline);
         while (own.committing.is_some() || !self.calls.is_empty()) && !self.is_overtaken {
             let (is_committing, is_calling) = (own.committing.is_some(), !self.calls.is_empty());
             tokio::select! {
@@ -230,9 +231,9 @@ impl<'a> Sends<'a> {
     }
 
     fn take_own_copy(&mut self, is_stored: bool) {
-        self.group.ticket = None;
+        self.bundle.ticket = None;
         for write in 0..self.copies.len() {
-            let writing = &mut self.group.writes[write];
+            let writing = &mut self.bundle.writes[write];
             writing.turn = WriteTurn::None;
             if let Some(own) = writing.set.local.filter(|_| self.is_first) {
                 let failure = PeerFailure::Refused(Refusal::StoreFailed);
@@ -248,7 +249,7 @@ impl<'a> Sends<'a> {
             Ok(_) => PeerFailure::WrongAnswer,
             Err(failure) => failure,
         };
-        let writing = &self.group.writes[write];
+        let writing = &self.bundle.writes[write];
         let second = SendCall { is_second: true, ..call };
         if matches!(failure, PeerFailure::Refused(Refusal::StalePurge(_)))
             && !is_second
@@ -269,12 +270,12 @@ impl<'a> Sends<'a> {
     /// Where the record comes from that is sent after a purge has overtaken the first send. `None`: this node no longer
     /// has a copy to read again.
     fn source_after_purge(&self, call: SendCall) -> Option<RecordSource> {
-        let set = &self.group.writes[call.write].set;
+        let set = &self.bundle.writes[call.write].set;
         // A purge of an own vnode began after the mint, so it did not cover the write. And nothing of a partition is
         // purged while former holders still have data of it.
         let has_moved = set.vnode != self.versions[call.write].vnode;
         if set.is_here(call.replica)
-            || (has_moved && self.group.layout.state.has_former(set.vnode.partition))
+            || (has_moved && self.bundle.layout.state.has_former(set.vnode.partition))
         {
             return Some(RecordSource::Unpurged);
         }
@@ -284,11 +285,11 @@ impl<'a> Sends<'a> {
     }
 
     fn send_after_purge(&mut self, call: SendCall, source: RecordSource, refusal: PeerFailure) {
-        let (writing, version) = (&self.group.writes[call.write], &self.versions[call.write]);
+        let (writing, version) = (&self.bundle.writes[call.write], &self.versions[call.write]);
         let (peer, vnode) =
             (Arc::clone(writing.set.peer(call.replica)), writing.set.vnode_at(call.replica));
         let (records, dot) = (vec![(writing.path().clone(), version.stored.clone())], version.dot);
-        let (reach, terms) = (self.group.coordinator.reach.clone(), self.group.terms.clone());
+        let (reach, terms) = (self.bundle.coordinator.reach.clone(), self.bundle.terms.clone());
         self.calls.run(call, async move {
             let taken =
                 reach.give(&terms.at, (&peer, vnode), source, records, terms.deadline).await?;
@@ -319,11 +320,12 @@ impl<'a> Sends<'a> {
     }
 
     fn answer(&mut self, write: usize, is_reached: bool) {
-        if self.group.writes[write].client.is_none() {
+        if self.bundle.writes[write].client.is_none() {
             return;
         }
-        let is_late = !is_reached && Instant::now() >= self.group.terms.deadline;
-        if !is_reached && !is_late && self.group.coordinator.layout.is_past(&self.group.terms.at) {
+        let is_late = !is_reached && Instant::now() >= self.bundle.terms.deadline;
+        if !is_reached && !is_late && self.bundle.coordinator.layout.is_past(&self.bundle.terms.at)
+        {
             self.is_overtaken = true;
             return;
         }
@@ -332,20 +334,20 @@ impl<'a> Sends<'a> {
             let outcome = self.outcome(&writing, &version, end);
             writing.answer(outcome);
         }
-        let outcome = self.outcome(&self.group.writes[write], &self.versions[write], end);
+        let outcome = self.outcome(&self.bundle.writes[write], &self.versions[write], end);
         // From now on only the stored record is held, for replicas that have not taken it yet.
         let NewVersion { share, stored, .. } = &mut self.versions[write];
         share.iter_mut().for_each(|share| share.shrink_to(stored.record.len()));
-        self.group.writes[write].answer(outcome);
+        self.bundle.writes[write].answer(outcome);
         self.unanswered -= 1;
     }
 
     fn outcome(&self, writing: &Writing, version: &NewVersion, end: WriteEnd) -> WriteOutcome {
-        let WriteGroup { coordinator, layout, writes, .. } = &*self.group;
+        let WriteBundle { coordinator, layout, writes, .. } = &*self.bundle;
         let WriteEnd { write, is_reached, is_late } = end;
         let (set, Copies { put, required, reports, .. }) =
             (&writes[write].set, &self.copies[write]);
-        let session = self.group.session_after(writing, &version.record);
+        let session = self.bundle.session_after(writing, &version.record);
         let context = self.context(writing, version, session.as_deref());
         if !is_reached {
             let reached = reports.reached(set, put.got(), *required);
@@ -379,11 +381,11 @@ impl<'a> Sends<'a> {
 
     /// The token for the writer. It covers what the writer has seen with this write, and nothing else.
     fn context(&self, writing: &Writing, version: &NewVersion, session: Option<&str>) -> String {
-        let WriteGroup { coordinator, layout, .. } = &*self.group;
+        let WriteBundle { coordinator, layout, .. } = &*self.bundle;
         let instruments = &coordinator.runtime.instruments;
         let nothing = Context::empty();
         let (seen, replaced) = match &writing.write.mutation.seen {
-            _ if self.group.is_round && instruments.has(PlantedBug::RoundSharesContext) => {
+            _ if self.bundle.is_round && instruments.has(PlantedBug::RoundSharesContext) => {
                 (self.versions[0].record.context(), &[][..])
             }
             _ if instruments.has(PlantedBug::HistoryLeftOutOfToken) => (&nothing, &[][..]),
@@ -392,7 +394,7 @@ impl<'a> Sends<'a> {
         };
         let room = instruments.token_room().beside_session(session);
         let cover = match &version.document {
-            Some(outcome) => version.document_cover(outcome, self.group, room),
+            Some(outcome) => version.document_cover(outcome, self.bundle, room),
             None => token_cover_after_write(&version.record, seen, replaced, version.dot, room),
         };
         ContextToken::seal(&cover, writing.path(), coordinator.layout.token_key_of(layout))

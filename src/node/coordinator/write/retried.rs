@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::coordinator::Reports;
 use crate::coordinator::fetched::{Fetched, ReadRecord};
 use crate::coordinator::read::Found;
-use crate::coordinator::write::group::{Setback, WriteGroup, Writing, begun};
+use crate::coordinator::write::bundle::{Setback, WriteBundle, Writing, begun};
 use crate::coordinator::write::replicate::hint_for;
 use crate::layout::ReplicaSet;
 use crate::memory::{Growing, PATIENCE};
@@ -24,7 +24,7 @@ use starling_protocol::causality::{
 };
 use starling_protocol::document::Counters;
 use starling_protocol::operation::{EtagSet, OperationError, WriteAnswer};
-use starling_protocol::quorum::{Group, Places, RepairMode};
+use starling_protocol::quorum::{Places, Quorum, RepairMode};
 
 /// How long to wait for replicas that hold a write and did not answer.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -43,7 +43,7 @@ pub(super) fn refuse_known<E: Entry>(
     }
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Answers the group's one write, which was done before. A failure leaves open whether the write will stay.
     pub(super) async fn answer_retried(mut self, receipt: Receipt) {
         // The value is stored already. Its memory is free for the read.
@@ -97,14 +97,14 @@ impl WriteGroup {
         receipt: Receipt,
     ) -> Result<Found<ReadRecord>, OperationError> {
         let (coordinator, set) = (&self.coordinator, &*writing.counted_set(&self.layout));
-        let mut groups = coordinator.read_groups(set, writing.level);
+        let mut quorums = coordinator.read_quorums(set, writing.level);
         // Other reads are content with what a fallback shows. This one needs the fallback to keep the write.
         let repair = if writing.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
         let mut share = Growing::default();
         let found = loop {
             let (asked, told) = (Cow::Borrowed(set), Places::default());
             let mut reading =
-                coordinator.reading(writing.path(), asked, groups.clone(), repair, told)?;
+                coordinator.reading(writing.path(), asked, quorums.clone(), repair, told)?;
             reading.demand(self.demand_of(writing));
             let found =
                 coordinator.read_one::<ReadRecord>(&self.terms, &mut reading, &mut share).await;
@@ -118,15 +118,15 @@ impl WriteGroup {
             }
             // The replicas that have answered lack the write, and agree. Next time all that are up are asked.
             tokio::time::sleep(PAUSE).await;
-            for group in &mut groups {
-                let up = set.indices().filter(|at| group.members.has(*at) && set.is_up(*at));
-                group.required = group.required.max(up.count() as u8);
+            for quorum in &mut quorums {
+                let up = set.indices().filter(|at| quorum.members.has(*at) && set.is_up(*at));
+                quorum.required = quorum.required.max(up.count() as u8);
             }
         };
         // A quorum read has made sure that a majority has the record. A higher level needs the other replicas too, and so
         // does a read that did not wait for repairs.
-        let is_above_majority = |group: &Group| group.required > group.members.count() / 2 + 1;
-        let is_enough = !writing.is_sloppy && !groups.iter().any(is_above_majority);
+        let is_above_majority = |quorum: &Quorum| quorum.required > quorum.members.count() / 2 + 1;
+        let is_enough = !writing.is_sloppy && !quorums.iter().any(is_above_majority);
         if is_enough || self.give_to_lacking(writing, set, &found).await {
             return Ok(found);
         }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, Writing};
-use crate::coordinator::write::look::needs_read;
+use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, Writing};
+use crate::coordinator::write::prepare::needs_read;
 use crate::coordinator::write::queue::{Round, Ticket};
 use crate::coordinator::write::retried::refuse_known;
 use crate::memory::SMALL_BYTES;
@@ -63,7 +63,7 @@ struct RoundKind {
 
 /// A write that has joined a round.
 struct Follower {
-    group: WriteGroup,
+    bundle: WriteBundle,
     request: JoinedRequest,
 }
 
@@ -74,28 +74,28 @@ pub(super) struct JoinedRequest {
 }
 
 impl Round for WriteRound {
-    type Write = WriteGroup;
+    type Write = WriteBundle;
 
-    fn led_by(leader: &WriteGroup) -> Self {
+    fn led_by(leader: &WriteBundle) -> Self {
         let (deadline, leeway) = (leader.terms.deadline, leader.time_left() / DEADLINES_WITHIN);
         Self { kind: leader.round_kind(), deadline, leeway, followers: Vec::new() }
     }
 
-    fn takes(&self, group: &WriteGroup) -> bool {
-        let theirs = group.terms.deadline;
+    fn takes(&self, bundle: &WriteBundle) -> bool {
+        let theirs = bundle.terms.deadline;
         self.followers.len() + 1 < MOST_WRITES
             && theirs.max(self.deadline) - theirs.min(self.deadline) <= self.leeway
-            && group.round_kind() == self.kind
+            && bundle.round_kind() == self.kind
     }
 
-    fn add(&mut self, group: WriteGroup) {
+    fn add(&mut self, bundle: WriteBundle) {
         let request =
             JoinedRequest { scope: Scope::present(), _step: Scope::begin_step("round", None) };
-        self.followers.push(Follower { group, request });
+        self.followers.push(Follower { bundle, request });
     }
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Queues a write that may share a round. Returns `None` if it has joined one, whose leader goes on with it.
     pub(super) fn enter_queue(self) -> Option<Self> {
         let [writing] = &self.writes[..] else { return Some(self) };
@@ -153,15 +153,15 @@ impl WriteGroup {
             followers = followers_of(ticket);
             self.share_deadline(&followers);
         }
-        for Follower { mut group, request } in followers {
-            let mut writing = group.writes.pop().expect("a follower is one write");
+        for Follower { mut bundle, request } in followers {
+            let mut writing = bundle.writes.pop().expect("a follower is one write");
             writing.joined = Some(Box::new(request));
             match self.writes.first() {
                 Some(leader) => {
                     self.pass_read(leader, &mut writing);
                     self.writes.push(writing);
                 }
-                None => group.start_again(writing),
+                None => bundle.start_again(writing),
             }
         }
         self.part_with_setbacks();
@@ -169,9 +169,9 @@ impl WriteGroup {
     }
 
     fn share_deadline(&mut self, followers: &[Follower]) {
-        for Follower { group, .. } in followers {
-            self.terms.deadline = self.terms.deadline.min(group.terms.deadline);
-            self.suspended = self.suspended.min(group.suspended);
+        for Follower { bundle, .. } in followers {
+            self.terms.deadline = self.terms.deadline.min(bundle.terms.deadline);
+            self.suspended = self.suspended.min(bundle.suspended);
         }
     }
 
@@ -198,8 +198,8 @@ impl WriteGroup {
     /// Starts a write again that has left a round.
     pub(super) fn start_again(&self, mut writing: Writing) {
         writing.left_rounds += 1;
-        let (group, scope) = self.alone(writing);
-        self.coordinator.runtime.tasks.spawn(scope.run(async { group.start() }));
+        let (bundle, scope) = self.alone(writing);
+        self.coordinator.runtime.tasks.spawn(scope.run(async { bundle.start() }));
     }
 
     /// A group of this write alone, with its own deadline, and the scope of its own request.

@@ -4,7 +4,6 @@
 //! matter: the first that says something makes the sentence, the others are told as well.
 
 mod certificates;
-mod changes;
 mod exact;
 mod facts;
 mod indexes;
@@ -15,6 +14,7 @@ mod sites;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod topology;
 mod troubles;
 mod words;
 
@@ -70,15 +70,15 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     troubles::same_name,
     troubles::node_lost,
     machines::node_starting,
-    changes::stuck,
-    changes::node_filling,
+    topology::stuck,
+    topology::node_filling,
     machines::dead_link,
     machines::wrong_clock,
     machines::slow_disk,
     machines::limits_differ,
     indexes::failed,
-    changes::running,
-    changes::dropping,
+    topology::running,
+    topology::dropping,
     exact::unsettled,
     troubles::too_few_nodes,
     troubles::not_compared,
@@ -89,16 +89,16 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     sites::stuck,
     sites::behind,
     indexes::building,
-    changes::candidate,
-    changes::suspect,
-    changes::catching_up,
+    topology::candidate,
+    topology::suspect,
+    topology::catching_up,
 ];
 
 /// What the facts mean.
 pub fn verdict(facts: &Facts) -> VerdictView {
     let mut findings = SITUATIONS.iter().filter_map(|situation| situation(facts));
     let mut first = findings.next().unwrap_or_else(|| healthy(facts));
-    changes::put_abort_first(&mut first.advice, facts);
+    topology::put_abort_first(&mut first.advice, facts);
     exact::name_unreached(&mut first, facts);
     // Nothing else is known then.
     let others: Vec<Finding> =

@@ -208,7 +208,7 @@ impl Feeds {
                 // have not seen it.
                 let shrinks = |vnode: &VnodeId| {
                     let set = layout.replicas_of(*vnode);
-                    let mut groups = set.write_groups(Level::Quorum).into_iter();
+                    let mut groups = set.write_quorums(Level::Quorum).into_iter();
                     vnode.table == now && groups.any(|group| group.required < majority(set.n()))
                 };
                 layout

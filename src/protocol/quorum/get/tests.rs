@@ -5,7 +5,7 @@ use proptest::{prop_assert, prop_assert_eq, prop_oneof};
 use smallvec::smallvec;
 
 use super::{Get, GetCommand, GetPlan, Mergeable, RepairMode, ReplicaAnswer, Want};
-use crate::quorum::{Group, Places, ReplicaIndex, majority};
+use crate::quorum::{Places, Quorum, ReplicaIndex, majority};
 
 /// A naive stand-in for a record: the set of writes that it holds; merging is union.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Mergeable for Writes {
 fn plan(required: u8, n: u8, repair: RepairMode) -> GetPlan {
     let candidates = (0..n).map(ReplicaIndex).collect();
     let mended = smallvec![Places::first(n)];
-    let groups = smallvec![Group::of(required, n)];
+    let groups = smallvec![Quorum::of(required, n)];
     GetPlan { groups, mended, places: n, candidates, digests: true, repair }
 }
 
@@ -144,9 +144,9 @@ fn a_hedge_asks_for_the_record_while_none_has_come() {
 fn changing(is_switched: bool) -> GetPlan {
     let mut new = Places::default();
     [r(1), r(2), r(3)].into_iter().for_each(|replica| new.insert(replica));
-    let mut groups = smallvec![Group::of(2, 3)];
+    let mut groups = smallvec![Quorum::of(2, 3)];
     if is_switched {
-        groups.push(Group { members: new, required: 2 });
+        groups.push(Quorum { members: new, required: 2 });
     }
     let mended = smallvec![Places::first(3), new];
     let candidates = (0..4).map(r).collect();

@@ -10,7 +10,7 @@ use crate::runtime::Runtime;
 
 /// See the module's head.
 #[derive(Clone)]
-pub struct Below {
+pub struct CoreParts {
     pub runtime: Arc<Runtime>,
     pub layout: Arc<CurrentLayout>,
     pub disk: Arc<Disk>,

@@ -28,7 +28,7 @@ const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
 pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 
 /// Writes that pass the steps together: those of one request, of which no two have one key, or those of a round.
-pub(super) struct WriteGroup {
+pub(super) struct WriteBundle {
     pub coordinator: Arc<Coordinator>,
     pub layout: Arc<Layout>,
     pub terms: CallTerms,
@@ -144,7 +144,7 @@ pub(super) fn begun(error: OperationError) -> WriteFailure {
     WriteFailure { error: Box::new(error), is_unbegun: false }
 }
 
-impl WriteGroup {
+impl WriteBundle {
     /// Adds a write, under the settings of its bucket. Returns its level.
     pub fn add(
         &mut self,
@@ -257,7 +257,7 @@ impl Writing {
 
     /// How many replicas of the present set the level needs.
     pub fn required(&self) -> u8 {
-        required_of(&self.set.write_groups(self.level))
+        required_of(&self.set.write_quorums(self.level))
     }
 
     /// The nodes that count for the write: a sloppy write has fallbacks in place of replicas that are down.

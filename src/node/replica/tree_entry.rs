@@ -21,7 +21,7 @@ const DELETED_FORMAT: u8 = 1;
 
 /// What kind of record a key has, and its digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Imprint {
+pub enum TreeEntry {
     /// No record.
     #[default]
     Absent,
@@ -67,13 +67,13 @@ impl Deleted {
     }
 }
 
-impl Imprint {
-    /// The imprint of a record or its summary.
+impl TreeEntry {
+    /// The tree entry of a record or its summary.
     pub fn of<E: Entry>(record: &Survivors<E>) -> Self {
         Self::with_digest(record, record.digest())
     }
 
-    /// The imprint of a record whose digest is known.
+    /// The tree entry of a record whose digest is known.
     pub fn with_digest<E: Entry>(record: &Survivors<E>, digest: u64) -> Self {
         if record.is_absent() {
             Self::Absent
@@ -118,9 +118,9 @@ impl Imprint {
 
 /// A record's change as its indexes see it.
 #[derive(Clone, Copy, Debug)]
-pub struct ImprintChange {
-    pub before: Imprint,
-    pub after: Imprint,
+pub struct TreeEntryChange {
+    pub before: TreeEntry,
+    pub after: TreeEntry,
 }
 
 /// Where a key lies in its vnode's tree.
@@ -147,7 +147,7 @@ fn check_of(key: &[u8], digest: u64) -> u64 {
     xxh3_64(key) ^ digest.rotate_left(31)
 }
 
-impl ImprintChange {
+impl TreeEntryChange {
     /// Adds to a batch the changes of the record's index entries.
     pub fn add_to(self, batch: &mut Batch, place: &Place, shape: Shape, time: LocalTime<'_>) {
         if self.before.in_tree() != self.after.in_tree() {

@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 use crate::coordinator::fetched::summary_of;
 use crate::coordinator::read::{Found, Reading};
-use crate::coordinator::write::group::{OwnRecord, Setback, WriteGroup, WriteTurn, Writing};
+use crate::coordinator::write::bundle::{OwnRecord, Setback, WriteBundle, WriteTurn, Writing};
 use crate::coordinator::write::retried::refuse_known;
 use crate::peers::calls::CallTerms;
 use crate::reach::Calls;
 use starling_peer::messages::{Answer, Request};
 use starling_protocol::causality::Summary;
 use starling_protocol::operation::{OperationError, Seen};
-use starling_protocol::quorum::{Group, Mergeable, Places, RepairMode, ReplicaIndex};
+use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
 use starling_types::Lifespan;
 
 /// How often to look whether a replica that was asked for a turn is still live.
@@ -34,7 +34,7 @@ const REFUSAL_TIME: Duration = Duration::from_millis(100);
 /// Calls for turns, by write and replica.
 type TurnCalls = Calls<(usize, ReplicaIndex)>;
 
-impl WriteGroup {
+impl WriteBundle {
     /// The terms for a step that leaves half of the time to the steps after it.
     pub(super) fn half_time(&self) -> CallTerms {
         let now = Instant::now();
@@ -208,14 +208,14 @@ impl WriteGroup {
         {
             told.insert(*giver);
         }
-        let groups = self.coordinator.read_groups(&writing.set, writing.level);
-        let is_met = |group: &Group| group.members.among(told).count() >= group.required;
-        if !needs_read(writing) || groups.iter().all(is_met) {
+        let quorums = self.coordinator.read_quorums(&writing.set, writing.level);
+        let is_met = |quorum: &Quorum| quorum.members.among(told).count() >= quorum.required;
+        if !needs_read(writing) || quorums.iter().all(is_met) {
             return None;
         }
         let set = writing.counted_set(&self.layout);
         let mut reading =
-            self.coordinator.reading(writing.path(), set, groups, RepairMode::Off, told);
+            self.coordinator.reading(writing.path(), set, quorums, RepairMode::Off, told);
         reading.iter_mut().for_each(|reading| reading.demand(self.demand_of(writing)));
         Some(reading)
     }
