@@ -1,4 +1,4 @@
-//! Whether other nodes will accept a certificate, and why not.
+//! Checks that peers will accept a node's certificate, and explains why if they won't.
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
@@ -11,10 +11,11 @@ use super::judge::{NodeJudge, node_of};
 use super::source::{Source, Which};
 use starling_types::NodeId;
 
-/// Certificates, and where they were read.
+/// Certificates with their source.
 pub(super) type Read<'a> = (&'a Source, &'a [CertificateDer<'static>]);
 
-/// Makes sure that the first of these certificates is this node's, and that the others lead from it to the authority.
+/// Checks that the first certificate in `own` names this node, and that the others chain it to the certificate
+/// authority.
 pub(super) fn check(
     node: &NodeId,
     own: Read<'_>,
@@ -40,12 +41,13 @@ pub(super) fn check(
     })
 }
 
-/// Whether this is the certificate of an authority, which signs others.
+/// Whether this is a CA certificate.
 pub(super) fn is_of_authority(certificate: &[u8]) -> bool {
     parse_x509_certificate(certificate).is_ok_and(|(_, certificate)| certificate.is_ca())
 }
 
-/// Which certificate keeps a chain from leading to the authority, and how. `error`: what the judge says of the whole.
+/// Finds the certificate that breaks a chain, and returns its index and flaw. `error` is the verifier's error for the
+/// whole chain.
 fn broken_link(
     (source, chain): Read<'_>,
     (authority_source, authority): Read<'_>,
@@ -58,7 +60,7 @@ fn broken_link(
     };
     let authority: Vec<_> = authority.iter().filter_map(parse).collect();
     let mut at = 0;
-    // Certificates can name one another in a circle.
+    // The loop is bounded because issuers can form a cycle.
     for intermediates in 0..chain.len() {
         let certificate = &chain[at];
         let validity = certificate.validity();
@@ -93,8 +95,8 @@ fn broken_link(
     (at, refused())
 }
 
-/// The issuer of a certificate that is alone in its file, where neither the authority nor this machine knows that issuer.
-/// Clients refuse the certificate if the issuer's own is an intermediate one. Blocks.
+/// Returns the issuer's name if `chain` has a single certificate whose issuer is neither in `authority` nor in the
+/// system's trust store. If that issuer is an intermediate CA, clients reject the certificate. Blocks.
 pub(super) fn unknown_issuer(
     chain: &[CertificateDer<'_>],
     authority: &[CertificateDer<'_>],
@@ -114,7 +116,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>>
     parse_x509_certificate(certificate).ok().map(|(_, certificate)| certificate)
 }
 
-/// How many certificates may be between those of this authority and one that it stands for.
+/// The number of intermediate certificates that this CA allows (its path length constraint).
 fn most_intermediates(authority: &X509Certificate<'_>) -> usize {
     let constraints = authority.basic_constraints().ok().flatten();
     let most = constraints.and_then(|constraints| constraints.value.path_len_constraint);

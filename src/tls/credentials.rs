@@ -1,4 +1,4 @@
-//! What a node shows and whom it lets in, on both ports; taken anew from the files when they change.
+//! A node's TLS configuration for both ports. It is reloaded when the files change.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -29,19 +29,18 @@ use super::subject::{Kind, Subject};
 use super::{chain, provider};
 use starling_types::{ClientCertificate, NodeId};
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// From how long before its end on a certificate is worth a warning.
+/// Warn about a certificate that expires within this many seconds.
 const SOON: i64 = 30 * 24 * 3_600;
 
-/// For how many days the certificates of invited nodes are valid, as those of `starling cert node`.
+/// The lifetime of an invited node's certificate. `starling cert node` uses the same.
 const INVITED_DAYS: u32 = 730;
 
-/// How many sessions of clients can be taken up again without a full handshake.
+/// The number of client sessions that are cached for resumption.
 const SESSIONS: usize = 4_096;
 
-/// See the module.
 pub struct Credentials {
     files: Files,
     present: ArcSwap<Present>,
@@ -49,47 +48,46 @@ pub struct Credentials {
     last: Mutex<Look>,
 }
 
-/// What the files said when they were last looked at.
+/// The result of the last check of the files.
 struct Look {
     contents: Result<Contents, TlsError>,
-    /// Whether they are in use, or why not; `None`: they have yet to be tried.
+    /// The result of loading `contents`. `None` until the first attempt.
     outcome: Option<Result<(), TlsError>>,
 }
 
-/// What new connections are made with.
+/// The current configuration for new connections.
 struct Present {
     for_clients: TlsAcceptor,
     from_peers: TlsAcceptor,
     to_peers: TlsConnector,
     clients: Option<ClientJudge>,
-    /// The authority's certificates, in PEM.
+    /// The CA certificates, in PEM.
     authority: String,
-    /// The same, by their fingerprints.
+    /// The fingerprints of the CA certificates.
     fingerprints: Vec<Fingerprint>,
-    /// When the last of them ends, in ms since 1970.
+    /// The latest expiry among the CA certificates, in ms since 1970.
     authority_ends: Option<u64>,
-    /// `None`: this node makes no certificates.
+    /// `None` if this node does not issue certificates.
     issuer: Option<Authority>,
-    /// When the first of the own certificates ends, in seconds since 1970.
+    /// The earliest expiry among the node's own certificates, in seconds since 1970.
     not_after: i64,
-    /// What is odd about the certificates, but keeps no node from working.
+    /// Warnings about the certificates.
     oddities: Vec<String>,
 }
 
-/// Who a peer is by its certificate.
+/// A peer, identified by its certificate.
 #[derive(Debug)]
 pub struct Node {
-    /// Its name.
     pub id: NodeId,
-    /// Whether the certificate still counts.
+    /// Tracks whether the certificate has been revoked.
     pub standing: Standing,
 }
 
-/// Who a client is by its certificate.
+/// A client, identified by its certificate.
 #[derive(Clone, Debug)]
 pub struct Visitor {
     certificate: Arc<ClientCertificate>,
-    /// When it ceases to be valid, in seconds since 1970.
+    /// The certificate's expiry, in seconds since 1970.
     not_after: i64,
     revoked: Revoked,
 }
@@ -105,7 +103,7 @@ impl Visitor {
         self.certificate().is_none().then_some(&*self.certificate.name)
     }
 
-    /// The same at a time in seconds since 1970.
+    /// Like `certificate`, at the time `now` (seconds since 1970).
     pub(super) fn certificate_at(&self, now: i64) -> Option<&Arc<ClientCertificate>> {
         let is_valid = now <= self.not_after && !self.revoked.has(&self.certificate.serial);
         is_valid.then_some(&self.certificate)
@@ -122,7 +120,7 @@ impl Credentials {
     /// Reads the files. Blocks.
     ///
     /// # Errors
-    /// The first thing that is wrong with them.
+    /// The first problem found in the files.
     pub fn open(files: Files) -> Result<Self, TlsError> {
         let contents = Contents::read(&files)?;
         let revoked = Revoked::default();
@@ -131,14 +129,14 @@ impl Credentials {
         Ok(Self { files, present: ArcSwap::from_pointee(present), revoked, last })
     }
 
-    /// When the first of the certificates expires that the node needs, the authority's too, in seconds since 1970.
+    /// The earliest expiry among the certificates that the node needs, including the CA's, in seconds since 1970.
     pub fn expiry(&self) -> i64 {
         let present = self.present.load();
         let of_authority = present.authority_ends.map(|ends_ms| (ends_ms / 1_000).cast_signed());
         present.not_after.min(of_authority.unwrap_or(i64::MAX))
     }
 
-    /// What the operator should know about the files.
+    /// Warnings about the files, for the operator.
     pub fn oddities(&self) -> Vec<String> {
         let present = self.present.load();
         let not_after = present.not_after;
@@ -150,33 +148,32 @@ impl Credentials {
         oddities
     }
 
-    /// Whether both ports also take connections without TLS, and peers are reached so that have none.
+    /// Whether both ports also accept connections without TLS, and the node also connects to peers without TLS.
     pub const fn takes_plain(&self) -> bool {
         self.files.plain
     }
 
-    /// The certificates that no longer count.
     pub const fn revoked(&self) -> &Revoked {
         &self.revoked
     }
 
-    /// Looks at the files every few seconds for as long as somebody uses them.
+    /// Checks the files for changes every few seconds, until the credentials are dropped.
     pub async fn watch(credentials: Weak<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
             let Some(credentials) = credentials.upgrade() else { return };
-            // Files may lie on a disk that hangs.
+            // The files may be on a disk that hangs.
             drop(tokio::task::spawn_blocking(move || credentials.look()).await);
         }
     }
 
-    /// Takes up files that have changed. They are written one after the other, so they count once they are the
-    /// same at two looks. While they can't be used, the old ones stay. Blocks.
+    /// Reloads the files if they have changed. They are not all written at once, so two checks in a row must see the
+    /// same contents first. While the new files are unusable, the old certificates stay in use. Blocks.
     pub(super) fn look(&self) {
         self.look_at(UnixTime::now());
     }
 
-    /// The same at this time.
+    /// Like `look`, at the time `now`.
     pub(super) fn look_at(&self, now: UnixTime) {
         let contents = Contents::read(&self.files);
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -187,15 +184,15 @@ impl Credentials {
         if last.outcome == Some(Ok(())) {
             return;
         }
-        // Those that are not valid yet are one day.
+        // Retry after a failure: a certificate may have become valid since.
         let present =
             contents.and_then(|contents| Present::new(&self.files, &contents, &self.revoked, now));
         let outcome = present.map(|present| {
             let until = day(present.not_after);
             if present.not_after - seconds(now) < SOON {
-                tracing::warn!(until, "took up new certificates, which expire soon");
+                tracing::warn!(until, "loaded new certificates, which expire soon");
             } else {
-                tracing::info!(until, "took up new certificates");
+                tracing::info!(until, "loaded new certificates");
             }
             self.present.store(Arc::new(present));
         });
@@ -209,23 +206,23 @@ impl Credentials {
 }
 
 impl Credentials {
-    /// The authority's certificates, by their fingerprints.
+    /// The fingerprints of the CA certificates.
     pub fn fingerprints(&self) -> Vec<Fingerprint> {
         self.present.load().fingerprints.clone()
     }
 
-    /// Whether this node has the authority's key.
+    /// Whether this node has the CA's private key.
     pub fn makes_certificates(&self) -> bool {
         self.present.load().issuer.is_some()
     }
 
-    /// When the last of the authority's certificates ends, in ms since 1970; `None` without any.
+    /// The latest expiry among the CA certificates, in ms since 1970. `None` without a CA.
     pub fn authority_ends(&self) -> Option<u64> {
         self.present.load().authority_ends
     }
 
-    /// Makes a certificate for another node with this public key, and adds those of the authority, in PEM. `None`:
-    /// this node has no `tls.authority_key`.
+    /// Issues a certificate for another node's public key, and returns it with the CA certificates in PEM. Returns
+    /// `None` if this node has no `tls.authority_key`.
     ///
     /// # Errors
     /// [`TlsError::NotIssued`].
@@ -245,7 +242,7 @@ impl Credentials {
     /// Does the handshake with a client.
     ///
     /// # Errors
-    /// It failed, or the connection broke.
+    /// The handshake failed, or the connection broke.
     pub async fn accept_client(
         &self,
         stream: TcpStream,
@@ -266,10 +263,10 @@ impl Credentials {
         Ok((Stream::Accepted(Box::new(stream)), visitor))
     }
 
-    /// Does the handshake with a peer that has made the connection.
+    /// Does the handshake on an incoming peer connection.
     ///
     /// # Errors
-    /// It shows no certificate that counts, or the connection broke.
+    /// The peer presents no valid certificate, or the connection broke.
     pub async fn accept_peer(
         &self,
         stream: TcpStream,
@@ -283,14 +280,14 @@ impl Credentials {
         Ok((Stream::Accepted(Box::new(stream)), node))
     }
 
-    /// Does the handshake with a peer that this node has connected to.
+    /// Does the handshake on an outgoing peer connection.
     ///
     /// # Errors
-    /// It shows no certificate that counts, or the connection broke. [`speaks_no_tls`] tells one that has
-    /// answered something else.
+    /// The peer presents no valid certificate, or the connection broke. Use [`speaks_no_tls`] to detect a peer without
+    /// TLS.
     pub async fn connect_to_peer(&self, stream: TcpStream) -> io::Result<(Stream, Node)> {
         let connector = self.present.load().to_peers.clone();
-        // Nodes are known by what their certificates name, and not by their addresses.
+        // This name is not verified: a node is identified by the id in its certificate, not by its address.
         let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
         let stream = connector.connect(name, stream).await?;
         let node = self.node(stream.get_ref().1.peer_certificates())?;
@@ -299,13 +296,13 @@ impl Credentials {
 
     fn node(&self, chain: Option<&[CertificateDer<'_>]>) -> io::Result<Node> {
         let found = chain.and_then(<[_]>::first).and_then(node_of);
-        let (id, subject) = found.ok_or_else(|| io::Error::other("it has shown no certificate"))?;
+        let (id, subject) = found.ok_or_else(|| io::Error::other("the peer presented no certificate"))?;
         Ok(Node { id, standing: self.revoked.watch(subject.serial) })
     }
 }
 
-/// Whether a handshake failed because the other side does not speak TLS: it has answered in another language, or
-/// hung up. One that refuses a certificate says so.
+/// Whether a handshake failed because the other side does not use TLS: it sent something else, or closed the
+/// connection. A peer that rejects a certificate sends a TLS alert instead.
 pub fn speaks_no_tls(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -350,7 +347,7 @@ impl Present {
     }
 }
 
-/// What is odd about the certificates.
+/// Collects warnings about the certificates.
 fn oddities(
     files: &Files,
     contents: &Contents,
@@ -361,7 +358,7 @@ fn oddities(
     for path in contents.with_stray_keys(files) {
         let path = path.display();
         oddities.push(format!(
-            "{path} also holds a private key: keep that in a file of its own, as certificates are copied and shown"
+            "{path} also holds a private key: move the key to a separate file, because certificate files get shared"
         ));
     }
     let chain = &for_clients.certified.cert;
@@ -379,7 +376,7 @@ fn oddities(
     oddities
 }
 
-/// When the last of these certificates ends, in ms since 1970.
+/// The latest expiry among these certificates, in ms since 1970.
 fn end_of(certificates: &[CertificateDer<'_>]) -> Option<u64> {
     let ends = certificates.iter().filter_map(|one| Some(Subject::of(one)?.not_after));
     ends.max().and_then(|end| u64::try_from(end).ok()).map(|end| end * 1_000)
@@ -403,7 +400,7 @@ fn client_port(pair: Pair, judge: Option<ClientJudge>) -> Result<Arc<ServerConfi
     };
     let mut config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair.certified)));
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // A client's certificate is judged anew for each connection, so sessions may be taken up again.
+    // Session resumption is safe here: the client's certificate is verified again after each handshake.
     config.session_storage = ServerSessionMemoryCache::new(SESSIONS);
     Ok(Arc::new(config))
 }
@@ -414,7 +411,7 @@ fn peer_port(pair: &Pair, judge: NodeJudge) -> Result<Arc<ServerConfig>, TlsErro
         .map_err(|error| unusable(&error))?
         .with_client_cert_verifier(Arc::new(judge))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair.certified.clone())));
-    // A session that is taken up again would pass without a look at the certificate.
+    // A resumed session would skip the verification of the certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))

@@ -20,51 +20,49 @@ use super::source::{Instead, Source, Which, has_label};
 use super::subject::Subject;
 use starling_types::NodeId;
 
-/// The rights to a private key: it is for its owner alone.
+/// The file mode of a private key.
 pub const SECRET: u32 = 0o600;
 
-/// The rights to a certificate: it is for everybody.
+/// The file mode of a certificate.
 pub const PUBLIC: u32 = 0o644;
 
-/// The rights of users who are neither the owner of a file nor in its group.
+/// The permission bits for users other than a file's owner and group.
 const RIGHTS_OF_OTHERS: u32 = 0o007;
 
 /// A certificate with its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairFiles {
-    /// The certificate, followed by those between it and the authority's, if there are any.
+    /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// Its private key.
     pub key: PathBuf,
 }
 
-/// What a node needs to speak TLS.
+/// The files and settings that a node needs for TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The node.
     pub node: NodeId,
-    /// What clients are shown.
+    /// Presented to clients.
     pub clients: PairFiles,
-    /// What other nodes are shown.
+    /// Presented to peers.
     pub peers: PairFiles,
-    /// The certificates of the cluster's authority: several while one replaces another. `None`: no other node
-    /// and no client's certificate is let in.
+    /// The cluster's CA certificates. There are several while the CA is being replaced. With `None`, no peer and no
+    /// client certificate is accepted.
     pub authority: Option<PathBuf>,
-    /// The authority's private key, if this node makes certificates.
+    /// The CA's private key, if this node issues certificates.
     pub authority_key: Option<PathBuf>,
-    /// Whether both ports also take connections without TLS.
+    /// Whether both ports also accept connections without TLS.
     pub plain: bool,
 }
 
 impl Files {
-    /// All files, each once.
+    /// The paths of all files. A path may appear more than once.
     fn all(&self) -> impl Iterator<Item = &PathBuf> {
         let pairs = [&self.clients, &self.peers].into_iter();
         let pairs = pairs.flat_map(|pair| [&pair.certificate, &pair.key]);
         pairs.chain(&self.authority).chain(&self.authority_key)
     }
 
-    /// What is odd about the files, but keeps nothing from working.
+    /// Warnings about file permissions.
     pub fn oddities(&self) -> Vec<String> {
         let keys = [Some(&self.clients.key), Some(&self.peers.key), self.authority_key.as_ref()];
         let mut keys: Vec<&PathBuf> = keys.into_iter().flatten().collect();
@@ -72,7 +70,7 @@ impl Files {
         let open = keys.into_iter().filter(|key| is_open_to_others(key));
         open.map(|key| {
             let key = key.display();
-            format!("other users can read the private key {key}; have only its owner do so: chmod 600 {key}")
+            format!("other users can read the private key {key}; restrict it to its owner: chmod 600 {key}")
         })
         .collect()
     }
@@ -83,7 +81,7 @@ fn is_open_to_others(path: &Path) -> bool {
     about.is_ok_and(|about| about.permissions().mode() & RIGHTS_OF_OTHERS != 0)
 }
 
-/// What the files held when they were read.
+/// A snapshot of the files' contents.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Contents(BTreeMap<PathBuf, Vec<u8>>);
 
@@ -111,7 +109,7 @@ impl Contents {
         certificates(&path.into(), self.of(path))
     }
 
-    /// The files of certificates that also hold a private key, though another file is named for that.
+    /// Finds certificate files that contain a private key but are not configured as key files.
     pub(super) fn with_stray_keys<'a>(&self, files: &'a Files) -> Vec<&'a Path> {
         let keys = [&files.clients.key, &files.peers.key];
         let public = [&files.clients.certificate, &files.peers.certificate].into_iter();
@@ -123,7 +121,7 @@ impl Contents {
         public
     }
 
-    /// What makes certificates, if the files have the authority's key.
+    /// Loads the CA for issuing certificates, if its private key is configured.
     pub(super) fn issuer(&self, files: &Files) -> Result<Option<Authority>, TlsError> {
         let Some((authority, key)) = files.authority.as_ref().zip(files.authority_key.as_ref())
         else {
@@ -132,7 +130,7 @@ impl Contents {
         Authority::open(authority, self.of(authority), (key, self.of(key))).map(Some)
     }
 
-    /// A certificate with its key, both valid and made for each other.
+    /// Parses a certificate and its key, and checks that they match and are valid at `now`.
     pub(super) fn pair(&self, files: &PairFiles, now: i64) -> Result<Pair, TlsError> {
         let PairFiles { certificate, key } = files;
         let certificates = (&certificate.as_path().into(), self.of(certificate));
@@ -149,7 +147,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(unreadable)
 }
 
-/// Writes a file whole, with these rights from its first byte on. Whoever reads it meanwhile sees the old one. Blocks.
+/// Replaces a file atomically: concurrent readers see the old contents. The new file has `mode` from its creation.
+/// Blocks.
 ///
 /// # Errors
 /// [`TlsError::Unwritable`].
@@ -172,7 +171,7 @@ pub fn write_file(path: &Path, bytes: &[u8], mode: u32) -> Result<(), TlsError> 
     written().map_err(unwritable)
 }
 
-/// The certificates in a text in PEM, one at least.
+/// Parses the certificates in a PEM text. Fails if there are none.
 pub fn certificates(source: &Source, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let mut found = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(without_mark(pem)) {
@@ -186,22 +185,22 @@ pub fn certificates(source: &Source, pem: &[u8]) -> Result<Vec<CertificateDer<'s
     Ok(found)
 }
 
-/// The text without the mark that some editors put before UTF-8: the first certificate would not be seen.
+/// Strips the UTF-8 byte order mark that some editors write. The mark would hide the first certificate.
 pub(super) fn without_mark(pem: &[u8]) -> &[u8] {
     pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(pem)
 }
 
-/// What the first certificate of a file says of its owner. Blocks.
+/// Reads the subject of the first certificate in a file. Blocks.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// The file can't be read or parsed.
 pub fn certificate_in(path: &Path) -> Result<Subject, TlsError> {
     let source = Source::from(path);
     let found = certificates(&source, &read(path)?)?;
-    Subject::of(&found[0]).ok_or_else(|| source.unusable("it is no certificate"))
+    Subject::of(&found[0]).ok_or_else(|| source.unusable("the certificate is malformed"))
 }
 
-/// Certificates as those of an authority.
+/// Builds a trust store from CA certificates.
 pub(super) fn roots(
     source: &Source,
     certificates: &[CertificateDer<'static>],
@@ -216,7 +215,7 @@ pub(super) fn roots(
     Ok(roots)
 }
 
-/// A certificate that can be shown.
+/// A certificate chain with its private key, ready for handshakes.
 #[derive(Clone)]
 pub(super) struct Pair {
     pub(super) certified: CertifiedKey,
@@ -234,7 +233,7 @@ impl Pair {
         let no_key = |_| TlsError::NoKey(key_source.clone(), Instead::of_key(key));
         let private = PrivateKeyDer::from_pem_slice(without_mark(key)).map_err(no_key)?;
         let subject =
-            Subject::of(&chain[0]).ok_or_else(|| source.unusable("it is no certificate"))?;
+            Subject::of(&chain[0]).ok_or_else(|| source.unusable("the certificate is malformed"))?;
         let private = provider().key_provider.load_private_key(private);
         let private =
             private.map_err(|_| TlsError::NoKey(key_source.clone(), Instead::of_key(key)))?;
@@ -244,7 +243,7 @@ impl Pair {
         match fit(&chain[0]) {
             Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {}
             Err(Error::InconsistentKeys(_)) => {
-                // With the key of an authority, another order would not help.
+                // If the key matches a CA certificate, reordering the file would not help.
                 let is_own =
                     |one: &CertificateDer<'static>| fit(one).is_ok() && !is_of_authority(one);
                 return Err(match chain.iter().position(is_own) {

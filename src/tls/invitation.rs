@@ -1,9 +1,9 @@
-//! Invitations: all that a new node needs to get a certificate and to find its cluster, as one text.
+//! An invitation is one string that lets a new node get a certificate and find its cluster.
 //!
-//! The text has the secret half of a key. The cluster state has the public half, so nobody who sees the state can
-//! use an invitation. With its half the new node signs the key that it wants to have certified, and the answer has
-//! to come from the authority whose fingerprint the text names. So it matters neither who carries the two nor who
-//! reads them.
+//! The string contains a private key. The cluster state has only the public key, so reading the state is not enough to
+//! use an invitation. The new node signs its certificate request with the private key. The certificate in the response
+//! must come from a CA whose fingerprint is in the invitation. So the request and the response can travel over an
+//! untrusted channel.
 
 use std::fmt;
 
@@ -17,46 +17,43 @@ use super::error::TlsError;
 use super::provider;
 use starling_types::{InvitationId, NodeId};
 
-/// What the text begins with, so that a leaked one is found.
+/// A fixed prefix makes leaked invitations easy to search for.
 const PREFIX: &str = "starling_invitation_";
 
-/// Keeps a signature from being taken for one of something else.
+/// Signed with each claim, so that the signature is not valid for any other purpose.
 const PURPOSE: &str = "a node's key for an invitation to Starling";
 
 /// The SHA-256 of a certificate.
 pub type Fingerprint = [u8; 32];
 
-/// See the module.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// Its number in the cluster state.
+    /// Identifies the invitation in the cluster state.
     pub id: InvitationId,
-    /// The node that it is for.
+    /// The invited node.
     pub node: NodeId,
-    /// Where the nodes of the cluster take other nodes' connections.
+    /// The peer addresses of the cluster's nodes.
     pub peers: Vec<String>,
-    /// Where they take those of clients: one of them redeems the invitation.
+    /// The client addresses of the cluster's nodes. The invitation is redeemed at one of them.
     pub nodes: Vec<String>,
-    /// The certificates of the cluster's authority.
+    /// The fingerprints of the cluster's CA certificates.
     pub authority: Vec<Fingerprint>,
     secret: [u8; 32],
 }
 
-/// Why a text is no invitation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is no invitation; make one with: starling cluster invite NODE. A node that was invited before starts without one"
+    "this is not a valid invitation; make one with: starling cluster invite NODE. A node that was invited before starts without one"
 )]
 pub struct InvitationError;
 
-/// What a node asks to have certified.
+/// An invited node's request for a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Claim<'a> {
-    /// Of which invitation.
     pub id: InvitationId,
-    /// Its public key, in DER.
+    /// The node's public key, in DER.
     pub key: &'a [u8],
-    /// Where clients reach it.
+    /// The addresses at which clients reach the node.
     pub addresses: &'a [String],
 }
 
@@ -65,22 +62,22 @@ impl Claim<'_> {
         postcard::to_stdvec(&(PURPOSE, self)).expect("plain data always encodes")
     }
 
-    /// Whether the owner of the invitation with this public key has signed it.
+    /// Verifies the signature of this claim. `by` is the invitation's public key.
     pub fn is_signed(&self, by: &[u8; 32], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(&ED25519, by).verify(&self.to_bytes(), signature).is_ok()
     }
 }
 
 impl Invitation {
-    /// A new one for a node, without addresses and fingerprints; and the half of its key that the cluster keeps.
+    /// Creates an invitation without addresses and fingerprints. Also returns the public key for the cluster state.
     ///
     /// # Errors
-    /// The system gives no randomness.
+    /// The system's random number generator failed.
     pub fn new(node: NodeId) -> Result<(Self, [u8; 32]), TlsError> {
         let (mut secret, mut number) = ([0; 32], [0; 8]);
         let random = provider().secure_random;
         let filled = random.fill(&mut secret).and_then(|()| random.fill(&mut number));
-        filled.map_err(|_| TlsError::NotIssued("the system gives no randomness".into()))?;
+        filled.map_err(|_| TlsError::NotIssued("the random number generator failed".into()))?;
         let id = InvitationId::new(u64::from_be_bytes(number));
         let (peers, nodes, authority) = (Vec::new(), Vec::new(), Vec::new());
         let invitation = Self { id, node, peers, nodes, authority, secret };
@@ -93,18 +90,17 @@ impl Invitation {
         Ed25519KeyPair::from_seed_unchecked(&self.secret).expect("any 32 bytes are a seed")
     }
 
-    /// Signs what the node wants to have certified.
+    /// Signs a claim with the invitation's private key.
     pub fn sign(&self, claim: &Claim<'_>) -> Vec<u8> {
         self.key().sign(&claim.to_bytes()).as_ref().to_vec()
     }
 
-    /// The text.
     pub fn to_text(&self) -> String {
         let bytes = postcard::to_stdvec(self).expect("plain data always encodes");
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// Reads the text; white space around it does no harm.
+    /// Parses an invitation, ignoring surrounding white space.
     ///
     /// # Errors
     /// [`InvitationError`].
@@ -134,7 +130,7 @@ mod tests {
     use super::{Claim, Invitation, NodeId};
 
     #[test]
-    fn an_invitation_comes_back_from_its_text_and_signs_for_its_key_alone() {
+    fn an_invitation_round_trips_and_its_signature_covers_the_claim() {
         let node = NodeId::new("node-4").expect("valid");
         let (mut invitation, public) = Invitation::new(node).expect("random");
         invitation.peers.push("127.0.0.1:7071".into());

@@ -1,4 +1,4 @@
-//! Makes authorities and certificates.
+//! Creates certificate authorities (CAs) and issues certificates.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -19,63 +19,60 @@ use super::source::{Instead, Source, Which};
 use super::subject::{Kind, Subject};
 use starling_types::Serial;
 
-/// Certificates begin to be valid a little before they are made: clocks differ.
+/// Certificates are backdated by this much, to allow for clock skew.
 const LEEWAY: Duration = Duration::hours(1);
 
-/// What every node can be reached at, on its own machine.
+/// Every node certificate includes these addresses.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// A certificate, in PEM, with what people need to know of it.
+/// A newly issued certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issued {
     /// In PEM.
     pub certificate: String,
-    /// Its number.
     pub serial: Serial,
-    /// When it ceases to be valid, in seconds since 1970.
+    /// The expiry, in seconds since 1970.
     pub not_after: i64,
 }
 
-/// What a certificate is to say.
+/// The contents of a certificate to issue.
 #[derive(Clone, Debug)]
 pub struct Wanted<'a> {
-    /// What it is for.
     pub kind: Kind,
-    /// Whom it names.
+    /// The common name.
     pub name: &'a str,
-    /// Where a node is reached by clients: names and IP addresses. Loopback is always among them.
+    /// The host names and IP addresses at which clients reach a node. The loopback addresses are always added.
     pub addresses: &'a [String],
-    /// For how many days it is valid, though never for longer than the authority.
+    /// The lifetime. It is shortened if the CA expires earlier.
     pub days: u32,
 }
 
-/// A private key that is made here, and leaves this process only as text for its owner.
+/// A locally generated private key. It leaves this process only as PEM text for its owner.
 pub struct PrivateKey(KeyPair);
 
 impl PrivateKey {
-    /// A new one.
+    /// Generates a P-256 key.
     ///
     /// # Errors
-    /// The system gives no randomness.
+    /// The system's random number generator failed.
     pub fn generate() -> Result<Self, TlsError> {
-        // All clients know P-256, and ring signs with it far faster than with P-384.
+        // All clients support P-256, and the `ring` crate signs with it far faster than with P-384.
         KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map(Self).map_err(not_issued)
     }
 
-    /// One that was written by [`Self::to_pem`].
+    /// Parses the output of [`Self::to_pem`].
     ///
     /// # Errors
-    /// It is none.
+    /// The text is not a supported private key.
     pub fn from_pem(pem: &str) -> Result<Self, TlsError> {
         KeyPair::from_pem(pem).map(Self).map_err(not_issued)
     }
 
-    /// In PEM.
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
     }
 
-    /// What may be shown of it, in DER.
+    /// The public key, in DER.
     pub fn public(&self) -> Vec<u8> {
         self.0.subject_public_key_info()
     }
@@ -85,13 +82,13 @@ fn not_issued(error: impl ToString) -> TlsError {
     TlsError::NotIssued(error.to_string())
 }
 
-/// Makes the certificate of a new authority.
+/// Creates the self-signed certificate of a new CA.
 ///
 /// # Errors
 /// [`TlsError::NotIssued`].
 pub fn authority(key: &PrivateKey, days: u32) -> Result<Issued, TlsError> {
     let (serial, mut params) = params(days)?;
-    // Its name tells one authority from another, and nothing of the cluster: strangers see it.
+    // Anyone who connects sees this name, so it identifies the CA but reveals nothing about the cluster.
     let name = format!("Starling authority {}", &serial.as_str()[..8]);
     params.distinguished_name = common_name(&name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -107,11 +104,11 @@ pub(super) fn common_name(name: &str) -> DistinguishedName {
     subject
 }
 
-/// A serial number that nobody has used, and the time of a certificate from now on.
+/// Creates parameters with a random serial number and a lifetime of `days` from now.
 fn params(days: u32) -> Result<(Serial, CertificateParams), TlsError> {
     let mut number = [0; 16];
     provider().secure_random.fill(&mut number).map_err(|_| not_issued("no randomness"))?;
-    // Positive, and always of the same length.
+    // Make the number positive, and give it a fixed length.
     number[0] = number[0] & 0x7f | 0x40;
     let now = OffsetDateTime::from_unix_timestamp(UnixTime::now().as_secs().cast_signed());
     let now = now.map_err(not_issued)?;
@@ -122,17 +119,17 @@ fn params(days: u32) -> Result<(Serial, CertificateParams), TlsError> {
     Ok((Serial::from_bytes(&number), params))
 }
 
-/// An authority with its key.
+/// A CA with its private key.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     not_after: i64,
 }
 
 impl Authority {
-    /// Takes the one certificate of several that belongs to the key. Both are in PEM; the path is for errors.
+    /// Loads the certificate in `pem` that matches `key`. Both are in PEM. The paths are only used in errors.
     ///
     /// # Errors
-    /// [`TlsError::NoKey`]; [`TlsError::NotIssued`] if no certificate belongs to the key.
+    /// [`TlsError::NoKey`], or `TlsError::Mismatch` if no certificate matches the key.
     pub fn open(
         path: &Path,
         pem: &[u8],
@@ -149,12 +146,12 @@ impl Authority {
             certificate: Box::new(Which::new(&source, &all, 0)),
             key: key_path.into(),
         })?;
-        let subject = Subject::of(own).ok_or_else(|| source.unusable("it is no certificate"))?;
+        let subject = Subject::of(own).ok_or_else(|| source.unusable("the certificate is malformed"))?;
         let issuer = Issuer::from_ca_cert_der(own, key).map_err(not_issued)?;
         Ok(Self { issuer, not_after: subject.not_after })
     }
 
-    /// Makes a certificate for the owner of this public key, in DER.
+    /// Issues a certificate for a DER-encoded public key.
     ///
     /// # Errors
     /// [`TlsError::NotIssued`].
@@ -185,7 +182,7 @@ impl Authority {
 }
 
 fn address_of(address: &str) -> Result<SanType, TlsError> {
-    let wrong = || not_issued(format!("{address} is neither a host's name nor an IP address"));
+    let wrong = || not_issued(format!("{address} is neither a host name nor an IP address"));
     if let Ok(ip) = address.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Ok(SanType::IpAddress(ip));
     }

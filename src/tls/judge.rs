@@ -1,4 +1,4 @@
-//! Says which certificates count.
+//! Verifies the certificates of nodes and clients.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use super::revoked::Revoked;
 use super::subject::{Kind, Subject};
 use starling_types::{ClientCertificate, NodeId};
 
-/// Judges the certificates of nodes, whichever of them has made the connection.
+/// Verifies node certificates, on both incoming and outgoing connections.
 ///
-/// A node is who its certificate names, wherever it is: host names are not looked at. So a node can move, and
-/// be listed under any of its addresses.
+/// A node is identified by the id in its certificate, and host names are not checked. So a node can move, and can be
+/// listed under any of its addresses.
 #[derive(Clone, Debug)]
 pub(super) struct NodeJudge {
     roots: Arc<RootCertStore>,
@@ -34,7 +34,7 @@ impl NodeJudge {
         Self { roots, algorithms: provider().signature_verification_algorithms, revoked }
     }
 
-    /// Whether a certificate is of the authority, now valid, and names a node.
+    /// Checks that a certificate was issued by the CA, is valid at `now`, names a node, and is not revoked.
     pub(super) fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -58,7 +58,7 @@ impl NodeJudge {
     }
 }
 
-/// The node that a certificate names, if it is one for nodes.
+/// Returns the node id and subject of a node certificate, or `None` for any other certificate.
 pub(super) fn node_of(certificate: &CertificateDer<'_>) -> Option<(NodeId, Subject)> {
     let subject = Subject::of(certificate).filter(|subject| subject.kind == Some(Kind::Node))?;
     Some((NodeId::new(subject.name.as_deref()?).ok()?, subject))
@@ -100,7 +100,7 @@ impl ServerCertVerifier for NodeJudge {
 }
 
 impl ClientCertVerifier for NodeJudge {
-    /// None: a stranger is not told whose certificates would count.
+    /// Sends no hints, so an unauthenticated caller does not learn which CAs are trusted.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -137,24 +137,24 @@ impl ClientCertVerifier for NodeJudge {
     }
 }
 
-/// Judges the certificates of clients.
+/// Verifies client certificates.
 ///
-/// They may have none. One that does not count must not end the handshake either: the client would see a
-/// connection that breaks, where an answer can say what it lacks. So the handshake only proves that the client
-/// has the certificate's key, and [`client`](Self::client) says afterwards whether the certificate counts.
+/// A client certificate is optional. An invalid one must not abort the handshake: the client would only see a broken
+/// connection, while an HTTP response can explain the problem. So the handshake only proves that the client has the
+/// certificate's key, and [`client`](Self::client) verifies the certificate afterwards.
 #[derive(Clone, Debug)]
 pub(super) struct ClientJudge(Arc<dyn ClientCertVerifier>);
 
 impl ClientJudge {
-    /// `None` if the authority has no certificates: no client's counts then.
+    /// Returns `None` if `roots` is empty. No client certificate is accepted then.
     pub(super) fn new(roots: &Arc<RootCertStore>) -> Option<Self> {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider()).build();
         verifier.ok().map(Self)
     }
 
-    /// The client that a certificate names, if it is of the authority, now valid, and one for clients; and when it
-    /// ceases to be valid, in seconds since 1970.
+    /// Verifies that `chain` begins with a client certificate from the CA that is valid at `now`. Returns the client's
+    /// identity and the expiry, in seconds since 1970.
     pub(super) fn client(
         &self,
         chain: &[CertificateDer<'_>],
@@ -173,7 +173,7 @@ impl ClientCertVerifier for ClientJudge {
         false
     }
 
-    /// The authority: browsers then only offer certificates that it has signed.
+    /// Names the CA, so that browsers offer only certificates that it has signed.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.0.root_hint_subjects()
     }

@@ -1,19 +1,19 @@
-//! TLS: certificates and their files, and who may speak on either port.
+//! TLS for the client port and the peer port: certificates, their files, and their verification.
 //!
-//! The cluster has an authority of its own. A certificate says by its key usages what it is for:
+//! The cluster has its own certificate authority (CA). A certificate's key usages determine its role:
 //!
-//! | certificate | key usages | common name | counts on |
+//! | certificate | key usages | common name | accepted on |
 //! |---|---|---|---|
-//! | a node's | server and client | the node's id | the peer port |
-//! | a client's | client alone | the client's name | the client port |
+//! | node | server and client | the node's id | the peer port |
+//! | client | client only | the client's name | the client port |
 //!
-//! [`Credentials`] is what both ports use: they ask it for each new connection, so files that have changed
-//! count from the next one on (`credentials.rs`). `judge.rs` says which certificates count, `revoked.rs` which
-//! no longer do, also on connections that are open. [`issue`] makes certificates, [`invitation`] gets them to new
-//! nodes, [`trust`] is for clients.
+//! Both ports get their configuration from [`Credentials`] for each new connection, so reloaded files apply from the
+//! next connection on (`credentials.rs`). `judge.rs` verifies certificates. `revoked.rs` tracks revocations, which also
+//! affect open connections. [`issue`] creates certificates, [`invitation`] delivers them to new nodes, and [`trust`]
+//! configures clients.
 //!
-//! [`Newcomers`] belongs here, as both ports need it: connections that have yet to say who they are, and so
-//! give way to others where there are too many.
+//! [`Newcomers`] is here because both ports need it. It tracks connections that have not identified themselves yet, and
+//! evicts them when a port is full.
 //!
 //! This crate must never contain knowledge of requests, messages or stored data, or use a global provider of
 //! cryptography.
@@ -53,18 +53,18 @@ pub use source::{Instead, Source, Which};
 pub use stream::{Heard, Opening, Stream, opening};
 pub use subject::{Kind, Subject};
 
-/// The cryptography of all connections. It is always handed over: a process-wide default could be set by
-/// somebody else.
+/// The crypto provider of all connections. It is always passed explicitly, because other code could set the
+/// process-wide default.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum algorithms; the provider that has them takes minutes to build"
 )]
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
-    // Without P-384, on which ring spends most of a handshake. rustls takes it wherever the other side knows it, and
-    // has most clients begin again for it.
+    // Leave out P-384, which would take most of a handshake's time in `ring`. rustls chooses it whenever the other side
+    // supports it, and that makes most clients repeat their hello.
     provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
-    // Nobody can break AES with the shorter key either, and it takes less time. Servers take what clients name first.
+    // Prefer AES-128: it is secure too, and faster than AES-256. Servers follow the client's order.
     provider
         .cipher_suites
         .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);

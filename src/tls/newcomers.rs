@@ -1,8 +1,8 @@
-//! Connections that have yet to say who they are.
+//! Tracks newcomers: connections that have not identified themselves yet.
 //!
-//! Whoever only connects costs a port one of its limited places. So where no place is left, a new connection
-//! gets that of the newcomer that has been silent longest. It stops being one with its first request, or when
-//! its TLS handshake is complete.
+//! Even a silent connection takes one of a port's limited slots. So when the port is full, a new connection evicts the
+//! newcomer that has been silent longest. A connection stops being a newcomer with its first request, or when its TLS
+//! handshake completes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// Whoever was heard of more lately keeps its place.
+/// A newcomer must be silent this long before it can be evicted.
 const SILENT_MS: u64 = 1_000;
 
 /// The newcomers of one port.
@@ -24,22 +24,22 @@ pub struct Newcomers {
 #[derive(Debug, Default)]
 struct Waiting {
     count: u64,
-    /// By when each was heard of as far as noted here, and its number.
+    /// Keyed by each seat's `noted` time and `number`.
     by_silence: BTreeMap<(u64, u64), Arc<Seat>>,
 }
 
-/// What is known of one of them.
+/// The shared state of one newcomer.
 #[derive(Debug)]
 pub struct Seat {
     number: u64,
-    /// In ms since the port was opened.
+    /// The time of the last received data, in ms since the port was opened.
     heard: AtomicU64,
-    /// Under which time it is noted. Changes only under the lock.
+    /// The time in this seat's key in `by_silence`. Changes only under the lock.
     noted: AtomicU64,
     task: OnceLock<AbortHandle>,
 }
 
-/// One connection, until it has said who it is: then it is dropped.
+/// Marks a connection as a newcomer. Drop this guard once the connection has identified itself.
 #[derive(Debug)]
 pub struct Newcomer {
     newcomers: Arc<Newcomers>,
@@ -61,7 +61,7 @@ impl Newcomers {
         u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Notes a new connection. Its task is to be told to the seat.
+    /// Registers a new connection. The caller must then pass the connection's task to `Seat::is_served_by`.
     pub fn enter(self: &Arc<Self>) -> (Newcomer, Arc<Seat>) {
         let now = self.now();
         let mut waiting = self.lock();
@@ -77,7 +77,7 @@ impl Newcomers {
         (Newcomer { newcomers: Arc::clone(self), seat: Arc::clone(&seat) }, seat)
     }
 
-    /// Ends the connection of the newcomer that has been silent longest. False if all were heard of lately.
+    /// Closes the newcomer that has been silent longest. Returns false if all were active recently.
     pub fn make_room(&self) -> bool {
         let now = self.now();
         let mut waiting = self.lock();
@@ -101,15 +101,15 @@ impl Newcomers {
 }
 
 impl Seat {
-    /// Says which task serves the connection.
+    /// Sets the task to abort if the connection is evicted.
     pub fn is_served_by(&self, task: AbortHandle) {
-        // Each is served by one.
+        // A connection has only one task.
         let _ = self.task.set(task);
     }
 }
 
 impl Newcomer {
-    /// Bytes came.
+    /// Records that the connection has received data.
     pub fn is_heard(&self) {
         self.seat.heard.store(self.newcomers.now(), Ordering::Relaxed);
     }
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_was_silent_longest_gives_way() {
+    async fn the_connection_that_was_silent_longest_is_evicted() {
         let newcomers = Arc::new(Newcomers::default());
         let (first, first_task) = enter(&newcomers);
         sleep(Duration::from_millis(500)).await;
@@ -149,14 +149,14 @@ mod tests {
         assert!(!newcomers.make_room());
         sleep(Duration::from_millis(600)).await;
         first.is_heard();
-        assert!(!newcomers.make_room(), "one was heard of, the other is not silent for a second");
+        assert!(!newcomers.make_room(), "neither connection has been silent for a second");
         sleep(Duration::from_millis(600)).await;
         assert!(newcomers.make_room());
         assert!(second_task.await.expect_err("ended").is_cancelled());
         assert!(!newcomers.make_room());
         sleep(Duration::from_millis(600)).await;
         drop(first);
-        assert!(!newcomers.make_room(), "it has said who it is");
+        assert!(!newcomers.make_room(), "an identified connection is not evicted");
         assert!(!first_task.is_finished());
     }
 }

@@ -1,4 +1,4 @@
-//! What an invited node checks before it believes that its cluster has answered.
+//! Verifies that the response to an invitation comes from the inviting cluster.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use super::revoked::Revoked;
 use super::source::Source;
 use starling_types::NodeId;
 
-/// How long a line of base64 is in PEM (RFC 7468).
+/// The length of a base64 line in PEM (RFC 7468).
 const PEM_WIDTH: usize = 64;
 
-/// Checks what a new node was given: that its certificate belongs to its key, names it, and is of an authority with one
-/// of these fingerprints. Returns those of the authority's certificates that have one, in PEM.
+/// Checks that a new node's certificate matches its key, names the node, and was issued by a CA with one of these
+/// fingerprints. Returns the CA certificates with matching fingerprints, in PEM.
 ///
 /// # Errors
-/// What does not fit.
+/// The first check that fails.
 pub fn proven(
     (certificate, key): (&str, &str),
     authority: &str,
@@ -42,13 +42,12 @@ pub fn proven(
     let own = (source, &*pair.certified.cert);
     chain::check(node, own, (source, &known), (&judge, now)).map_err(|error| match error {
         TlsError::Flawed(_, Flaw::OtherNode { .. }) => error,
-        // There is no file to be put right.
+        // The other errors advise fixing a file, but no file is involved here.
         _ => TlsError::OtherFingerprint,
     })?;
     Ok(to_pem(&known))
 }
 
-/// Certificates in PEM.
 pub(super) fn to_pem(certificates: &[CertificateDer<'_>]) -> String {
     certificates.iter().map(|one| one_to_pem(one)).collect()
 }

@@ -1,4 +1,4 @@
-//! Certificates that no longer count, though they have not expired.
+//! Tracks revoked certificates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,13 +7,12 @@ use tokio::sync::watch;
 
 use starling_types::Serial;
 
-/// The revoked certificates as the cluster state lists them. Clones are the same.
+/// The revocation list from the cluster state. Clones share the list.
 #[derive(Clone, Debug, Default)]
 pub struct Revoked(Arc<watch::Sender<BTreeSet<Serial>>>);
 
 impl Revoked {
-    /// Takes over a new list. Once this returns, none of these certificates counts, on open connections
-    /// either.
+    /// Replaces the list. Once this returns, these certificates are rejected, even on open connections.
     pub fn set(&self, serials: BTreeSet<Serial>) {
         self.0.send_if_modified(|known| {
             let is_news = *known != serials;
@@ -37,7 +36,7 @@ impl Revoked {
     }
 }
 
-/// Whether the certificate of an open connection still counts.
+/// The revocation status of an open connection's certificate.
 #[derive(Clone, Debug)]
 pub struct Standing {
     serial: Serial,
@@ -46,7 +45,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Whether it counts now. Costs next to nothing while the list stays the same.
+    /// Returns true unless the certificate is revoked. Very cheap while the list is unchanged.
     pub fn holds(&mut self) -> bool {
         if self.revoked.has_changed().unwrap_or(false) {
             self.is_revoked = self.revoked.borrow_and_update().contains(&self.serial);
@@ -54,16 +53,16 @@ impl Standing {
         !self.is_revoked
     }
 
-    /// Resolves once it no longer counts.
+    /// Resolves once the certificate is revoked.
     pub async fn lost(&mut self) {
         let serial = &self.serial;
         if self.revoked.wait_for(|revoked| revoked.contains(serial)).await.is_err() {
-            // Nobody revokes anything any more.
+            // The list was dropped, so no revocation can follow.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Resolves once the certificate no longer counts; never without one.
+    /// Like `lost`, but never resolves for `None`.
     pub async fn lost_if_any(standing: Option<Self>) {
         match standing {
             Some(mut standing) => standing.lost().await,
@@ -79,7 +78,7 @@ mod tests {
     use super::{Revoked, Serial};
 
     #[test]
-    fn a_revoked_certificate_no_longer_counts_on_an_open_connection() {
+    fn a_revocation_applies_to_open_connections() {
         let serial = |text: &str| Serial::new(text).expect("hex");
         let revoked = Revoked::default();
         let (mut mine, mut other) = (revoked.watch(serial("a")), revoked.watch(serial("b")));

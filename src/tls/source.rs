@@ -1,4 +1,4 @@
-//! What errors say of certificates: where they are, and which one is meant.
+//! Parts of error messages that identify a certificate and its source.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,9 @@ use x509_parser::parse_x509_certificate;
 
 use super::error::TlsError;
 
-/// Where certificates or a key were read.
+/// The origin of certificates or of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// A file.
     File(PathBuf),
     /// The response of a node to an invitation.
     Response,
@@ -42,7 +41,7 @@ impl Source {
     }
 }
 
-/// One certificate of a source.
+/// Identifies one certificate in an error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Which {
     subject: String,
@@ -52,7 +51,7 @@ pub struct Which {
 }
 
 impl Which {
-    /// The certificate at this index among all of the source.
+    /// Describes `all[index]`, where `all` holds the certificates of `source`.
     pub(super) fn new(source: &Source, all: &[CertificateDer<'_>], index: usize) -> Self {
         let subject = all.get(index).map_or_else(String::new, |certificate| {
             let parsed = parse_x509_certificate(certificate);
@@ -75,7 +74,7 @@ impl fmt::Display for Which {
     }
 }
 
-/// What a file holds that has no certificate, or no key, that can be read. Shown as a remedy.
+/// Explains what a file contains instead of the expected certificate or key, and how to fix it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instead(&'static str);
 
@@ -86,7 +85,7 @@ impl fmt::Display for Instead {
 }
 
 impl Instead {
-    /// For a file that should hold certificates.
+    /// Diagnoses a file that should hold certificates.
     pub(super) fn of_certificate(bytes: &[u8]) -> Self {
         let has = |label: &str| has_label(bytes, label);
         Self(match bytes {
@@ -98,7 +97,7 @@ impl Instead {
                 "it is in PKCS #7; convert it with: openssl pkcs7 -print_certs -in FILE"
             }
             _ if has("CERTIFICATE") => {
-                "it has another label than CERTIFICATE; convert it with: openssl x509 -in FILE"
+                "its PEM label is not CERTIFICATE; convert it with: openssl x509 -in FILE"
             }
             _ if parse_x509_certificate(bytes).is_ok() => {
                 "it is in DER; convert it with: openssl x509 -inform der -in FILE"
@@ -107,7 +106,7 @@ impl Instead {
         })
     }
 
-    /// For a file that should hold a private key.
+    /// Diagnoses a file that should hold a private key.
     pub(super) fn of_key(bytes: &[u8]) -> Self {
         let has = |label: &str| has_label(bytes, label);
         let is_encrypted =
@@ -117,7 +116,7 @@ impl Instead {
                 "it is encrypted with a password; remove that with: openssl pkey -in FILE"
             }
             _ if has("PRIVATE KEY") => {
-                "the key is damaged, or none in PKCS #8 for RSA, P-256, P-384 or Ed25519"
+                "the key is damaged, or is not a PKCS #8 key for RSA, P-256, P-384 or Ed25519"
             }
             _ if has("CERTIFICATE") => "it holds a certificate: are the files swapped?",
             _ if has("PUBLIC KEY") => "it holds the public key",
@@ -126,7 +125,7 @@ impl Instead {
     }
 
     fn of_any(bytes: &[u8]) -> Self {
-        // The first byte of all that is in DER.
+        // DER-encoded certificates and keys begin with this byte.
         const SEQUENCE: u8 = 0x30;
         Self(match bytes {
             [] => "it is empty",
@@ -139,7 +138,7 @@ impl Instead {
     }
 }
 
-/// Whether a file in PEM has a part whose label ends so.
+/// Whether a PEM file has a section whose label ends with `label`.
 pub(super) fn has_label(bytes: &[u8], label: &str) -> bool {
     contains(bytes, &format!("{label}-----"))
 }

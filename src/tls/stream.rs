@@ -1,4 +1,4 @@
-//! What carries the bytes of a connection, with TLS or without.
+//! A connection's byte stream, with or without TLS.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -11,21 +11,19 @@ use tokio_rustls::{client, server};
 
 use super::newcomers::Newcomer;
 
-/// The type of the record that a TLS handshake begins with. No method of HTTP begins with that byte.
+/// The first byte of a TLS handshake (its record type). No HTTP method begins with this byte.
 const HANDSHAKE: u8 = 22;
 
-/// What the other side of a new connection speaks.
+/// The protocol of a new connection, judged by its first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opening {
-    /// It begins a handshake.
     Tls,
-    /// It begins with something else.
     Plain,
-    /// It has ended without a byte.
+    /// The connection was closed before any data arrived.
     Nothing,
 }
 
-/// Waits for the first byte of a connection, and leaves it where it is.
+/// Peeks at the first byte of a connection, waiting for it if necessary.
 ///
 /// # Errors
 /// The connection broke.
@@ -41,7 +39,7 @@ pub async fn opening(stream: &TcpStream) -> io::Result<Opening> {
 /// An incoming connection with TLS.
 pub(super) type Secured = server::TlsStream<Heard>;
 
-/// A socket that notes when bytes come, for as long as its connection is a newcomer.
+/// A socket that records when data arrives, while its connection is a newcomer.
 #[derive(Debug)]
 pub struct Heard {
     stream: TcpStream,
@@ -49,12 +47,11 @@ pub struct Heard {
 }
 
 impl Heard {
-    /// A socket of this newcomer, if its connection is one.
     pub(super) fn new(stream: TcpStream, newcomer: Option<Newcomer>) -> Self {
         Self { stream, newcomer }
     }
 
-    /// The connection has said who it is.
+    /// Marks the connection as identified, so that it can no longer be evicted.
     pub(super) fn settle(&mut self) {
         self.newcomer = None;
     }
@@ -105,14 +102,14 @@ impl AsyncWrite for Heard {
     }
 }
 
-/// A connection that either side has made, with TLS or without.
+/// An incoming or outgoing connection, with or without TLS.
 #[derive(Debug)]
 pub enum Stream {
     /// Without TLS.
     Plain(TcpStream),
-    /// With TLS, made by this side.
+    /// Outgoing, with TLS.
     Dialled(Box<client::TlsStream<TcpStream>>),
-    /// With TLS, made by the other side.
+    /// Incoming, with TLS.
     Accepted(Box<Secured>),
 }
 
@@ -120,7 +117,7 @@ impl Stream {
     /// The other side's address.
     ///
     /// # Errors
-    /// Those of the system call.
+    /// The system call failed.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Plain(stream) => stream.peer_addr(),
@@ -129,8 +126,7 @@ impl Stream {
         }
     }
 
-    /// Waits for bytes that could be read. Most connections are asked several times for each that has some, and
-    /// rustls takes longer to say that there are none.
+    /// Waits until data may be readable. Most polls find no data, and the socket reports that faster than rustls does.
     fn poll_arrived(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let (socket, is_read) = match self {
             Self::Plain(_) => return Poll::Ready(Ok(())),
@@ -146,14 +142,14 @@ impl Stream {
         if is_read { socket.poll_read_ready(cx) } else { Poll::Ready(Ok(())) }
     }
 
-    /// Whether written bytes may wait until they are flushed.
+    /// Whether writes may be buffered until a flush.
     pub const fn keeps_bytes_back(&self) -> bool {
         !matches!(self, Self::Plain(_))
     }
 }
 
-/// Reads no further than one record. To read from the stream itself would fill the whole buffer, and so ask the socket
-/// again after nearly each message.
+/// Reads at most one TLS record. A direct read would try to fill the whole buffer, which costs an extra socket read
+/// after nearly every message.
 fn read_record(
     stream: &mut (impl AsyncBufRead + Unpin),
     cx: &mut Context<'_>,
@@ -167,7 +163,7 @@ fn read_record(
     Poll::Ready(Ok(()))
 }
 
-/// Calls the same method of whatever carries the bytes.
+/// Forwards a method call to the underlying stream.
 macro_rules! on_each {
     ($stream:expr, $method:ident($($argument:expr),*)) => {
         match $stream.get_mut() {

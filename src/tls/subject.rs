@@ -1,30 +1,28 @@
-//! Reading what a certificate says of its owner.
+//! Reads the owner's identity from a certificate.
 
 use x509_parser::parse_x509_certificate;
 
 use starling_types::Serial;
 
-/// What a certificate is for.
+/// The role of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A node of the cluster, towards other nodes.
+    /// Identifies a node to its peers.
     Node,
-    /// A client.
     Client,
 }
 
 /// The owner of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// What it is for; `None` for neither, such as that of a web server.
+    /// `None` for any other certificate, such as a web server's.
     pub kind: Option<Kind>,
-    /// Its common name, if it has exactly one.
+    /// The common name, if there is exactly one.
     pub name: Option<String>,
-    /// Its number.
     pub serial: Serial,
-    /// When it begins to be valid, in seconds since 1970.
+    /// The start of validity, in seconds since 1970.
     pub not_before: i64,
-    /// When it ceases to be valid, in seconds since 1970.
+    /// The expiry, in seconds since 1970.
     pub not_after: i64,
 }
 

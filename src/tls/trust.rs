@@ -1,4 +1,4 @@
-//! TLS for clients of nodes: whom they trust, and what they show.
+//! TLS configurations for clients that connect to nodes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use super::files::{Pair, PairFiles, certificates, read, roots};
 use super::provider;
 use super::source::Source;
 
-/// What a client trusts and shows. Blocks.
+/// Builds a client configuration. `shown` is the client certificate, if any. Blocks.
 ///
-/// `authority`: a file with the certificates that it trusts; `None`: those that this machine trusts.
+/// `authority` is a file with the trusted CA certificates. With `None`, the system's trust store is used.
 ///
 /// # Errors
-/// What is wrong with a file.
+/// A file is unreadable or invalid.
 pub fn client(
     authority: Option<&Path>,
     shown: Option<&PairFiles>,
@@ -32,7 +32,7 @@ pub fn client(
         }
         None => {
             let mut roots = RootCertStore::empty();
-            // Those that can't be read are as if they were not there.
+            // Skip certificates that can't be parsed.
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             roots
         }
@@ -58,12 +58,12 @@ pub fn authorities(field: &'static str, pem: &str) -> Result<ClientConfig, TlsEr
     Ok(config(roots(&source, &certificates(&source, pem.as_bytes())?)?, None))
 }
 
-/// Trusts nobody: for clients that connect without TLS, but whose library wants to know.
+/// Trusts no server. For clients that connect without TLS, but whose library requires a TLS configuration.
 pub fn nobody() -> ClientConfig {
     config(RootCertStore::empty(), None)
 }
 
-/// Takes any node for the right one. Good only where the answer proves itself, and the request gives nothing away.
+/// Accepts any server certificate. Safe only if the response is verified separately and the request contains no secret.
 pub fn anybody() -> ClientConfig {
     let mut config = nobody();
     config.dangerous().set_certificate_verifier(Arc::new(Anybody));
@@ -111,7 +111,7 @@ impl ServerCertVerifier for Anybody {
 fn config(trusted: RootCertStore, shown: Option<Pair>) -> ClientConfig {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(ALL_VERSIONS)
-        .expect("the provider has what these versions need")
+        .expect("the provider supports all TLS versions")
         .with_root_certificates(trusted);
     match shown {
         Some(pair) => {

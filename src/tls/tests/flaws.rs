@@ -1,4 +1,4 @@
-//! What operators are told of certificates and keys that can't be used.
+//! Tests the error messages for unusable certificates and keys.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::issue::{PrivateKey, common_name};
 use crate::{Credentials, Files, Kind, PairFiles, proven};
 use starling_types::NodeId;
 
-/// A certificate with what signs others by it.
+/// A certificate with its key, able to sign other certificates.
 struct Signer {
     pem: String,
     key: String,
@@ -24,7 +24,7 @@ struct Signer {
 }
 
 impl Signer {
-    /// An authority, signed by another one or by itself.
+    /// Creates a CA that is signed by `by`, or self-signed.
     fn new(name: &str, by: Option<&Self>, until: i32) -> Self {
         let mut params = named(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -55,7 +55,7 @@ fn named(name: &str) -> CertificateParams {
     params
 }
 
-/// The files of node-1 with these contents.
+/// A temporary folder with the TLS files of node-1.
 struct Held(tempfile::TempDir);
 
 impl Held {
@@ -85,7 +85,7 @@ impl Held {
 
     fn open(&self) -> Result<Credentials, String> {
         let files = self.files();
-        // Without the folder, which has another name each time.
+        // Strip the folder's random name from the message.
         let folder = format!("{}/", self.0.path().display());
         Credentials::open(files).map_err(|error| error.to_string().replace(&folder, ""))
     }
@@ -98,7 +98,7 @@ impl Held {
 }
 
 #[test]
-fn what_breaks_a_chain_is_told_with_the_certificate() {
+fn a_chain_error_names_the_faulty_certificate() {
     let root = Signer::new("Root", None, 2100);
     let middle = Signer::new("Middle", Some(&root), 2100);
     let (node, key) = middle.node();
@@ -126,7 +126,7 @@ fn what_breaks_a_chain_is_told_with_the_certificate() {
 }
 
 #[test]
-fn the_certificate_of_an_authority_is_none_for_nodes() {
+fn a_ca_certificate_is_rejected_as_a_node_certificate() {
     let folder = Folder::new();
     let files = folder.files("authority");
     let told = Credentials::open(files).expect_err("of the authority").to_string();
@@ -134,7 +134,7 @@ fn the_certificate_of_an_authority_is_none_for_nodes() {
 }
 
 #[test]
-fn an_invited_node_is_told_that_its_certificate_names_another_one() {
+fn an_invited_node_rejects_a_certificate_for_another_node() {
     let folder = Folder::new();
     folder.sign(("authority", "other"), Kind::Node, "node-2", 9);
     let read = |name| fs::read_to_string(folder.file(name)).expect("there");
@@ -150,7 +150,7 @@ fn an_invited_node_is_told_that_its_certificate_names_another_one() {
 }
 
 #[test]
-fn files_in_other_formats_are_told_with_what_they_hold() {
+fn the_error_for_a_wrong_format_says_what_the_file_holds() {
     const ENCRYPTED: &str =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMAA=\n-----END ENCRYPTED PRIVATE KEY-----\n";
     const REQUEST: &str =
@@ -208,7 +208,7 @@ fn files_in_other_formats_are_told_with_what_they_hold() {
 }
 
 #[test]
-fn a_private_key_among_the_certificates_is_told_and_not_passed_on() {
+fn a_private_key_in_a_certificate_file_is_reported_and_not_passed_on() {
     let root = Signer::new("Root", None, 2100);
     let (node, key) = root.node();
     let held = Held::new(&node, &key, &(root.pem.clone() + &root.key));
@@ -224,7 +224,7 @@ fn a_private_key_among_the_certificates_is_told_and_not_passed_on() {
 }
 
 #[test]
-fn a_missing_intermediate_certificate_for_clients_is_told_of() {
+fn a_missing_intermediate_certificate_on_the_client_port_causes_a_warning() {
     let root = Signer::new("Root", None, 2100);
     let (node, key) = root.node();
     let (shown, shown_key) =

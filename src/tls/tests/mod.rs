@@ -21,7 +21,7 @@ use super::{
 };
 use starling_types::NodeId;
 
-/// Files of an authority and of those that it has signed.
+/// A temporary folder with a CA and the certificates that it has issued.
 struct Folder(TempDir);
 
 impl Folder {
@@ -50,7 +50,7 @@ impl Folder {
         self.keep(name, &made.certificate, &key);
     }
 
-    /// A certificate of an authority, in the files `file`.
+    /// Issues a certificate from the CA `by`, and stores it with its key under the name `file`.
     fn sign(&self, (by, file): (&str, &str), kind: Kind, name: &str, days: u32) {
         let PairFiles { certificate, key } = self.pair(by);
         let (pem, secret) =
@@ -80,7 +80,7 @@ impl Folder {
     }
 }
 
-/// What each side says of the other.
+/// Runs a handshake between two nodes, and returns the peer identity that each side sees.
 async fn meet(
     one: &Arc<Credentials>,
     other: &Arc<Credentials>,
@@ -97,7 +97,7 @@ async fn meet(
     };
     let connecting = async {
         let (mut stream, node) = one.connect_to_peer(TcpStream::connect(address).await?).await?;
-        // With TLS 1.3, a client hears only now that it is refused.
+        // With TLS 1.3, a client learns of a rejection only at its first read.
         let mut first = [0];
         stream.read_exact(&mut first).await?;
         let Stream::Dialled(stream) = stream else { panic!("not over TLS") };
@@ -116,7 +116,7 @@ fn serial(path: &Path) -> starling_types::Serial {
 }
 
 #[tokio::test]
-async fn two_nodes_of_one_authority_know_each_other() {
+async fn two_nodes_with_the_same_ca_identify_each_other() {
     let folder = Folder::new();
     let (one, other) = (folder.node("one"), folder.node("other"));
     let (dialled, accepted) = meet(&one, &other).await;
@@ -125,7 +125,7 @@ async fn two_nodes_of_one_authority_know_each_other() {
 }
 
 #[test]
-fn keys_are_of_the_curve_that_signs_fast() {
+fn generated_keys_use_p256() {
     // The identifier of prime256v1, RFC 5480.
     let curve = [0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
     let key = PrivateKey::generate().expect("random").public();
@@ -133,7 +133,7 @@ fn keys_are_of_the_curve_that_signs_fast() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_by_both_sides() {
+async fn untrusted_certificates_are_rejected_by_both_sides() {
     let (folder, elsewhere) = (Folder::new(), Folder::new());
     let (one, stranger) = (folder.node("one"), elsewhere.node("one"));
     for (dialled, accepted) in [meet(&one, &stranger).await, meet(&stranger, &one).await] {
@@ -156,7 +156,7 @@ async fn a_revoked_certificate_is_refused_by_both_sides_and_on_open_connections(
 }
 
 #[test]
-fn files_that_do_not_fit_are_refused_in_a_sentence() {
+fn unusable_files_are_rejected_with_a_clear_message() {
     let folder = Folder::new();
     folder.sign(("authority", "good"), Kind::Node, "node-1", 9);
     folder.sign(("authority", "other"), Kind::Node, "node-2", 9);
@@ -186,12 +186,12 @@ fn files_that_do_not_fit_are_refused_in_a_sentence() {
 }
 
 #[test]
-fn an_expired_certificate_is_refused_and_one_that_ends_soon_is_told_of() {
+fn an_expired_certificate_is_rejected_and_a_near_expiry_causes_a_warning() {
     let folder = Folder::new();
     let node = folder.node("one");
     let told = node.oddities().join("; ");
     assert!(told.contains("expires on "), "{told}");
-    // Keys that were just written with the usual rights are open to others.
+    // The keys were written with default permissions, so other users can read them.
     assert!(told.contains("other users can read the private key"), "{told}");
     let contents = super::files::Contents::read(&folder.files("one")).expect("readable");
     let later = UnixTime::now().as_secs().cast_signed() + 10 * 24 * 3_600;
@@ -200,7 +200,7 @@ fn an_expired_certificate_is_refused_and_one_that_ends_soon_is_told_of() {
 }
 
 #[tokio::test]
-async fn files_that_change_are_taken_up_and_broken_ones_are_not() {
+async fn changed_files_are_reloaded_unless_they_are_broken() {
     let folder = Folder::new();
     let (node, other) = (folder.node("one"), folder.node("other"));
     let old = serial(&folder.file("one"));
@@ -220,7 +220,7 @@ async fn files_that_change_are_taken_up_and_broken_ones_are_not() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_not_valid_yet_is_taken_up_once_it_is() {
+async fn a_certificate_is_loaded_once_it_becomes_valid() {
     let folder = Folder::new();
     let (node, other) = (folder.node("one"), folder.node("other"));
     other.revoked().set([serial(&folder.file("one"))].into());
@@ -234,7 +234,7 @@ async fn a_certificate_that_is_not_valid_yet_is_taken_up_once_it_is() {
 }
 
 #[tokio::test]
-async fn a_clients_certificate_counts_if_it_is_one_for_clients() {
+async fn only_a_client_certificate_identifies_a_client() {
     let (folder, elsewhere) = (Folder::new(), Folder::new());
     let node = folder.node("one");
     folder.sign(("authority", "app"), Kind::Client, "app", 9);
