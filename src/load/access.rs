@@ -1,4 +1,4 @@
-//! How the generator gets in: TLS, and what it proves itself with.
+//! The load generator's TLS settings and credentials.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,10 +13,10 @@ use tokio_rustls::TlsConnector;
 
 use starling_tls::Stream;
 
-/// See the module. By default: without TLS, as nobody in particular.
+/// The default is anonymous access without TLS.
 #[derive(Clone, Default)]
 pub struct Access {
-    /// What connections trust and show; `None`: they have no TLS.
+    /// The trusted certificate authorities and the client certificate. `None` disables TLS.
     pub tls: Option<Arc<ClientConfig>>,
     /// The name in the certificate of each node.
     pub names: BTreeMap<SocketAddr, ServerName<'static>>,
@@ -31,10 +31,10 @@ impl fmt::Debug for Access {
 }
 
 impl Access {
-    /// Connects.
+    /// Connects to a node, with TLS if it is configured.
     ///
     /// # Errors
-    /// What the system says, or what is wrong with the node's certificate.
+    /// The connection failed, or the node's certificate is invalid.
     pub async fn connect(&self, node: SocketAddr) -> io::Result<Stream> {
         let stream = TcpStream::connect(node).await?;
         stream.set_nodelay(true)?;

@@ -1,4 +1,4 @@
-//! As much of an HTTP/1.1 answer as a load generator needs.
+//! Parses the parts of an HTTP/1.1 response that the load generator needs.
 
 use std::io;
 use std::ops::Range;
@@ -7,38 +7,37 @@ use std::ops::Range;
 #[doc(hidden)]
 pub use self::Response as Answer;
 
-/// More headers than any answer of a node has.
+/// More headers than a node ever sends.
 const MAX_HEADERS: usize = 48;
 
-/// Where in a connection's buffer the parts of an answer are.
+/// The positions of a response's parts in the connection's buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Layout {
     pub status: u16,
     pub context: Range<usize>,
     pub error: Range<usize>,
     pub body: Range<usize>,
-    /// The server closes the connection after it.
+    /// The server closes the connection after this response.
     pub is_last: bool,
 }
 
-/// An answer, in the buffer of its connection.
+/// A response, borrowed from its connection's buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Response<'a> {
-    /// The status.
     pub status: u16,
-    /// The body: the value, or what a node sends where there is not exactly one.
+    /// For a read: the value, the list of siblings, or an error.
     pub body: &'a [u8],
-    /// The token that stands for what was read; empty where there is none.
+    /// The context token. Empty if there is none.
     pub context: &'a [u8],
-    /// The code of an error; empty where there is none.
+    /// The error code. Empty if there is none.
     pub error: &'a [u8],
 }
 
 impl Layout {
-    /// Reads the head; `None` as long as it is incomplete.
+    /// Parses the status line and headers. Returns `None` while they are incomplete.
     ///
     /// # Errors
-    /// Bytes that are no HTTP/1.1 answer, or a head that does not give the length of the body.
+    /// The bytes are not an HTTP/1.1 response, or the headers don't give the length of the body.
     pub fn parse(bytes: &[u8]) -> io::Result<Option<Self>> {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut response = httparse::Response::new(&mut headers);
@@ -63,12 +62,12 @@ impl Layout {
             }
         }
         let body_bytes = body_bytes.ok_or_else(|| malformed("it has no Content-Length"))?;
-        let end = length.checked_add(body_bytes).ok_or_else(|| malformed("its body has no end"))?;
+        let end = length.checked_add(body_bytes).ok_or_else(|| malformed("its body is too long"))?;
         layout.body = length..end;
         Ok(Some(layout))
     }
 
-    /// The answer in the buffer that this was read from.
+    /// Borrows the response from the buffer that was passed to `parse`.
     pub fn of<'a>(&self, bytes: &'a [u8]) -> Response<'a> {
         Response {
             status: self.status,
@@ -79,7 +78,7 @@ impl Layout {
     }
 }
 
-/// Where in the buffer a slice of it is.
+/// The range that `slice` occupies within `buffer`.
 fn place_of(slice: &[u8], buffer: &[u8]) -> Range<usize> {
     let start = slice.as_ptr().addr() - buffer.as_ptr().addr();
     start..start + slice.len()
@@ -87,11 +86,11 @@ fn place_of(slice: &[u8], buffer: &[u8]) -> Range<usize> {
 
 fn number(digits: &[u8]) -> io::Result<usize> {
     let parsed = std::str::from_utf8(digits).ok().and_then(|text| text.trim().parse().ok());
-    parsed.ok_or_else(|| malformed("its Content-Length is no number"))
+    parsed.ok_or_else(|| malformed("its Content-Length is not a number"))
 }
 
 fn malformed(why: &str) -> io::Error {
-    let text = format!("the answer is not what the generator can read: {why}");
+    let text = format!("the load generator can't parse the response: {why}");
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
@@ -103,7 +102,7 @@ mod tests {
         STARLING-ERROR: unavailable\r\nstarling-context: abc\r\nconnection: close\r\n\r\nbody and more";
 
     #[test]
-    fn an_answer_is_read_as_soon_as_its_head_is_there() {
+    fn a_response_is_parsed_once_its_headers_are_complete() {
         let head = ANSWER.len() - b"body and more".len();
         for length in 0..head {
             let parsed = Layout::parse(&ANSWER[..length]).expect("a beginning");
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_an_end_is_none() {
+    fn a_response_without_a_length_is_rejected() {
         Layout::parse(b"HTTP/1.1 200 OK\r\n\r\n").expect_err("no length");
         Layout::parse(b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n").expect_err("no number");
         let endless = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", usize::MAX);

@@ -1,5 +1,5 @@
-//! A timer that is exact to microseconds, for requests that are due at a time. The runtime's own is
-//! exact to a millisecond, which is longer than a request takes.
+//! A timer with microsecond resolution, for scheduled requests. Tokio's timer has a resolution of one millisecond,
+//! which is longer than a request takes.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,17 +12,16 @@ use rustix::time::{
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Timer {
     file: AsyncFd<OwnedFd>,
 }
 
 impl Timer {
-    /// A timer of this thread's runtime.
+    /// Creates a timer on this thread's runtime.
     ///
     /// # Errors
-    /// What the system says.
+    /// A system call failed.
     #[expect(
         deprecated,
         reason = "its successor is unsafe to call; the file is owned, and so safe"
@@ -35,7 +34,7 @@ impl Timer {
     /// Waits until `due`; returns at once if that has passed.
     ///
     /// # Errors
-    /// What the system says.
+    /// A system call failed.
     pub async fn wait_until(&self, due: Instant) -> io::Result<()> {
         let left = due.saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -72,7 +71,7 @@ mod tests {
     use super::Timer;
 
     #[tokio::test]
-    async fn it_never_wakes_before_it_is_time() {
+    async fn the_timer_never_fires_early() {
         let timer = Timer::new().expect("a timer");
         for microseconds in [1, 50, 700, 1_500, 0] {
             let due = Instant::now() + Duration::from_micros(microseconds);

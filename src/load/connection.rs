@@ -10,10 +10,9 @@ use super::access::Access;
 use super::answer::{Layout, Response};
 use starling_tls::Stream;
 
-/// Room for an answer with a value of 1 KiB; more is made when it is needed.
+/// Fits a response with a 1 KiB value. The buffer grows as needed.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// A client's end.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
@@ -25,25 +24,24 @@ impl Connection {
     /// Connects without TLS.
     ///
     /// # Errors
-    /// What the system says.
+    /// The connection failed.
     pub async fn open(address: SocketAddr) -> io::Result<Self> {
         Self::open_with(&Access::default(), address).await
     }
 
-    /// Connects.
+    /// Connects with the TLS settings in `access`.
     ///
     /// # Errors
-    /// Those of [`Access::connect`].
+    /// See [`Access::connect`].
     pub async fn open_with(access: &Access, address: SocketAddr) -> io::Result<Self> {
         let stream = access.connect(address).await?;
         Ok(Self { stream, buffer: BytesMut::with_capacity(BUFFER_BYTES), is_over: false })
     }
 
-    /// Sends a request and reads its answer to the end.
+    /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// I/O errors, and an answer that is cut short or can't be read. The connection is of no use
-    /// after that.
+    /// An I/O error, or a truncated or malformed response. The connection is unusable afterwards.
     pub async fn exchange(&mut self, request: &[u8]) -> io::Result<Response<'_>> {
         self.is_over = true;
         self.stream.write_all(request).await?;
@@ -55,7 +53,7 @@ impl Connection {
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            // One system call reads nearly every answer whole, so parsing again costs nothing.
+            // Nearly every response arrives in one read, so parsing is seldom repeated.
             if let Some(layout) = Layout::parse(&self.buffer)? {
                 self.read_to(layout.body.end).await?;
                 break layout;
@@ -75,8 +73,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether it takes no further request: it broke, was given up in the middle of one, or the
-    /// server has said that it closes it.
+    /// Whether the connection is unusable: it broke, a request was cancelled midway, or the server is closing it.
     pub fn is_over(&self) -> bool {
         self.is_over
     }

@@ -1,4 +1,4 @@
-//! Which key a request is for.
+//! Chooses the key of each request.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,35 +14,32 @@ use rand_distr::Zipf;
 /// The skew of YCSB (Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", 2010).
 const ZIPF_EXPONENT: f64 = 0.99;
 
-/// How many ranks YCSB draws from before it spreads them over the keys, however many these are
-/// (`ScrambledZipfianGenerator`). The first has 1/26.47 of the requests.
+/// YCSB draws from this many ranks, regardless of the number of keys, and then hashes the rank to a key
+/// (`ScrambledZipfianGenerator`). The first rank gets 1/26.47 of the requests.
 const SCRAMBLED_RANKS: f64 = 1e10;
 
-/// How requests are spread over the keys. Which keys are asked for often has nothing to do with
-/// where they are: the ring places a key by its hash.
+/// The distribution of requests over keys. A key's popularity is independent of its location, because the ring places
+/// keys by hash.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Distribution {
-    /// Each key as often as any other.
+    /// All keys are equally likely.
     Uniform,
-    /// The k-th most popular key in proportion to 1/k^exponent.
+    /// The k-th most popular key is chosen with a probability proportional to 1/k^exponent.
     Zipfian(f64),
-    /// YCSB's: zipfian ranks, spread over the keys by a hash.
+    /// Zipfian ranks that are hashed to keys, as in YCSB.
     Scrambled,
-    /// Zipfian, the keys that were inserted last being the most popular ones.
+    /// Zipfian, with the newest keys as the most popular.
     Latest,
-    /// So many percent of the keys get so many percent of the requests.
+    /// `keys` percent of the keys get `requests` percent of the requests.
     HotSet {
-        /// Percent of the keys.
         keys: u8,
-        /// Percent of the requests.
         requests: u8,
     },
 }
 
-/// Why a text names no distribution.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is no distribution of keys: uniform, zipfian, zipfian:EXPONENT, scrambled, latest, hot-set, \
+    "'{0}' is not a key distribution; use uniform, zipfian, zipfian:EXPONENT, scrambled, latest, hot-set, \
      or hot-set:KEYS:REQUESTS (percent)"
 )]
 pub struct InvalidDistribution(String);
@@ -97,7 +94,7 @@ impl FromStr for Distribution {
 #[derive(Debug)]
 pub struct Keys {
     first: u64,
-    /// How many one insert takes.
+    /// The number of keys per insert.
     step: u64,
     next: AtomicU64,
     /// All keys below this have been inserted. Kept apart from `next`, so that no reader asks for a
@@ -107,24 +104,24 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// So many keys from the first one on.
+    /// Starts with `count` keys, numbered from `first`.
     pub fn new(first: u64, count: u64) -> Arc<Self> {
         Self::in_steps(first, count, 1)
     }
 
-    /// The same; each insert takes `step` keys in a row.
+    /// Like `new`, but each insert takes `step` consecutive keys.
     pub(super) fn in_steps(first: u64, count: u64, step: u64) -> Arc<Self> {
         let end = first + count;
         let (next, inserted) = (end.into(), end.into());
         Arc::new(Self { first, step, next, inserted, early: Mutex::default() })
     }
 
-    /// A key that nobody has inserted yet; the first one of a step.
+    /// Reserves `step` new keys and returns the first.
     pub(super) fn begin_insert(&self) -> u64 {
         self.next.fetch_add(self.step, Ordering::Relaxed)
     }
 
-    /// The insert has ended, whether it succeeded or not.
+    /// Marks an insert as finished, whether or not it succeeded.
     pub(super) fn end_insert(&self, key: u64) {
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
         early.insert(key);
@@ -135,7 +132,7 @@ impl Keys {
         self.inserted.store(inserted, Ordering::Relaxed);
     }
 
-    /// This key, or an earlier one, so that so many keys follow from it on; the first one if there are fewer.
+    /// Lowers `key` if necessary, so that `in_a_row` consecutive keys exist from there. Never goes below the first key.
     pub(super) fn with_room(&self, key: u64, in_a_row: u64) -> u64 {
         key.min(self.end().saturating_sub(in_a_row)).max(self.first)
     }
@@ -164,7 +161,7 @@ impl Chooser {
             Distribution::Latest => Some((count as f64, ZIPF_EXPONENT)),
             Distribution::Uniform | Distribution::HotSet { .. } => None,
         };
-        let zipf = |(ranks, exponent)| Zipf::new(ranks, exponent).expect("a count and an exponent");
+        let zipf = |(ranks, exponent)| Zipf::new(ranks, exponent).expect("valid Zipf parameters");
         Self { keys, distribution, popularity: ranks.map(zipf) }
     }
 
@@ -189,7 +186,7 @@ impl Chooser {
     }
 }
 
-/// The 64-bit FNV hash by which YCSB spreads ranks.
+/// The 64-bit FNV hash that YCSB uses to map ranks to keys.
 fn scrambled(rank: u64) -> u64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = rank.to_le_bytes().iter().fold(0xcbf2_9ce4_8422_2325, mix);
@@ -221,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_as_popular_as_their_distribution_says() {
+    fn key_frequencies_match_the_distribution() {
         let even = frequencies("uniform");
         assert!(even.iter().all(|count| (300..500).contains(count)), "{even:?}");
         // The harmonic number of order 0.99 of 100 keys is 5.33.
@@ -236,12 +233,12 @@ mod tests {
     }
 
     #[test]
-    fn scrambled_keys_are_those_of_ycsb() {
+    fn scrambled_keys_match_ycsb() {
         // The numbers of the first keys that YCSB loads.
         let first = [6_284_781_860_667_377_211, 8_517_097_267_634_966_620];
         assert_eq!([0, 1].map(scrambled), first);
         let found = frequencies("scrambled");
-        // The share of each of the first ranks, of which a few fall on one key; what is left is spread evenly.
+        // Add the shares of the first ranks to their keys; several ranks can map to one key. Spread the rest evenly.
         let zeta = 26.469;
         let mut expected = vec![0.0; 100];
         let mut left = 1.0;
@@ -269,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_distribution_is_refused() {
+    fn an_invalid_distribution_is_rejected() {
         for text in ["", "zipf", "zipfian:x", "zipfian:-1", "hot-set:0:5", "hot-set:5", "latest:2"]
         {
             text.parse::<Distribution>().expect_err(text);

@@ -1,18 +1,18 @@
-//! The load generator: what `starling bench` and the benchmarks of HTTP drive nodes with.
+//! The load generator behind `starling bench` and the HTTP benchmarks.
 //!
-//! It shares the machine's cores with what it measures, so it speaks HTTP/1.1 over bare sockets, reads
-//! no more of an answer than it needs, and runs on threads that share nothing while they measure:
+//! The generator shares the machine's cores with the nodes that it measures, so it must be cheap. It speaks HTTP/1.1
+//! over bare sockets and parses only the needed parts of a response. Its threads share nothing while they measure:
 //!
 //! ```text
 //! Plan ─▶ run ─┬▶ thread: connections ─▶ Recorder ─┐ an Interval a second
 //!              └▶ thread: connections ─▶ Recorder ─┴▶ Report ─▶ table, JSON, chart, comparison
 //! ```
 //!
-//! - **Closed loop**: a connection sends its next request when the last one is answered. It shows what
-//!   a store can take; its latencies leave out that a slow answer holds back the requests behind it.
-//! - **Open loop** (a rate): requests are due at fixed times, whatever the answers do, and a latency
-//!   counts from when its request was *due* (Tene, "How NOT to Measure Latency": no coordinated
-//!   omission). What was due and never sent is counted, too.
+//! - **Closed loop**: a connection sends its next request when the previous response arrives. This measures maximum
+//!   throughput. The latencies don't show that a slow response delays the following requests.
+//! - **Open loop** (a rate): requests are due at fixed times, regardless of responses. Latency is measured from the
+//!   time a request was *due*, which avoids coordinated omission (Tene, "How NOT to Measure Latency"). Requests that
+//!   were due but never sent are counted too.
 //!
 //! This crate must never contain knowledge of a node beyond its HTTP API.
 

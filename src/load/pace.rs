@@ -1,4 +1,4 @@
-//! When requests are due.
+//! Schedules the requests of an open loop.
 
 use std::cell::Cell;
 use std::io;
@@ -10,16 +10,16 @@ use tokio::time::Instant;
 
 use super::clock::Timer;
 
-/// The times at which one thread's requests are due: one each period from `first` on.
+/// One thread's schedule: a request is due at `first`, and then once per period.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Schedule {
     pub first: Instant,
-    /// Not a [`Duration`]: over a long run its rounding to nanoseconds would show.
+    /// Not a [`Duration`], whose rounding to nanoseconds would add up over a long run.
     pub period_seconds: f64,
 }
 
 impl Schedule {
-    /// One thread's share of a rate: the requests of all threads take turns.
+    /// Schedules one thread's share of the total rate. The threads' requests are interleaved evenly.
     pub fn of_thread(begin: Instant, per_second: f64, thread: u32, threads: u32) -> Self {
         let period_seconds = f64::from(threads) / per_second;
         let turn = f64::from(thread) / f64::from(threads);
@@ -27,17 +27,17 @@ impl Schedule {
         Self { first, period_seconds }
     }
 
-    /// When the request of this number is due.
+    /// The due time of request `number`.
     pub fn due(&self, number: u64) -> Instant {
         self.first + Duration::from_secs_f64(self.period_seconds * number as f64)
     }
 
-    /// How many are due by then.
+    /// Counts the requests that are due at or before `now`.
     pub fn due_by(&self, now: Instant) -> u64 {
         self.count_while(now, |due| due <= now)
     }
 
-    /// How many are due earlier than that.
+    /// Counts the requests that are due strictly before `end`.
     pub fn due_before(&self, end: Instant) -> u64 {
         self.count_while(end, |due| due < end)
     }
@@ -45,12 +45,12 @@ impl Schedule {
     fn count_while(&self, moment: Instant, is_counted: impl Fn(Instant) -> bool) -> u64 {
         let Some(elapsed) = moment.checked_duration_since(self.first) else { return 0 };
         let number = (elapsed.as_secs_f64() / self.period_seconds) as u64;
-        // The division rounds, so the request next to the moment is checked itself.
+        // The division rounds, so check the request at the boundary directly.
         if is_counted(self.due(number)) { number + 1 } else { number }
     }
 }
 
-/// Hands a thread's due requests to its connections, in the order in which these became free.
+/// Assigns a thread's due requests to its connections, longest-idle connection first.
 #[derive(Debug)]
 pub(super) struct Pacer {
     schedule: Schedule,
@@ -60,7 +60,7 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// So many requests, each due at its time.
+    /// Creates a pacer for `count` requests.
     pub fn new(schedule: Schedule, count: u64) -> Rc<Self> {
         let due = Semaphore::new(0);
         if count == 0 {
@@ -84,7 +84,7 @@ impl Pacer {
     /// Releases each request when it is due.
     ///
     /// # Errors
-    /// What the system says of the timer.
+    /// The system's timer failed.
     pub async fn drive(&self) -> io::Result<()> {
         let timer = Timer::new()?;
         let mut released = 0;
@@ -100,7 +100,7 @@ impl Pacer {
     /// Stops handing out requests. Returns how many were due since `from` and never taken.
     pub fn end(&self, from: Instant) -> u64 {
         self.due.close();
-        // By the schedule, as the timer lags behind it on a busy machine.
+        // Count by the schedule, because the timer lags behind on a busy machine.
         let due = self.schedule.due_by(Instant::now()).clamp(self.taken.get(), self.count);
         due.saturating_sub(self.taken.get().max(self.schedule.due_before(from)))
     }
@@ -115,7 +115,7 @@ mod tests {
     use super::{Pacer, Schedule};
 
     #[tokio::test]
-    async fn as_many_are_due_as_the_rate_says() {
+    async fn the_number_of_due_requests_matches_the_rate() {
         let begin = Instant::now();
         for per_second in [0.5, 3.0, 999.0, 123_456.0] {
             let threads = 3;
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_due_at_a_moment_is_due_by_it_and_not_before_it() {
+    async fn due_by_is_inclusive_and_due_before_is_exclusive() {
         let first = Instant::now();
         let schedule = Schedule { first, period_seconds: 0.5 };
         let later = first + Duration::from_millis(1_200);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_due_is_taken_in_turn_or_left_over() {
+    async fn due_requests_are_taken_in_order_or_counted_as_unsent() {
         let begin = Instant::now();
         let schedule = Schedule { first: begin, period_seconds: 1e-4 };
         let pacer = Pacer::new(schedule, 11);
@@ -156,14 +156,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_late_timer_has_not_handed_out_is_left_over() {
+    async fn requests_that_a_late_timer_missed_count_as_unsent() {
         let first = Instant::now() - Duration::from_secs(1);
         let pacer = Pacer::new(Schedule { first, period_seconds: 1e-3 }, 5);
         assert_eq!(pacer.end(first), 5);
     }
 
     #[tokio::test]
-    async fn whoever_waits_for_more_than_there_is_gets_none() {
+    async fn waiters_get_none_after_the_last_request() {
         let schedule = Schedule { first: Instant::now(), period_seconds: 1e-6 };
         let pacer = Pacer::new(schedule, 1);
         let (one, other, _) = tokio::join!(pacer.next(), pacer.next(), pacer.drive());

@@ -1,4 +1,4 @@
-//! What is to be run.
+//! The parameters of a run.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -13,22 +13,21 @@ use super::workload::{BATCH_KEYS, Operation, Workload};
 /// When requests are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Pace {
-    /// As soon as the previous answer is there.
+    /// Sends a request as soon as the previous response arrives.
     Closed,
-    /// At so many a second, whatever the answers do.
+    /// Sends this many requests per second, regardless of responses.
     Open(f64),
 }
 
-/// When it is over.
+/// The length of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Length {
-    /// After this time.
     For(Duration),
-    /// After so many operations.
+    /// A total number of operations.
     Count(u64),
 }
 
-/// How long nodes may refuse one value before a load is given up.
+/// How long a rejected write is retried while the initial keys are loaded.
 const LOADING_PERSISTENCE: Duration = Duration::from_secs(60);
 
 /// Longer values are stored one by one: a batch of them would take much of a node's memory.
@@ -37,48 +36,43 @@ const LONGEST_IN_BATCHES: u32 = 4_096;
 /// A run of the generator.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The nodes, which get connections in turn; at least one.
+    /// Connections are assigned to these nodes round-robin. Must not be empty.
     pub nodes: Arc<[SocketAddr]>,
-    /// Bucket and levels.
+    /// The bucket and the consistency levels.
     pub target: Target,
-    /// What the requests do.
     pub workload: Workload,
-    /// The keys that there are.
+    /// The existing keys.
     pub keys: Arc<Keys>,
-    /// How they are chosen.
     pub distribution: Distribution,
-    /// What is written.
     pub values: Arc<Values>,
     /// Whether each value that is read is checked.
     pub is_verifying: bool,
     /// Connections, each with one request at a time.
     pub connections: NonZeroU32,
-    /// The threads that they are spread over.
+    /// The connections are spread over this many threads.
     pub threads: NonZeroU32,
-    /// When requests are sent.
     pub pace: Pace,
-    /// Load before the measurement begins.
+    /// How long load is applied before the measurement begins.
     pub warm_up: Duration,
-    /// When it is over.
     pub length: Length,
-    /// How long an answer may take before the connection is given up.
+    /// The response timeout. When it expires, the connection is closed.
     pub patience: Duration,
-    /// How long an operation that busy nodes refuse is retried before the refusal counts as its
-    /// result; zero where refusals are measured.
+    /// How long to retry an operation that busy nodes reject, before it counts as failed. Use zero to measure
+    /// rejections.
     pub persistence: Duration,
     /// The seed for the choice of keys and values.
     pub seed: u64,
 }
 
 impl Plan {
-    /// The run that stores a value under each of these keys before this one, as fast as it can. It
-    /// retries what busy nodes refuse.
+    /// Returns a plan that preloads `count` keys from `first` as fast as possible. It retries writes that busy nodes
+    /// reject.
     pub fn to_load(&self, first: u64, count: u64) -> Self {
         self.to_insert(Operation::Insert, Keys::new(first, 0), count)
     }
 
-    /// The runs that do the same in as few requests as they can: one in batches, and one for the keys that make none.
-    /// Each with how many keys a request of it stores.
+    /// Like `to_load`, but with as few requests as possible: one plan for full batches, and one for the remaining keys.
+    /// Each plan comes with its number of keys per request.
     pub fn to_load_in_batches(&self, first: u64, count: u64) -> Vec<(Self, u64)> {
         let is_small = self.values.sizes().longest() <= LONGEST_IN_BATCHES;
         let batches = if is_small { count / BATCH_KEYS } else { 0 };
@@ -104,7 +98,7 @@ impl Plan {
         }
     }
 
-    /// No more threads than connections.
+    /// The number of threads, capped at the number of connections.
     pub(super) fn thread_count(&self) -> u32 {
         self.threads.min(self.connections).get()
     }

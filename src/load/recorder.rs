@@ -1,4 +1,4 @@
-//! What a thread notes while it measures, a second at a time.
+//! Records a thread's results in intervals of one second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::session::{Failure, RequestOutcome};
 use super::workload::Operation;
 
-/// Longer latencies are counted as this one.
+/// Longer latencies are clamped to this value.
 const LONGEST_NANOSECONDS: u64 = 120_000_000_000;
 
 /// An empty histogram of nanoseconds, exact to three digits.
@@ -20,15 +20,15 @@ pub fn histogram() -> Histogram<u64> {
 /// The results of operations of one kind.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// Nanoseconds of those that were answered as they should be: from when they were due (open loop)
-    /// or sent (closed loop) to the end of the answer.
+    /// The latencies of successful operations, in nanoseconds: from the due time (open loop) or the send time (closed
+    /// loop) to the end of the response.
     pub latency: Histogram<u64>,
-    /// Nanoseconds from when they were sent. Differs from `latency` in an open loop, in which requests
-    /// wait for a connection to be free.
+    /// The latencies from the send time, in nanoseconds. Differs from `latency` in an open loop, where requests wait
+    /// for a free connection.
     pub service: Histogram<u64>,
-    /// How many of them found several values.
+    /// The number of operations that found several values.
     pub siblings: u64,
-    /// How many of them found no value.
+    /// The number of operations that found no value.
     pub missing: u64,
 }
 
@@ -39,26 +39,25 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Adds the results of another thread, or of later.
+    /// Adds the results of another thread or interval.
     pub(super) fn add(&mut self, other: &Self) {
-        self.latency.add(&other.latency).expect("histograms are of one kind");
-        self.service.add(&other.service).expect("histograms are of one kind");
+        self.latency.add(&other.latency).expect("histograms have equal bounds");
+        self.service.add(&other.service).expect("histograms have equal bounds");
         self.siblings += other.siblings;
         self.missing += other.missing;
     }
 }
 
-/// What happened in a stretch of time.
+/// The results of one time interval.
 #[derive(Clone, Debug, Default)]
 pub struct Interval {
-    /// By kind of operation.
     pub tallies: BTreeMap<Operation, Tally>,
-    /// What failed, by kind of error.
+    /// The number of failures, by kind of error.
     pub errors: BTreeMap<String, u64>,
 }
 
 impl Interval {
-    /// Adds what happened on another thread, or later.
+    /// Adds the results of another thread or interval.
     pub fn add(&mut self, other: &Self) {
         for (operation, tally) in &other.tallies {
             self.tallies.entry(*operation).or_default().add(tally);
@@ -68,12 +67,12 @@ impl Interval {
         }
     }
 
-    /// How many operations were answered as they should be.
+    /// Counts the successful operations.
     pub fn done(&self) -> u64 {
         self.tallies.values().map(|tally| tally.latency.len()).sum()
     }
 
-    /// How many failed.
+    /// Counts the failed operations.
     pub fn failed(&self) -> u64 {
         self.errors.values().sum()
     }
@@ -82,7 +81,7 @@ impl Interval {
     pub fn latency(&self) -> Histogram<u64> {
         let mut all = histogram();
         for tally in self.tallies.values() {
-            all.add(&tally.latency).expect("histograms are of one kind");
+            all.add(&tally.latency).expect("histograms have equal bounds");
         }
         all
     }
@@ -101,8 +100,7 @@ impl Interval {
     }
 }
 
-/// What a thread has recorded: for the interval that it has yet to report, and for the one after
-/// it, as a report may be late.
+/// A thread's unreported results. Reporting may be late, so this holds the next interval as well as the current one.
 #[derive(Debug)]
 pub(super) struct Notes {
     now: Interval,
@@ -111,7 +109,7 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// Notes for an interval that ends at `boundary`.
+    /// Starts with an interval that ends at `boundary`.
     pub fn until(boundary: Instant) -> Self {
         Self { now: Interval::default(), next: Interval::default(), boundary }
     }

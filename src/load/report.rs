@@ -10,50 +10,47 @@ use super::recorder::{Interval, Tally};
 use super::run::{Measured, Part, Second};
 use super::workload::Operation;
 
-/// The format of the file; a reader refuses others.
+/// The version of the file format. Readers reject other versions.
 pub const FORMAT: u32 = 1;
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// [`FORMAT`].
+    /// Always [`FORMAT`].
     pub format: u32,
     /// The version of the generator.
     pub software: String,
     /// When the measurement began, in RFC 3339.
     pub begun: String,
-    /// What was asked for: what makes two runs comparable, by name.
+    /// The settings that determine whether two runs are comparable, by name.
     pub settings: BTreeMap<String, String>,
-    /// How long it was measured.
+    /// The duration of the measurement.
     pub elapsed_seconds: f64,
-    /// Operations that succeeded.
+    /// Successful operations per second.
     pub per_second: f64,
     /// All kinds of operations together.
     pub total: Summary,
-    /// By kind.
     pub operations: BTreeMap<Operation, Summary>,
-    /// What failed, by kind of error.
+    /// The number of failures, by kind of error.
     pub errors: BTreeMap<String, u64>,
-    /// Requests that were due and never sent, as all connections were waiting for answers.
+    /// Requests that were due but never sent, because all connections were busy.
     pub unsent: u64,
-    /// What the generator itself took.
+    /// The generator's own CPU use.
     pub generator: Generator,
-    /// Second by second.
+    /// The results of each second.
     pub seconds: Vec<Point>,
 }
 
-/// Operations of one kind, those that succeeded.
+/// Statistics of successful operations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    /// How many.
     pub count: u64,
-    /// How many found several values.
+    /// The number of operations that found several values.
     pub siblings: u64,
-    /// How many found no value.
+    /// The number of operations that found no value.
     pub missing: u64,
-    /// From when they were due; in a closed loop from when they were sent.
+    /// Measured from the due time in an open loop, and from the send time in a closed loop.
     pub latency: Latency,
-    /// From when they were sent.
+    /// Measured from the send time.
     pub service: Latency,
 }
 
@@ -70,7 +67,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// Of a histogram of nanoseconds.
+    /// Summarises a histogram of nanoseconds.
     pub fn of(nanoseconds: &Histogram<u64>) -> Self {
         let quantile = |quantile| nanoseconds.value_at_quantile(quantile) as f64 / 1_000.0;
         Self {
@@ -85,31 +82,30 @@ impl Latency {
     }
 }
 
-/// What the generator took of the machine.
+/// The generator's own CPU use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Generator {
-    /// Microseconds of the processor for an operation.
+    /// CPU time per operation, in microseconds.
     pub cpu_us_per_operation: f64,
-    /// The share of the time in which its busiest thread computed. Near 1, the generator is what
-    /// limits the throughput: give it more threads.
+    /// The CPU utilisation of the busiest thread. Near 1, the generator limits the throughput and needs more threads.
     pub busiest_thread: f64,
 }
 
 /// A second of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Point {
-    /// When it began.
+    /// The offset from the start of the measurement.
     pub start_seconds: f64,
-    /// Operations that succeeded, a second.
+    /// Successful operations per second.
     pub per_second: f64,
-    /// Operations that failed, a second.
+    /// Failed operations per second.
     pub failed_per_second: f64,
     /// All kinds of operations together.
     pub latency: Latency,
 }
 
 impl Point {
-    /// The figures of a second; `None` if it has no length.
+    /// Summarises one interval. Returns `None` if its length is zero.
     pub fn of(second: &Second) -> Option<Self> {
         let length = second.length.as_secs_f64();
         (length > 0.0).then(|| Self {

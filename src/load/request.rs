@@ -1,4 +1,4 @@
-//! Requests, byte by byte, in a buffer that is kept.
+//! Builds raw HTTP requests in a reused buffer.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -13,47 +13,46 @@ use super::workload::{BATCH_KEYS, PAGE_KEYS};
 use starling_types::Bucket;
 use starling_types::text::BASE64;
 
-/// What all keys begin with. Where a bucket has [`SEPARATOR`] as its `group_by`, they are one group.
+/// The prefix of all keys. If the bucket's `group_by` is [`SEPARATOR`], they form one key group.
 const GROUP: &str = "key-";
 
-/// Ends the part of a key that names its group.
+/// Ends the prefix that names a key group.
 pub const SEPARATOR: &str = "-";
 
-/// What all requests of a run have in common.
+/// The settings that all requests of a run share.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The bucket of all keys.
     pub bucket: Bucket,
-    /// The query of reads without its `?`; empty for the nodes' defaults.
+    /// The query string of reads, without the `?`. Empty for the nodes' defaults.
     pub read_query: String,
-    /// The same for writes.
+    /// The query string of writes, in the same form.
     pub write_query: String,
-    /// How to get in.
     pub access: Access,
 }
 
 impl Target {
-    /// A bucket, with the levels that nodes take by themselves.
+    /// Targets a bucket with the nodes' default consistency levels.
     pub fn with_defaults(bucket: Bucket) -> Self {
         let (read_query, write_query) = (String::new(), String::new());
         Self { bucket, read_query, write_query, access: Access::default() }
     }
 }
 
-/// Writes the requests of one connection.
+/// Builds the requests of one connection.
 #[derive(Debug)]
 pub struct Requests {
-    /// Up to the key's number.
+    /// The URL path, up to the key's number.
     path: String,
     read_end: String,
     write_end: String,
-    /// A write of a batch, up to the key's number.
+    /// The JSON of a write in a batch, up to the key's number.
     put: String,
-    /// A read of a batch, up to the key's number.
+    /// The JSON of a read in a batch, up to the key's number.
     get: String,
-    /// The path of a page, up to the number of its first key.
+    /// A list request, up to the number of its first key.
     page: String,
-    /// What follows that number.
+    /// The rest of a list request, after the key's number.
     page_end: String,
     bytes: Vec<u8>,
     body: String,
@@ -61,7 +60,6 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Requests to this node.
     pub fn new(target: &Target, node: SocketAddr) -> Self {
         let proof = target.access.authorization.as_ref();
         let proof = proof.map_or_else(String::new, |proof| format!("Authorization: {proof}\r\n"));
@@ -111,7 +109,7 @@ impl Requests {
             self.bytes.extend_from_slice(context);
             self.bytes.extend_from_slice(b"\r\n");
         }
-        write!(self.bytes, "Content-Length: {size}\r\n\r\n").expect("memory takes all");
+        write!(self.bytes, "Content-Length: {size}\r\n\r\n").expect("in-memory write");
         values.write(key, size, rng, &mut self.bytes);
         &self.bytes
     }
@@ -121,39 +119,39 @@ impl Requests {
         const EDIT: &str = r#"{"increment":{"/n":1}}"#;
         begin(&mut self.bytes, "POST", &self.path, key, &self.write_end);
         write!(self.bytes, "Content-Length: {}\r\n\r\n{EDIT}", EDIT.len())
-            .expect("memory takes all");
+            .expect("in-memory write");
         &self.bytes
     }
 
-    /// Writes new values under this key and those that follow it.
+    /// Writes a batch of consecutive keys, starting at `first`.
     pub fn write_batch(&mut self, first: u64, values: &Values, rng: &mut StdRng) -> &[u8] {
         self.body.clear();
         for key in first..first + BATCH_KEYS {
             self.value.clear();
             values.write(key, values.choose_size(rng), rng, &mut self.value);
             self.body.push_str(&self.put);
-            write!(self.body, "{key:08}\",\"value\":\"").expect("memory takes all");
+            write!(self.body, "{key:08}\",\"value\":\"").expect("in-memory write");
             BASE64.encode_string(&self.value, &mut self.body);
             self.body.push_str("\"}\n");
         }
         self.post_batch(true)
     }
 
-    /// Reads this key and those that follow it.
+    /// Reads a batch of consecutive keys, starting at `first`.
     pub fn read_batch(&mut self, first: u64) -> &[u8] {
         self.body.clear();
         for key in first..first + BATCH_KEYS {
             self.body.push_str(&self.get);
-            writeln!(self.body, "{key:08}\"}}").expect("memory takes all");
+            writeln!(self.body, "{key:08}\"}}").expect("in-memory write");
         }
         self.post_batch(false)
     }
 
-    /// Lists keys from this one on.
+    /// Lists keys, starting at `first`.
     pub fn list(&mut self, first: u64) -> &[u8] {
         self.bytes.clear();
         let (path, end) = (&self.page, &self.page_end);
-        write!(self.bytes, "{path}{first:08}{end}\r\n").expect("memory takes all");
+        write!(self.bytes, "{path}{first:08}{end}\r\n").expect("in-memory write");
         &self.bytes
     }
 
@@ -170,7 +168,7 @@ impl Requests {
     }
 }
 
-/// An operation of a batch, up to the key's number.
+/// The JSON of a batch operation, up to the key's number.
 fn operation(method: &str, target: &Target) -> String {
     format!("{{\"method\":\"{method}\",\"bucket\":\"{}\",\"key\":\"{GROUP}", target.bucket)
 }
@@ -179,7 +177,7 @@ fn begin(bytes: &mut Vec<u8>, method: &str, path: &str, key: u64, end: &str) {
     bytes.clear();
     bytes.extend_from_slice(method.as_bytes());
     bytes.extend_from_slice(path.as_bytes());
-    write!(bytes, "{key:08}").expect("memory takes all");
+    write!(bytes, "{key:08}").expect("in-memory write");
     bytes.extend_from_slice(end.as_bytes());
 }
 
@@ -193,7 +191,7 @@ mod tests {
     use starling_types::Bucket;
 
     #[test]
-    fn requests_are_what_the_api_takes() {
+    fn requests_have_the_format_of_the_api() {
         let bucket = Bucket::new("bench").expect("a bucket");
         let target = Target { read_query: "r=1".into(), ..Target::with_defaults(bucket) };
         let mut requests = Requests::new(&target, ([127, 0, 0, 1], 7_070).into());

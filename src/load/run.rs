@@ -1,4 +1,4 @@
-//! A run from its beginning to its end.
+//! Runs a plan and collects the results of its threads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +18,12 @@ use super::worker::{Event, Worker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Which part of a run a moment belongs to.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// Before the measurement.
     WarmUp,
-    /// The measurement.
     Measured,
-    /// After its end, while the last answers come in: their latencies count, their number does not
-    /// count for the throughput.
+    /// After the measurement, while the last responses arrive. They count for latency, but not for throughput.
     Late,
 }
 
@@ -35,7 +32,7 @@ pub enum Part {
 pub(super) struct Period {
     pub begin: Instant,
     pub measured_from: Instant,
-    /// None where operations are counted.
+    /// `None` if the run ends after a number of operations.
     pub end: Option<Instant>,
 }
 
@@ -49,8 +46,7 @@ impl Period {
         Self { begin, measured_from, end }
     }
 
-    /// Where the interval of this number ends. Intervals last a second, and are cut at the
-    /// beginning of the measurement and at its end.
+    /// The end of interval `number`. Intervals last one second, but are cut where the measurement begins and ends.
     pub fn boundary(&self, number: usize) -> Instant {
         let seconds = |count: usize| SECOND * u32::try_from(count).unwrap_or(u32::MAX);
         let warm = whole_seconds(self.measured_from - self.begin);
@@ -64,7 +60,7 @@ impl Period {
         if number < measured { plain.min(end) } else { end + seconds(number - measured + 1) }
     }
 
-    /// Where the interval of this number begins.
+    /// The start of interval `number`.
     fn start(&self, number: usize) -> Instant {
         number.checked_sub(1).map_or(self.begin, |before| self.boundary(before))
     }
@@ -88,50 +84,47 @@ fn whole_seconds(duration: Duration) -> usize {
 /// A second of a run, as it is reported during the run.
 #[derive(Clone, Debug)]
 pub struct Second {
-    /// Which part it belongs to.
     pub part: Part,
-    /// When it began, from the beginning of the measurement; zero in the warm-up.
+    /// The offset from the start of the measurement. Zero during the warm-up.
     pub start: Duration,
-    /// How long it was: less than a second where the measurement begins or ends within.
+    /// Less than a second if the start or end of the measurement cuts the interval.
     pub length: Duration,
-    /// What happened.
     pub interval: Interval,
-    /// The processor's time of each of the generator's threads.
+    /// The CPU time of each generator thread.
     pub cpu: Vec<Duration>,
 }
 
 /// The results of a run.
 #[derive(Clone, Debug)]
 pub struct Measured {
-    /// How long it was measured.
+    /// The duration of the measurement.
     pub elapsed: Duration,
-    /// What ended within that time.
+    /// The operations that finished within `elapsed`.
     pub in_time: Interval,
-    /// All that was measured, the last answers included.
+    /// All measured operations, including the ones that finished late.
     pub all: Interval,
-    /// Requests that were due and never sent, as all connections were waiting for answers.
+    /// Requests that were due but never sent, because all connections were busy.
     pub unsent: u64,
-    /// The processor's time of each of the generator's threads.
+    /// The CPU time of each generator thread.
     pub cpu: Vec<Duration>,
-    /// Its seconds, without warm-up.
+    /// The results of each second, excluding the warm-up.
     pub seconds: Vec<Second>,
 }
 
-/// Why there is nothing to report.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
     /// A node could not be reached at the beginning.
-    #[error("{0}; is the node running? Name other ones with --node")]
+    #[error("{0}; is the node running? Choose other nodes with --node")]
     Unreachable(String),
     /// A bug of the generator.
     #[error("a thread of the load generator failed; this is a bug")]
     Failed,
 }
 
-/// Runs it. Each second is shown as it ends; `stop` ends the run early, with what there is. Blocks.
+/// Runs a plan, and calls `show` after each second. `stop` ends the run early, with the results so far. Blocks.
 ///
 /// # Errors
-/// A node that can't be reached at the beginning. What goes wrong later is counted.
+/// A node is unreachable at the start. Later failures are counted in the results.
 pub fn run(
     plan: &Plan,
     stop: &CancellationToken,
@@ -167,7 +160,7 @@ pub fn run(
 fn start(worker: Worker, period: watch::Receiver<Option<Period>>) -> JoinHandle<()> {
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.expect("a runtime of one thread needs little");
+        let runtime = runtime.expect("a single-threaded runtime can be built");
         LocalSet::new().block_on(&runtime, worker.run(period));
     };
     let builder = std::thread::Builder::new().name("load".into());
@@ -241,7 +234,7 @@ impl Collector {
 
     fn close(&mut self, number: usize, show: &mut dyn FnMut(&Second)) {
         let Some((_, mut second)) = self.open.remove(&number) else { return };
-        // The last stretch ends with the last operation, where these are counted or the run is stopped.
+        // The last interval ends early if the run is stopped or has reached its number of operations.
         let end = self.period.boundary(number).min(Instant::now());
         second.length = end.saturating_duration_since(self.period.start(number));
         show(&second);

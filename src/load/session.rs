@@ -1,4 +1,4 @@
-//! One client: a connection that is opened again when it breaks, and what operations do on it.
+//! One client. It performs operations on a connection, and reconnects when the connection breaks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,30 +17,29 @@ use super::request::{Requests, Target};
 use super::values::{Values, WrongValue};
 use super::workload::Operation;
 
-/// The result of an operation that was answered as it should be.
+/// The result of a successful operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestOutcome {
-    /// It was done.
     Done,
-    /// It found several values.
+    /// The key has several values.
     Siblings,
-    /// There was no value.
+    /// The key has no value.
     Missing,
 }
 
-/// Why an operation failed, in few enough words to count by.
+/// The reason why an operation failed. Failures are counted by message, so the messages are short.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
-    /// A status that is no success, and the code of its error.
+    /// The HTTP status and the error code.
     #[error("{0} {1}")]
     Refused(u16, String),
-    /// The node did not answer in time.
+    /// The request timed out.
     #[error("no answer")]
     NoAnswer,
     /// There is no connection, or it broke.
     #[error("connection: {0}")]
     Connection(io::ErrorKind),
-    /// What came is no answer that can be read.
+    /// The response is malformed.
     #[error("unreadable answer")]
     Unreadable,
     /// The value that was read is wrong.
@@ -49,8 +48,8 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// Whether a retry may succeed: the node is busy or not ready, or too few replicas have
-    /// answered. Replicas that stored the write already then store it once more.
+    /// Whether a retry may succeed: the node is busy or not ready, or too few replicas responded. A retry may store the
+    /// write a second time on some replicas.
     pub(super) fn is_for_now(&self) -> bool {
         matches!(self, Self::Refused(429 | 503, _))
     }
@@ -70,7 +69,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// What a session is made for.
+/// The settings of a session.
 #[derive(Clone, Debug)]
 pub(super) struct Purpose {
     pub nodes: Arc<[SocketAddr]>,
@@ -78,11 +77,10 @@ pub(super) struct Purpose {
     pub values: Arc<Values>,
     /// Whether each value that is read is checked.
     pub is_verifying: bool,
-    /// How long an answer may take.
+    /// The response timeout.
     pub patience: Duration,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Session {
     purpose: Purpose,
@@ -93,7 +91,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// The client of this number: the nodes get clients in turn.
+    /// Creates client `number`. Clients are assigned to nodes round-robin.
     pub fn new(purpose: Purpose, number: usize) -> Self {
         let node = number % purpose.nodes.len();
         let requests = Requests::new(&purpose.target, purpose.nodes[node]);
@@ -119,13 +117,13 @@ impl Session {
         done
     }
 
-    /// Leaves a node that does not answer for the next one, as a client library would.
+    /// Fails over to the next node, as a client library would.
     fn turn_to_next(&mut self) {
         self.node = (self.node + 1) % self.purpose.nodes.len();
         self.requests = Requests::new(&self.purpose.target, self.purpose.nodes[self.node]);
     }
 
-    /// The node that it is connected to, or would be.
+    /// The node that this session currently uses.
     pub fn node(&self) -> SocketAddr {
         self.purpose.nodes[self.node]
     }
@@ -240,8 +238,8 @@ impl Session {
     }
 }
 
-/// The outcome of a batch. Of operations that failed, it is that of the first for which no retry helps, or else of the
-/// first.
+/// The outcome of a batch. If operations failed, returns the first permanent failure, or the first failure if all can
+/// be retried.
 fn outcome_of_batch(answer: &Response<'_>) -> Result<RequestOutcome, Failure> {
     if answer.status != 200 {
         return Err(refusal(answer));
@@ -260,7 +258,7 @@ fn outcome_of_batch(answer: &Response<'_>) -> Result<RequestOutcome, Failure> {
     worst.map_or(Ok(RequestOutcome::Missing), Err)
 }
 
-/// The body of a batch's answer, as far as its values are concerned.
+/// The fields of a batch response that are needed to check values.
 #[derive(Deserialize)]
 struct FoundBatch {
     results: Vec<FoundOne>,
@@ -274,7 +272,7 @@ struct FoundOne {
     versions: Vec<Sibling>,
 }
 
-/// The body of a batch's answer, as far as failures need it.
+/// The fields of a batch response that are needed to report failures.
 #[derive(Deserialize)]
 struct Batch {
     results: Vec<OneOfBatch>,
@@ -283,7 +281,7 @@ struct Batch {
 #[derive(Deserialize)]
 struct OneOfBatch {
     status: u16,
-    /// Absent where it was done.
+    /// Empty if the operation succeeded.
     #[serde(default)]
     code: String,
 }
@@ -293,7 +291,7 @@ fn refusal(answer: &Response<'_>) -> Failure {
     Failure::Refused(answer.status, code.into_owned())
 }
 
-/// The body of a 300, as far as it is checked.
+/// The checked fields of a response with status 300.
 #[derive(Deserialize)]
 struct Siblings {
     siblings: Vec<Sibling>,
@@ -304,7 +302,7 @@ struct Sibling {
     value: Option<String>,
 }
 
-/// Checks the values of keys that follow one another, the siblings of each too.
+/// Checks all values, including siblings, in a batch read of consecutive keys.
 fn check_batch(values: &Values, first: u64, body: &[u8]) -> Result<(), Failure> {
     let found: FoundBatch = serde_json::from_slice(body).map_err(|_| Failure::Unreadable)?;
     for (key, one) in (first..).zip(found.results) {
@@ -360,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_reports_what_no_retry_helps_against() {
+    fn a_batch_reports_a_permanent_failure_first() {
         let busy = r#"{"status":503,"code":"unavailable"}"#;
         let refused = r#"{"status":403,"code":"forbidden"}"#;
         let done = r#"{"status":204,"context":"abc"}"#;

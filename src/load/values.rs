@@ -1,8 +1,8 @@
-//! Values that tell whether they are what was stored.
+//! Generates values that can be verified when they are read back.
 //!
-//! A value is its key's number, a place in a pool of random bytes, and the pool's bytes from there
-//! on. So it costs one copy to make and does not compress. Any process can check every byte of it,
-//! as the pool is the same in each.
+//! A value consists of its key's number, an offset into a pool of random bytes, and the pool's bytes from that offset.
+//! So it takes one copy to generate, and does not compress. All processes have the same pool, so any of them can check
+//! every byte.
 //!
 //! JSON values are for buckets with indexes, and are not checked.
 
@@ -15,11 +15,11 @@ use rand::distr::weighted::WeightedIndex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt, SeedableRng};
 
-/// Random bytes that values are cut from: a prime, so that places don't repeat in step with anything.
+/// The size of the pool. It is prime, so that offsets don't align with any other period.
 const POOL_BYTES: usize = 65_537;
-/// What the pool is made from. Values that another process stored are checked against the same one.
+/// The seed is fixed, so that one process can check the values of another.
 const POOL_SEED: u64 = 0x5741_524c;
-/// The key's number and the place.
+/// The size of a value's header: the key's number and the offset.
 const HEAD_BYTES: usize = 12;
 
 /// The length of the shortest JSON value: the field `term` with 16 hex digits, and an empty field `rest`.
@@ -27,25 +27,23 @@ pub const LEAST_JSON_BYTES: u32 = 37;
 /// The length of each further field of a JSON value, with its comma.
 const FIELD_BYTES: usize = 32;
 
-/// How long values are.
+/// The distribution of value sizes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ValueSizes {
-    /// Any length of these with equal probability, in bytes.
+    /// A uniform distribution over this range, in bytes.
     Between(RangeInclusive<u32>),
-    /// Each length in bytes with a probability that goes with its weight.
+    /// Pairs of a size in bytes and its weight.
     Weighted(Vec<(u32, u32)>, WeightedIndex<u32>),
 }
 
-/// Why a text names no lengths of values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is no size of values: give bytes (1024), a range (100-10000), or sizes with weights \
+    "'{0}' is not a value size: give bytes (1024), a range (100-10000), or sizes with weights \
      (100:9,65536:1)"
 )]
 pub struct InvalidSizes(String);
 
 impl ValueSizes {
-    /// All of one length, in bytes.
     pub fn fixed(bytes: u32) -> Self {
         Self::Between(bytes..=bytes)
     }
@@ -108,10 +106,8 @@ impl FromStr for ValueSizes {
 /// A value that was read is not one that was stored under its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WrongValue {
-    /// It belongs to another key.
     #[error("the value of another key")]
     OfAnotherKey,
-    /// Its bytes are not what was stored.
     #[error("bytes that were never stored")]
     Corrupt,
 }
@@ -120,15 +116,14 @@ pub enum WrongValue {
 #[derive(Debug)]
 pub struct Values {
     sizes: ValueSizes,
-    /// The pool, and as much of it again as the longest value has bytes, so that no value wraps
-    /// around.
+    /// The pool, repeated for the length of the longest value so that no value wraps around.
     pool: Vec<u8>,
-    /// The pool holds fields of JSON.
+    /// Whether the pool holds JSON fields instead of random bytes.
     is_json: bool,
 }
 
 impl Values {
-    /// Values of these lengths.
+    /// Creates a generator of binary values.
     pub fn new(sizes: ValueSizes) -> Self {
         let mut once = vec![0; POOL_BYTES];
         StdRng::seed_from_u64(POOL_SEED).fill_bytes(&mut once);
@@ -137,8 +132,8 @@ impl Values {
         Self { sizes, pool, is_json: false }
     }
 
-    /// JSON objects of these lengths, but at least [`LEAST_JSON_BYTES`]. Each has a random string as its field `term`, and
-    /// many short fields.
+    /// Creates a generator of JSON objects of at least [`LEAST_JSON_BYTES`]. Each has a random string in the field
+    /// `term`, and many short fields.
     pub fn json(sizes: ValueSizes) -> Self {
         let mut rng = StdRng::seed_from_u64(POOL_SEED);
         let field = |number| format!(r#""f{number:09}":"{:016x}","#, rng.next_u64());
@@ -146,7 +141,6 @@ impl Values {
         Self { sizes, pool: (0..fields).map(field).collect::<String>().into_bytes(), is_json: true }
     }
 
-    /// How long they are.
     pub fn sizes(&self) -> &ValueSizes {
         &self.sizes
     }
@@ -156,7 +150,7 @@ impl Values {
         self.sizes.choose(rng).max(if self.is_json { LEAST_JSON_BYTES as usize } else { 0 })
     }
 
-    /// Appends a value of a key with this length.
+    /// Appends a value of `size` bytes for `key`.
     pub(super) fn write(&self, key: u64, size: usize, rng: &mut StdRng, into: &mut Vec<u8>) {
         let place = rng.random_range(0..POOL_BYTES);
         if self.is_json {
@@ -177,10 +171,10 @@ impl Values {
         into.extend_from_slice(br#""}"#);
     }
 
-    /// Whether this is a value that was stored under the key, by this process or another one.
+    /// Checks that `value` was generated for `key`, by any process.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The value belongs to another key, or is corrupt.
     pub fn check(&self, key: u64, value: &[u8]) -> Result<(), WrongValue> {
         let (head, body) = value.split_at(value.len().min(HEAD_BYTES));
         let (number, place) = head.split_at(head.len().min(8));
@@ -188,14 +182,14 @@ impl Values {
             return Err(WrongValue::OfAnotherKey);
         }
         let Ok(place) = place.try_into().map(u32::from_le_bytes) else {
-            // Shorter than a head: there is nothing else to check.
+            // The value is shorter than a header, so there is nothing else to check.
             return Ok(());
         };
         let is_stored = (place as usize) < POOL_BYTES && self.holds(place as usize, body);
         if is_stored { Ok(()) } else { Err(WrongValue::Corrupt) }
     }
 
-    /// Whether the pool, repeated endlessly, has these bytes from the place on.
+    /// Whether `body` matches the pool from the offset `place`, wrapping around at the pool's end.
     fn holds(&self, place: usize, mut body: &[u8]) -> bool {
         let mut at = place;
         while !body.is_empty() {
@@ -231,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_passes_for_its_own_key_alone_and_only_whole() {
+    fn a_value_passes_only_for_its_own_key_and_only_if_intact() {
         let mut rng = StdRng::seed_from_u64(1);
         let values = Values::new("0-200000".parse().expect("sizes"));
         let reader = Values::new(ValueSizes::fixed(0));
@@ -250,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_as_they_were_asked_for() {
+    fn value_sizes_match_the_configuration() {
         let mut rng = StdRng::seed_from_u64(2);
         for (text, expected) in
             [("7", vec![7]), ("3-5", vec![3, 4, 5]), ("1:1,9:3,2:0", vec![1, 9])]

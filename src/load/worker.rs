@@ -1,5 +1,4 @@
-//! The work of one thread: its connections, each with one operation at a time, and a report of the
-//! results once a second.
+//! One generator thread. It runs one operation at a time on each of its connections, and reports once a second.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,20 +24,19 @@ use super::workload::{Operation, Workload};
 /// How long a client waits before it tries to connect again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// How long a client waits before it repeats what a node refused for now: what nodes ask for in
-/// `Retry-After`.
+/// The delay before a rejected request is retried. It equals the `Retry-After` that nodes send.
 const REFUSED_DELAY: Duration = Duration::from_secs(1);
 
-/// What a thread reports.
+/// A report from a worker thread.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// All its connections are open.
+    /// All connections of the thread are open.
     Connected,
-    /// They could not be opened.
+    /// A connection could not be opened.
     Unreachable(String),
-    /// What happened in a stretch of time.
+    /// The results of one interval.
     Interval { thread: u32, number: usize, interval: Box<Interval>, cpu: Duration },
-    /// The thread has ended; so many requests were due and never sent.
+    /// The thread has ended. `unsent` counts the requests that were due but never sent.
     Ended { unsent: u64 },
 }
 
@@ -46,18 +44,18 @@ pub(super) enum Event {
 pub(super) struct Worker {
     pub plan: Plan,
     pub thread: u32,
-    /// Operations that are still to be begun, where they are counted.
+    /// The number of operations left to start, if the run has a fixed count.
     pub left: Arc<AtomicU64>,
     pub stop: CancellationToken,
     pub tell: std::sync::mpsc::Sender<Event>,
 }
 
 impl Worker {
-    /// Connects, waits for the period to be known, and works.
+    /// Connects, waits for the run's start and end times, and generates load.
     pub async fn run(self, mut period: watch::Receiver<Option<Period>>) {
         let connected = tokio::select! {
             connected = self.connect() => connected,
-            () = self.stop.cancelled() => Err("it was stopped before it was connected".into()),
+            () = self.stop.cancelled() => Err("the run was stopped while connecting".into()),
         };
         let sessions = match connected {
             Ok(sessions) => sessions,
@@ -146,13 +144,13 @@ impl Worker {
                 let is_more = u64::from(self.thread) < count % u64::from(threads);
                 schedule.due_before(period.measured_from) + share + u64::from(is_more)
             }
-            (None, Length::For(_)) => unreachable!("a period of a length has an end"),
+            (None, Length::For(_)) => unreachable!("a timed run has an end"),
         };
         Some(Pacer::new(schedule, count))
     }
 
-    /// Releases requests until the end; returns how many were never sent. Where operations are
-    /// counted, all are sent, however late.
+    /// Releases requests until the run ends, and returns how many were never sent. A run with a fixed count sends all
+    /// requests, however late.
     async fn drive(&self, pacer: Option<Rc<Pacer>>, period: Period) -> u64 {
         let Some(pacer) = pacer else { return 0 };
         let over = async {
@@ -170,20 +168,20 @@ impl Worker {
     }
 
     fn tell(&self, told: Event) {
-        // Nobody listens once the run was given up.
+        // The receiver is gone if the run was aborted.
         let _ = self.tell.send(told);
     }
 }
 
 async fn drive_to_the_end(pacer: &Pacer, period: Period) {
-    pacer.drive().await.expect("a timer of the system's");
+    pacer.drive().await.expect("the system timer works");
     if period.end.is_some() {
         // The last requests may still wait for a connection when the end comes.
         std::future::pending().await
     }
 }
 
-/// Reports what was noted, at each boundary.
+/// Reports the results at the end of each interval.
 struct Ticker<'a> {
     worker: &'a Worker,
     notes: Rc<RefCell<Notes>>,
@@ -213,15 +211,15 @@ impl Ticker<'_> {
     }
 }
 
-/// The processor time of this thread; zero where the system does not tell. Read from a file, as the
-/// library's call for that clock ends a process under valgrind.
+/// The CPU time of this thread, or zero if it is unavailable. Uses `/proc`, because the library call for this clock
+/// kills the process under valgrind.
 fn thread_time() -> Duration {
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = told.split(' ').next().and_then(|text| text.parse().ok());
     Duration::from_nanos(nanoseconds.unwrap_or(0))
 }
 
-/// When a client begins operations.
+/// Decides when a client starts its operations.
 struct Turns {
     pacer: Option<Rc<Pacer>>,
     period: Period,
@@ -230,7 +228,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// When the next operation was due; none when there is none.
+    /// Waits for the next operation and returns its due time, or `None` when the run is over.
     async fn next(&self) -> Option<Instant> {
         if let Some(pacer) = &self.pacer {
             let from = self.period.measured_from;
@@ -252,7 +250,7 @@ impl Turns {
         (!is_over && is_left).then_some(now)
     }
 
-    /// Whether it was due in the warm-up and ended after it: it belongs to neither.
+    /// Whether an operation was due during the warm-up but finished later. It then counts for neither phase.
     fn is_left_from_warm_up(&self, noted: &Noted) -> bool {
         let from = self.period.measured_from;
         noted.due < from && noted.ended >= from
@@ -297,7 +295,7 @@ impl Client {
         }
     }
 
-    /// Performs an operation. Retries it, as long as the plan says, if a node refuses it for now.
+    /// Performs an operation. Retries temporary rejections for as long as the plan allows.
     async fn perform(&mut self, operation: Operation, key: u64) -> Result<RequestOutcome, Failure> {
         let begun = Instant::now();
         loop {
@@ -326,7 +324,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_the_warm_up_leaves_behind_is_not_sent() {
+    async fn requests_left_from_the_warm_up_are_not_sent() {
         let begin = Instant::now();
         let measured_from = begin + Duration::from_micros(5_500);
         let schedule = Schedule { first: begin, period_seconds: 1e-3 };

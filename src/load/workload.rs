@@ -1,4 +1,4 @@
-//! What the requests do.
+//! Workloads: named mixes of operations.
 
 use std::fmt;
 
@@ -22,11 +22,11 @@ pub enum Operation {
     ReadModifyWrite,
     /// Writes [`BATCH_KEYS`] new values in one request.
     Batch,
-    /// The same under keys that were not there before.
+    /// Like `Batch`, with new keys.
     InsertBatch,
-    /// Reads as many values in one request.
+    /// Reads `BATCH_KEYS` values in one request.
     BatchRead,
-    /// Lists [`PAGE_KEYS`] keys of a group, without their values.
+    /// Lists [`PAGE_KEYS`] keys of a key group, without their values.
     List,
     /// Adds 1 to a number of a document.
     Increment,
@@ -38,11 +38,10 @@ pub const BATCH_KEYS: u64 = 100;
 /// How many keys a page of a list has.
 pub const PAGE_KEYS: u64 = 1_000;
 
-/// How long values live that the workload `ttl` writes.
+/// The lifetime of values in the workload `ttl`.
 const TTL: &str = "ttl=1m";
 
 impl Operation {
-    /// All of them.
     pub const ALL: [Self; 9] = [
         Self::Read,
         Self::Write,
@@ -55,7 +54,7 @@ impl Operation {
         Self::Increment,
     ];
 
-    /// Its name in results.
+    /// The name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -70,12 +69,12 @@ impl Operation {
         }
     }
 
-    /// Whether its keys are new ones.
+    /// Whether the operation creates new keys.
     pub(super) fn is_insert(self) -> bool {
         matches!(self, Self::Insert | Self::InsertBatch)
     }
 
-    /// How many keys it needs, from the one that was chosen on.
+    /// The number of consecutive existing keys that the operation needs.
     pub(super) fn keys_in_a_row(self) -> u64 {
         match self {
             Self::BatchRead => BATCH_KEYS,
@@ -91,27 +90,22 @@ impl fmt::Display for Operation {
     }
 }
 
-/// Operations with their shares in percent, and how keys are chosen unless another way is asked for.
+/// A mix of operations, with their shares in percent and a default key distribution.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Workload {
-    /// Its name.
     pub name: String,
     shares: Vec<(Operation, u8)>,
-    /// How keys are chosen.
     pub distribution: Distribution,
-    /// How long values are, in bytes.
     pub value_bytes: u32,
 }
 
-/// Why there is no such workload.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownWorkload {
     /// YCSB E reads ranges.
     #[error(
-        "ycsb-e reads short ranges, each from another key on; run list, which reads pages of a group"
+        "ycsb-e reads short ranges from random keys, which is not supported; run list, which reads pages of a group"
     )]
     NeedsRanges,
-    /// Nothing has this name.
     #[error("there is no workload '{0}'; there are {list}", list = NAMES.join(", "))]
     Unknown(String),
 }
@@ -134,17 +128,17 @@ pub const NAMES: [&str; 14] = [
     "ycsb-f",
 ];
 
-/// The value size that the project's limits and peers were measured with.
+/// The value size used to measure Starling's limits and to compare it with other stores.
 const VALUE_BYTES: u32 = 1_024;
 /// YCSB's record: ten fields of 100 bytes.
 const YCSB_VALUE_BYTES: u32 = 1_000;
 
 impl Workload {
-    /// The workload of this name; reads are so many percent where the name is `mixed`. YCSB's are
-    /// those of Cooper et al. (2010), table 2.
+    /// Looks up a workload. `percent_reads` applies only to `mixed`. The YCSB workloads follow Cooper et al. (2010),
+    /// table 2.
     ///
     /// # Errors
-    /// An unknown name, and that of YCSB E.
+    /// The name is unknown, or is the unsupported `ycsb-e`.
     pub fn named(name: &str, percent_reads: u8) -> Result<Self, UnknownWorkload> {
         use Operation::{Batch, BatchRead, Increment, Insert, List, Read, ReadModifyWrite, Write};
         let zipfian = Distribution::Scrambled;
@@ -174,12 +168,12 @@ impl Workload {
         Ok(Self { name: name.into(), shares, distribution, value_bytes })
     }
 
-    /// Inserts alone: what fills a store before it is measured.
+    /// An insert-only variant, which fills the store before a measurement.
     pub(super) fn of_inserts(&self, operation: Operation) -> Self {
         Self { name: "load".into(), shares: vec![(operation, 100)], ..self.clone() }
     }
 
-    /// Whether it reads keys, which then have to exist.
+    /// Whether the workload reads keys, which must then be loaded first.
     pub fn needs_keys(&self) -> bool {
         let reads = |(operation, share): &(Operation, u8)| {
             use Operation::{BatchRead, List, Read, ReadModifyWrite};
@@ -188,22 +182,21 @@ impl Workload {
         self.shares.iter().any(reads)
     }
 
-    /// Whether its keys must lie together, in a bucket with `group_by`.
+    /// Whether the keys must form a key group, in a bucket with `group_by`.
     pub fn needs_a_group(&self) -> bool {
         self.shares.iter().any(|(operation, _)| *operation == Operation::List)
     }
 
-    /// Whether its bucket must take edits.
+    /// Whether the bucket must accept edits.
     pub fn needs_edits(&self) -> bool {
         self.shares.iter().any(|(operation, _)| *operation == Operation::Increment)
     }
 
-    /// What it adds to the query of writes.
+    /// Extra query parameters for writes.
     pub fn write_query(&self) -> &'static str {
         if self.name == "ttl" { TTL } else { "" }
     }
 
-    /// Whether it does nothing but insert.
     pub(super) fn only_inserts(&self) -> bool {
         self.shares.iter().all(|(operation, share)| operation.is_insert() || *share == 0)
     }
