@@ -1,4 +1,4 @@
-//! What clients send.
+//! Fuzz targets for client requests.
 
 use std::iter::once;
 
@@ -98,19 +98,19 @@ const BATCHES: [&str; 2] = [
     "{\"operations\":[{\"method\":\"PUT\",\"bucket\":\"b\",\"key\":\"k\",\"json\": {\"a\": [1]},\"meta\":{\"a\":\"b\"}},{\"method\":\"DELETE\",\"bucket\":\"b\",\"key\":\"\\u00e9\"}]}",
 ];
 
-/// A failure by its code, and by its text as far as its length tells it.
+/// Classifies a failure by its code and the rough length of its message.
 fn of_failure(failure: Failure) -> Shape {
     shape((failure.code(), magnitude(failure.detail().len())))
 }
 
-/// A request as hyper parses it, and what else looks at its bytes.
+/// Parses a request head as hyper does, and runs the node's own parsers on the same bytes.
 fn read_head(bytes: &[u8]) -> ParsedShape {
     let mut room = [httparse::EMPTY_HEADER; 100];
     let mut request = httparse::Request::new(&mut room);
     let parsed = request.parse(bytes);
     let is_simple = simple_kind(bytes).is_some();
     let Ok(Status::Complete(end)) = parsed else {
-        assert!(!is_simple, "what is no request is taken for one");
+        assert!(!is_simple, "an invalid request was classified as simple");
         return Err(parsed.map_or_else(kind, |_| shape("cut off")));
     };
     let target = request.path.unwrap_or_default();
@@ -131,27 +131,27 @@ fn read_head(bytes: &[u8]) -> ParsedShape {
     if read.iter().any(Result::is_ok) { Ok(how) } else { Err(how) }
 }
 
-/// Where a request ends is found without hyper, which must agree; and a fragment is never overlooked.
+/// Checks that `Framing` and hyper agree on where a request ends, and that a URL fragment is always detected.
 fn check_ends(bytes: &[u8], end: usize, has_fragment: bool) {
     let mut framing = Framing::new();
     framing.came(bytes);
     framing.has_body(Some((bytes.len() - end) as u64));
     let begins_late = bytes.starts_with(b"\r") || bytes.starts_with(b"\n");
-    assert!(begins_late || framing.awaits_request(), "its head ends elsewhere");
+    assert!(begins_late || framing.awaits_request(), "Framing and hyper disagree on the end");
     for length in [7, bytes.len()] {
         let mut line = RequestLine::default();
         bytes.chunks(length).for_each(|part| line.came(part));
-        assert!(line.has_fragment() || !has_fragment, "its fragment is overlooked");
+        assert!(line.has_fragment() || !has_fragment, "the URL fragment was not detected");
     }
 }
 
-/// Pages read the same answers whether their request was read whole or not.
+/// Checks that a response gets the same CORS headers whether or not its request was fully parsed.
 fn check_origin(bytes: &[u8], headers: &HeaderMap) {
     let origins = Origins::new("a", WebOrigin::new("https://a.example"));
     let mut answers = [HeaderMap::new(), HeaderMap::new()];
     origins.mark(headers, &mut answers[0]);
     origins.mark_unread(bytes, &mut answers[1]);
-    // Only the origin of a request that was not read is of interest.
+    // For an unparsed request, only the origin matters.
     answers[0].remove(ACCESS_CONTROL_ALLOW_HEADERS);
     let begins_late = bytes.starts_with(b"\r") || bytes.starts_with(b"\n");
     assert!(begins_late || answers[0] == answers[1], "{answers:?}");

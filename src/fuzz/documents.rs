@@ -1,4 +1,4 @@
-//! Edits, which clients send, and the states of documents, which peers send.
+//! Fuzz targets for document edits from clients and document states from peers.
 
 use bytes::Bytes;
 
@@ -70,7 +70,7 @@ fn read_edit(bytes: &[u8]) -> ParsedShape {
     assert_eq!(check_document(&value.body), Ok(()), "the result can be stored and edited again");
     if !edit.has_bounds() {
         let state =
-            DocumentState::decode(&state_after(bytes).expect("both kinds of bucket take it"));
+            DocumentState::decode(&state_after(bytes).expect("both bucket kinds accept the edit"));
         assert_eq!(state.expect("it was just written").to_json().as_bytes(), value.body);
     }
     Ok(shape((magnitude(value.body.len()), counters.len())))

@@ -1,4 +1,4 @@
-//! Values that are indexed, and the conditions of queries.
+//! Fuzz targets for indexed values and query conditions.
 
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ pub(super) static TARGETS: [Target; 1] = [Target {
     read: read_terms,
 }];
 
-/// Reads the input as a value, and as the `equal` of a query. That query has to find that value.
+/// Parses the input both as a value and as a query's `equal` condition. The query must find the value.
 fn read_terms(input: &[u8]) -> ParsedShape {
     let (body, key) = (Bytes::copy_from_slice(input), Key::new(b"k\0".to_vec()).expect("valid"));
     let index = IndexDefinition::new(&["/0", "/1", "/2", "/3"], false).expect("valid");

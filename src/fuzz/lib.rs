@@ -1,11 +1,11 @@
 //! Feeds the parsers that face the network with inputs that are almost valid.
 //!
-//! A [`Target`] reads bytes as a node would read them from a client or a peer. It must not panic, and it checks
-//! what has to hold of whatever it accepts: that it is written as it was read, that what has one form has no other,
-//! and that lengths are bounded. `mutate.rs` makes the inputs: from valid ones, and from those that were
-//! read in a new way. The same seed makes the same inputs. `run.rs` reads them, and measures the memory that takes.
+//! A [`Target`] parses bytes as a node would parse them from a client or a peer. It must not panic. It also checks each
+//! accepted input: the input round-trips, canonical encodings are unique, and lengths are bounded. `mutate.rs`
+//! generates inputs from valid samples, and from earlier inputs that had a new parse result. The same seed generates
+//! the same inputs. `run.rs` runs the targets and measures their memory use.
 //!
-//! What is behind these parsers is tested elsewhere: nothing here keeps a state, and no input opens a connection.
+//! The code behind these parsers is tested elsewhere: no target keeps state or opens a connection.
 //!
 //! This crate must never be part of a build for users.
 
@@ -26,27 +26,25 @@ pub use run::{Failure, Fuzzing, Measure, Round, parse_hex, play, read};
 #[doc(hidden)]
 pub use self::ParsedShape as Reading;
 
-/// How an input was read, coarsely. A new one stands for code that no input had reached before.
+/// A coarse hash of a parse result. It approximates coverage: a new shape suggests that the input reached new code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Shape(u64);
 
-/// How an input was accepted, or refused.
+/// `Ok` if the input was accepted, and `Err` if it was rejected.
 pub type ParsedShape = Result<Shape, Shape>;
 
-/// A parser, or several that read the same.
+/// A parser, or several parsers of the same input.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// What it is called.
     pub name: &'static str,
     /// Valid inputs to begin with.
     pub samples: fn() -> Vec<Vec<u8>>,
-    /// Texts that mean something in such inputs.
+    /// A dictionary of strings that are meaningful in these inputs.
     pub words: &'static [&'static str],
-    /// Reads an input. Panics if what it accepts lacks something that must hold.
+    /// Parses an input. Panics if an accepted input violates an invariant.
     pub read: fn(&[u8]) -> ParsedShape,
 }
 
-/// All targets.
 pub fn targets() -> impl Iterator<Item = &'static Target> {
     clients::TARGETS
         .iter()
@@ -56,20 +54,20 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         .chain(&indexes::TARGETS)
 }
 
-/// Names a way of reading.
+/// Hashes a summary of a parse result.
 fn shape(how: impl Hash) -> Shape {
     let mut hasher = DefaultHasher::new();
     how.hash(&mut hasher);
     Shape(hasher.finish())
 }
 
-/// Names an error by its kind alone: what it says of the input would make each one new.
+/// Hashes only an error's variant. Its fields depend on the input, and would make every error look new.
 fn kind<E>(error: E) -> Shape {
     let kind: Discriminant<E> = discriminant(&error);
     shape(kind)
 }
 
-/// A size, coarsely.
+/// A size on a logarithmic scale.
 fn magnitude(bytes: usize) -> u32 {
     bytes.checked_ilog2().map_or(0, |log| log + 1)
 }

@@ -1,4 +1,4 @@
-//! Makes inputs from a seed.
+//! Generates inputs by seeded random mutation.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -8,16 +8,16 @@ use rand::{RngExt, SeedableRng};
 
 use super::{ParsedShape, Target};
 
-/// An input has at most so many bytes.
+/// The maximum length of an input.
 const MOST_BYTES: usize = 16 << 10;
 
-/// So many inputs are kept. Beyond that, a new one takes the place of another.
+/// The maximum size of the corpus. Once it is full, a new input replaces an old one.
 const MOST_KEPT: usize = 1_024;
 
-/// An input is changed at most so many times before it is read.
+/// The maximum number of mutations per input.
 const MOST_CHANGES: usize = 5;
 
-/// Where parsers go wrong: around the ends of signed and unsigned numbers, and of base 128.
+/// Boundary values of signed integers, unsigned integers and varints.
 const NUMBERS: [u64; 12] = [
     0,
     1,
@@ -33,7 +33,7 @@ const NUMBERS: [u64; 12] = [
     u64::MAX,
 ];
 
-/// The same in words, for texts.
+/// Boundary values for text formats.
 static WORDS: [&str; 12] = [
     "",
     "0",
@@ -49,7 +49,7 @@ static WORDS: [&str; 12] = [
     "\r\n",
 ];
 
-/// The inputs from which others are made.
+/// The inputs that mutations start from.
 pub struct Corpus {
     random: StdRng,
     words: &'static [&'static str],
@@ -64,7 +64,7 @@ impl Corpus {
         Self { random, words: target.words, kept: (target.samples)(), known: HashSet::new() }
     }
 
-    /// Makes an input.
+    /// Generates an input by mutating one from the corpus.
     pub fn make(&mut self) -> Vec<u8> {
         let mut input = self.any().to_vec();
         for _ in 0..self.random.random_range(1..=MOST_CHANGES) {
@@ -74,7 +74,7 @@ impl Corpus {
         input
     }
 
-    /// Keeps an input if no other was read like it.
+    /// Adds an input to the corpus if its shape is new.
     pub fn learn(&mut self, input: Vec<u8>, reading: ParsedShape) {
         if !self.known.insert(reading) {
             return;
@@ -87,14 +87,14 @@ impl Corpus {
         }
     }
 
-    /// One of those that are kept: of two, the shorter. Long ones take long to read, and seldom show more.
+    /// Picks the shorter of two random inputs. Long inputs are slow to parse, and seldom find more bugs.
     fn any(&mut self) -> &[u8] {
         let [one, other] = [0, 1].map(|_| self.random.random_range(0..self.kept.len()));
         let (one, other) = (&self.kept[one], &self.kept[other]);
         if one.len() < other.len() { one } else { other }
     }
 
-    /// A part of so many bytes; most are short.
+    /// Picks a random range within `length` bytes, usually a short one.
     fn part(&mut self, length: usize) -> Range<usize> {
         let start = self.random.random_range(0..=length);
         let most = (length - start).min(1 << self.random.random_range(0..12));
@@ -106,7 +106,7 @@ impl Corpus {
         self.words.get(at).unwrap_or_else(|| &WORDS[at - self.words.len()]).as_bytes()
     }
 
-    /// A number in one of the ways in which numbers are written.
+    /// Picks a boundary value in a random encoding.
     fn number(&mut self) -> Vec<u8> {
         let number = NUMBERS[self.random.random_range(0..NUMBERS.len())];
         match self.random.random_range(0..5) {

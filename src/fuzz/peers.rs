@@ -1,4 +1,4 @@
-//! What other nodes send, and what is read of their certificates.
+//! Fuzz targets for the messages and certificates of peers.
 
 use std::mem::discriminant;
 
@@ -52,7 +52,7 @@ pub(super) static TARGETS: [Target; 8] = [
     },
 ];
 
-/// How a connection begins.
+/// Upgrade requests, which open a peer connection.
 const UPGRADES: [&str; 2] = [
     "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: data\r\nStarling-Versions: 11-12\r\n\r\n",
     "GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: starling-peer/1\r\nStarling-Lane: control\r\n\r\n",
@@ -63,7 +63,7 @@ const SPOKEN: MessageVersions = Release::THIS.messages;
 /// Messages that nodes of release 0.1.0 sent one another.
 const SENT: &str = include_str!("../../tests/fixtures/0.1.0/messages.txt");
 
-/// The certificates of an authority, a node and a client.
+/// The certificates of a certificate authority, a node and a client.
 const CERTIFICATES: &[u8] = include_bytes!("../../tests/fixtures/certificates.pem");
 
 fn sent(kind: &str) -> Vec<Vec<u8>> {
@@ -76,14 +76,14 @@ fn read_as<T: DeserializeOwned + Versioned>(message: &[u8]) -> T {
 }
 
 fn newest<T: Serialize + Versioned>(message: &T) -> Vec<u8> {
-    encode(message, SPOKEN.newest()).expect("the newest version says everything").to_vec()
+    encode(message, SPOKEN.newest()).expect("the newest version encodes all messages").to_vec()
 }
 
 fn path() -> KeyPath {
     KeyPath::from_bytes(b"b\0k").expect("a key")
 }
 
-/// Those of the first release, and the kinds that came later.
+/// Sample requests from release 0.1.0, plus the kinds that were added later.
 fn requests() -> Vec<Vec<u8>> {
     let mut all = sent("request");
     let first: Vec<Envelope> = all.iter().map(|message| read_as(message)).collect();
@@ -134,14 +134,14 @@ fn answers() -> Vec<Vec<u8>> {
     all
 }
 
-/// Reads a message, writes it in its own version, and reads that.
+/// Decodes a message, and checks that it round-trips in the same protocol version.
 fn read_message<T: Serialize + DeserializeOwned + Versioned>(bytes: &[u8]) -> Result<T, Shape> {
     let (message, aside) = decode_with::<T>(bytes, SPOKEN).map_err(kind)?;
-    let write = |message: &T| encode_with(message, bytes[0], aside).expect("it has just said so");
+    let write = |message: &T| encode_with(message, bytes[0], aside).expect("it was just decoded");
     let written = write(&message);
-    let (again, same_aside) = decode_with::<T>(&written, SPOKEN).expect("its own words");
-    assert_eq!(same_aside, aside, "what is said beside it");
-    assert_eq!(write(&again), written, "it means something else");
+    let (again, same_aside) = decode_with::<T>(&written, SPOKEN).expect("it was just encoded");
+    assert_eq!(same_aside, aside, "the aside changed in a round trip");
+    assert_eq!(write(&again), written, "the message changed in a round trip");
     Ok(message)
 }
 
@@ -185,7 +185,7 @@ fn read_frame(bytes: &[u8]) -> ParsedShape {
     match parse(&mut buffer, MOST_BYTES).map_err(kind)? {
         Parsed::Partial(size) => {
             assert!(size > bytes.len() && size <= HEAD_BYTES + MOST_BYTES, "it waits for {size}");
-            assert_eq!(buffer, bytes, "a part is taken off");
+            assert_eq!(buffer, bytes, "a partial frame was consumed");
             Err(shape("cut off"))
         }
         Parsed::Frame(frame) => {
@@ -197,7 +197,7 @@ fn read_frame(bytes: &[u8]) -> ParsedShape {
     }
 }
 
-/// Without their checksums, which would refuse whatever is made of them.
+/// Sample records without checksums. `read_record` adds the checksum, which would otherwise reject every mutation.
 fn records() -> Vec<Vec<u8>> {
     let requests = sent("request").into_iter().map(|message| read_as::<Envelope>(&message).request);
     let records = requests.filter_map(|request| match request {
@@ -210,13 +210,13 @@ fn records() -> Vec<Vec<u8>> {
 fn read_record(bytes: &[u8]) -> ParsedShape {
     let stored = Bytes::from([bytes, &xxh3_64(bytes).to_be_bytes()].concat());
     let (record, digest) = decode_with_digest(&stored).map_err(kind)?;
-    assert_eq!(encode_with_digest(&record), (stored.clone(), digest), "a record has one form");
+    assert_eq!(encode_with_digest(&record), (stored.clone(), digest), "not canonical");
     let summary = Summary::from_stored_bytes(&stored).expect("a record has a summary");
     assert_eq!((summary.digest(), record.digest()), (digest, digest));
     let mut merged = Record::absent();
     assert_eq!(merged.merge(&record).changed, record != Record::absent());
-    assert_eq!(merged, record, "nothing is lost to one who knows nothing");
-    assert!(!merged.merge(&record).changed, "it says nothing new to itself");
+    assert_eq!(merged, record, "a merge into an absent record lost data");
+    assert!(!merged.merge(&record).changed, "merging is not idempotent");
     let versions = record.versions().len();
     Ok(shape((magnitude(versions), record.is_husk(), magnitude(record.value_bytes()))))
 }
@@ -235,7 +235,7 @@ fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
 
 fn read_state(bytes: &[u8]) -> ParsedShape {
     let state: ClusterState = postcard::from_bytes(bytes).map_err(|_| shape("no state"))?;
-    let again: ClusterState = postcard::from_bytes(&encoded(&state)).expect("its own words");
+    let again: ClusterState = postcard::from_bytes(&encoded(&state)).expect("it was just encoded");
     assert_eq!((again.stamp(), &again), (state.stamp(), &state));
     let path = path();
     let vnodes = [state.vnode_of(&path), state.next_vnode_of(&path)];
@@ -251,13 +251,13 @@ fn read_state(bytes: &[u8]) -> ParsedShape {
     )))
 }
 
-/// In PEM, and each by itself in DER.
+/// Sample certificates: each one in DER, and all together in PEM.
 fn certificates_in_use() -> Vec<Vec<u8>> {
     let all = certificates(&Source::Response, CERTIFICATES).expect("they are valid");
     all.iter().map(|one| one.to_vec()).chain([CERTIFICATES.to_vec()]).collect()
 }
 
-/// The request that a connection begins with. Frames follow only if both sides have agreed on how to read them.
+/// Parses an upgrade request. Frames may follow only if both sides have agreed on the protocol.
 fn read_upgrade(bytes: &[u8]) -> ParsedShape {
     let mut room = [httparse::EMPTY_HEADER; 20];
     let mut head = httparse::Request::new(&mut room);
@@ -280,7 +280,7 @@ fn read_certificate(bytes: &[u8]) -> ParsedShape {
     let in_pem = certificates(&Source::Response, bytes).unwrap_or_default();
     let read = in_pem.iter().map(|one| &one[..]).chain([bytes]).map(|certificate| {
         let Subject { kind, name, serial, not_before, not_after } = Subject::of(certificate)?;
-        assert_eq!(Serial::new(serial.as_str()), Ok(serial), "a number has one form");
+        assert_eq!(Serial::new(serial.as_str()), Ok(serial), "the serial is not canonical");
         assert!(name.as_ref().is_none_or(|name| name.len() <= certificate.len()), "a long name");
         Some((kind.map(|kind| kind as u8), name.is_some(), not_before < not_after))
     });

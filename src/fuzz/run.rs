@@ -1,4 +1,4 @@
-//! Reads inputs: so many of a seed, or for so long, or one.
+//! Runs fuzz targets: for a number of inputs, for a duration, or on a single input.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,30 +12,30 @@ use tokio::time::Instant;
 use super::mutate::Corpus;
 use super::{ParsedShape, Target, targets};
 
-/// How many inputs are made from one seed. Each seed begins anew with the samples.
+/// The number of inputs per seed. Each seed starts again from the samples.
 const INPUTS_OF_A_SEED: u64 = 200_000;
 
-/// Whatever an input says, reading it may take so much memory, in bytes, ...
+/// The memory that parsing any input may use.
 const FREE_BYTES: u64 = 4 << 20;
 
-/// ... and so many times its length.
+/// The additional bytes of memory allowed per byte of input.
 const MOST_TIMES: u64 = 256;
 
-/// Does some work, and returns the most bytes that this thread held at a time for it.
+/// Runs a closure and returns its peak memory use on this thread, in bytes.
 pub type Measure = fn(&mut dyn FnMut()) -> u64;
 
-/// What came of the inputs of one seed.
+/// The result of fuzzing with one seed.
 #[derive(Debug, Default)]
 pub struct Round {
-    /// How many were read.
+    /// The number of inputs tried.
     pub inputs: u64,
-    /// How many of them were accepted.
+    /// The number of inputs that the parser accepted.
     pub accepted: u64,
-    /// The first that failed; none is read after it.
+    /// The first failure, which ends the round.
     pub failure: Option<Failure>,
 }
 
-/// An input that a parser did not stand.
+/// An input that caused a panic or used too much memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     target: &'static str,
@@ -54,11 +54,11 @@ impl fmt::Display for Failure {
 }
 
 thread_local! {
-    /// What the panic of a parser said and where it was; `None` unless an input is being read.
+    /// The message and location of a parser's panic. `None` while no input is being parsed.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Keeps what a panic says of a parser, instead of printing it.
+/// Installs a hook that captures a parser's panic message instead of printing it.
 fn catch_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -74,10 +74,10 @@ fn catch_panics() {
     });
 }
 
-/// Reads one input.
+/// Runs a target on one input.
 ///
 /// # Errors
-/// What was wrong.
+/// The target panicked or used too much memory.
 pub fn read(target: &Target, input: &[u8], measure: Measure) -> Result<ParsedShape, String> {
     catch_panics();
     PANIC.set(Some(String::new()));
@@ -88,12 +88,12 @@ pub fn read(target: &Target, input: &[u8], measure: Measure) -> Result<ParsedSha
     let said = PANIC.take().unwrap_or_default();
     let reading = reading.ok_or(said)?;
     if most > FREE_BYTES + MOST_TIMES * input.len() as u64 {
-        return Err(format!("it took {most} bytes of memory for {} bytes", input.len()));
+        return Err(format!("used {most} bytes of memory for {} bytes of input", input.len()));
     }
     Ok(reading)
 }
 
-/// Reads inputs that are made from a seed, as long as `goes_on` says so, which is told how many were read.
+/// Fuzzes a target with one seed while `goes_on` returns true. `goes_on` receives the number of inputs so far.
 pub fn play(target: &Target, seed: u64, measure: Measure, goes_on: impl Fn(u64) -> bool) -> Round {
     let mut corpus = Corpus::new(target, seed);
     let mut round = Round::default();
@@ -115,7 +115,7 @@ pub fn play(target: &Target, seed: u64, measure: Measure, goes_on: impl Fn(u64) 
     round
 }
 
-/// Leaves out what is not needed to fail.
+/// Shrinks an input by removing the bytes that the failure does not depend on.
 fn shorten(mut input: Vec<u8>, fails: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let mut length = input.len();
     while length > 0 {
@@ -129,16 +129,16 @@ fn shorten(mut input: Vec<u8>, fails: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     input
 }
 
-/// What to fuzz.
+/// Options for fuzzing.
 #[derive(Clone, Debug, Args)]
 pub struct Fuzzing {
-    /// Fuzzes the parsers that face the network for so many seconds, instead of running clusters.
+    /// Fuzzes the network-facing parsers for this many seconds, instead of running clusters.
     #[arg(long = "fuzz", value_name = "SECONDS", conflicts_with = "input")]
     seconds: Option<u64>,
-    /// Fuzzes this one alone.
+    /// Fuzzes only this target.
     #[arg(long = "fuzz-target", value_name = "NAME", value_parser = parse_target)]
     target: Option<&'static Target>,
-    /// Reads only this input, in hexadecimal digits.
+    /// Runs only this input, given in hexadecimal.
     #[arg(long = "fuzz-input", value_name = "HEX", requires = "target")]
     input: Option<String>,
 }
@@ -150,17 +150,18 @@ fn parse_target(name: &str) -> Result<&'static Target, String> {
     })
 }
 
-/// The bytes of an input in hexadecimal digits; `None` if they are none.
+/// Decodes hexadecimal digits. Returns `None` if they are invalid.
 pub fn parse_hex(digits: &str) -> Option<Vec<u8>> {
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     digits.as_bytes().chunks(2).map(byte).collect()
 }
 
 impl Fuzzing {
-    /// Fuzzes, if that is asked for: from this seed on, on so many threads. Says whether nothing has failed.
+    /// Fuzzes on `threads` threads, starting at the seed `from`. Returns whether all inputs passed, or `None` if
+    /// fuzzing was not requested.
     ///
     /// # Errors
-    /// What is wrong with the arguments.
+    /// The arguments are invalid.
     pub fn execute(
         &self,
         (from, threads): (u64, usize),
@@ -180,21 +181,21 @@ impl Fuzzing {
                 let span = Duration::from_secs(seconds);
                 Ok(Some(play_all(totals.collect(), span, threads, measure)))
             }
-            (Some(_), None, None) => Err("--fuzz-target goes with --fuzz or --fuzz-input".into()),
+            (Some(_), None, None) => Err("--fuzz-target requires --fuzz or --fuzz-input".into()),
             (None, _, None) => Ok(None),
         }
     }
 }
 
-/// What came of one target.
+/// The accumulated results of one target.
 struct Total {
     target: &'static Target,
-    /// The next one.
+    /// The next seed to run.
     seed: u64,
     round: Round,
 }
 
-/// Plays seed after seed; a target that has failed is left out from then on.
+/// Runs one seed after another. A target is skipped once it has failed.
 fn play_all(totals: Vec<Total>, span: Duration, threads: usize, measure: Measure) -> bool {
     let until = Instant::now() + span;
     // However short the time is, each target gets its share.

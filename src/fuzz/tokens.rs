@@ -1,6 +1,8 @@
-//! What nodes hand out and are shown again: tokens, contexts, cursors, invitations; and names in texts.
+//! Fuzz targets for strings that nodes issue and later receive back (tokens, contexts, cursors and invitations), and
+//! for names.
 //!
-//! Some are signed, so nothing that is made here would be read any further. Their content is read and signed by itself.
+//! Some of these strings are signed, and no mutation would pass the signature check. So the targets parse the unsigned
+//! content, and then sign it.
 
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -91,13 +93,13 @@ fn read_authorization(bytes: &[u8]) -> ParsedShape {
     let value = HeaderValue::from_bytes(bytes).map_err(|_| shape("no header"))?;
     let token = bearer(&value).ok_or_else(|| shape("no token"))?;
     let text = token.reveal();
-    let again = BearerToken::parse(&text).expect("its own text");
-    assert!(again.id() == token.id() && again.hash().is_of(&token), "it is another one");
-    assert!(bytes.trim_ascii_end().ends_with(text.as_bytes()), "a token has one text");
+    let again = BearerToken::parse(&text).expect("it was just encoded");
+    assert!(again.id() == token.id() && again.hash().is_of(&token), "the token changed");
+    assert!(bytes.trim_ascii_end().ends_with(text.as_bytes()), "not canonical");
     Ok(shape(magnitude(bytes.len())))
 }
 
-/// The key of all tokens here.
+/// The signing key of all tokens in this file.
 fn key() -> TokenKey {
     TokenKey::from_secret(b"fuzzing")
 }
@@ -112,14 +114,14 @@ fn read_context(bytes: &[u8]) -> ParsedShape {
     if let Ok(text) = text(bytes)
         && let Ok(context) = ContextToken::open(text, &path, &key)
     {
-        assert_eq!(ContextToken::seal(&context, &path, &key), text, "a context has one text");
+        assert_eq!(ContextToken::seal(&context, &path, &key), text, "not canonical");
         return Ok(shape("a whole one"));
     }
     let context = Context::from_bytes(bytes).map_err(kind)?;
-    assert_eq!(context.to_bytes(), bytes, "a context has one form");
+    assert_eq!(context.to_bytes(), bytes, "not canonical");
     let sealed = ContextToken::seal(&context, &path, &key);
     assert!(sealed.len() <= MAX_TOKEN_CHARS, "{} characters", sealed.len());
-    let opened = ContextToken::open(&sealed, &path, &key).expect("its own text");
+    let opened = ContextToken::open(&sealed, &path, &key).expect("it was just encoded");
     assert!(context.covers(&opened), "it covers more than before");
     assert!(opened == context || bytes.len() > MAX_TOKEN_CHARS / 2, "it covers less");
     Ok(shape((context.actors().count(), magnitude(context.entries()))))
@@ -131,7 +133,7 @@ fn read_cursor(bytes: &[u8]) -> ParsedShape {
         Selection { bucket, prefix, start: Bytes::new(), end: None, order: Order::Ascending };
     let (of, key, cluster) = ((&selection, None), key(), ClusterId::new(1));
     let foreign = text(bytes).map(|text| Cursor::open(text, of, (&key, cluster), 0));
-    assert!(!matches!(foreign, Ok(Ok(_))), "nobody has signed it");
+    assert!(!matches!(foreign, Ok(Ok(_))), "an unsigned cursor was accepted");
     let cursor: Cursor = postcard::from_bytes(bytes).map_err(|_| shape("no cursor"))?;
     let sealed = cursor.seal(of, &key, (cluster, WITNESSES_SINCE));
     let opened = Cursor::open(&sealed, of, (&key, cluster), cursor.made_ms);
@@ -168,7 +170,7 @@ fn read_traceparent(bytes: &[u8]) -> ParsedShape {
     Ok(shape((span.is_sampled(), magnitude(span.trace_state().header().len()))))
 }
 
-/// Whether a text names something; its name then names the same.
+/// Whether the text parses as a `T`. If so, checks that the value round-trips through `Display`.
 fn names<T: FromStr + Display + Debug + PartialEq>(text: &str) -> bool {
     let Ok(named) = text.parse::<T>() else { return false };
     assert_eq!(named.to_string().parse::<T>().ok(), Some(named), "{text:?}");
