@@ -1,4 +1,4 @@
-//! One order of all writes explains every response of an exact bucket.
+//! Checks that a single order of all writes explains every response of an exact bucket.
 //!
 //! Revisions name the order of the writes. The check replays the writes in that order on a plain map, and so gets all
 //! states that the bucket had. Every other response has to fit one of these states, and that state must not be earlier
@@ -12,9 +12,9 @@ mod tests;
 /// A key as a response shows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeenKey {
-    /// The revision of its last write or removal; 0 if the response does not tell.
+    /// The revision of the key's last write or removal, or 0 if the response has none.
     pub revision: u64,
-    /// A number that no other write has.
+    /// Each write stores a unique number.
     pub value: Option<u64>,
 }
 
@@ -29,9 +29,7 @@ pub enum Deed {
 /// One operation of a transaction.
 #[derive(Clone, Debug)]
 pub struct ExactStep {
-    /// The key.
     pub key: String,
-    /// The action.
     pub deed: Deed,
     /// `Some(None)`: the key must have no value. Otherwise the revision that its value must have.
     pub condition: Option<Option<u64>>,
@@ -40,33 +38,32 @@ pub struct ExactStep {
 /// The response that a client got.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExactResponse {
-    /// For each step, its key afterwards.
+    /// The state of each step's key after that step.
     Done(Vec<SeenKey>),
-    /// The places of the failed conditions.
+    /// The indexes of the steps whose conditions failed.
     Refused(Vec<usize>),
     /// All keys with this prefix that have values.
     Listed(&'static str, BTreeMap<String, SeenKey>),
     /// The key on one member, which may be out of date.
     Stale(SeenKey),
-    /// A repeated request got another response than before.
+    /// A retry got a different response than an earlier attempt.
     Contradicted(String),
     /// The request had no effect.
     NotDone,
-    /// The request may have had an effect. Its last step has to write a key of its own under `done/`, so that the last
-    /// list shows whether and when it had.
+    /// The request may have taken effect. Its last step must write a unique key under `done/`, so that the final list
+    /// shows whether and when it did.
     Unknown,
 }
 
 /// A request with its response.
 #[derive(Clone, Debug)]
 pub struct ExactCall {
-    /// When it was sent, by a clock or a counter that all clients share.
+    /// The time of the request, by a clock or counter that all clients share.
     pub begun: u64,
-    /// When it returned. Later than `begun`.
+    /// The time of the response. Later than `begun`.
     pub ended: u64,
     /// Empty for a list.
     pub steps: Vec<ExactStep>,
-    /// The response.
     pub response: ExactResponse,
 }
 
@@ -119,11 +116,10 @@ pub enum ExactFault {
 /// The first calls that no order explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contradiction {
-    /// The kind of contradiction.
     pub fault: ExactFault,
-    /// The key that shows it, if a single one does.
+    /// The affected key, if there is just one.
     pub key: Option<String>,
-    /// The places of up to three calls. The last one is the call that does not fit.
+    /// The indexes of up to three calls. The last one is the call that does not fit.
     pub calls: Vec<usize>,
 }
 
@@ -143,7 +139,7 @@ type BucketModel = BTreeMap<String, SeenKey>;
 
 /// A change from one state to the next.
 enum Change<'a> {
-    /// A transaction that wrote, by its place among the calls.
+    /// A transaction that wrote, as an index into the calls.
     Wrote(usize),
     /// This call saw that the value of the key had expired.
     Expired(usize, &'a str),
@@ -153,11 +149,11 @@ enum Change<'a> {
 struct BucketHistory<'a> {
     calls: &'a [ExactCall],
     expires: Expires,
-    /// The writes of each key, each with the number of the first state that has it.
+    /// The writes of each key, each with the number of the first state that includes the write.
     writes: BTreeMap<String, Vec<(usize, SeenKey)>>,
     /// The state that each writing call has led to.
     states: BTreeMap<usize, usize>,
-    /// For each state after the first, the call that shows its change.
+    /// For each state after the first, the call that caused or revealed it.
     causes: Vec<usize>,
 }
 
@@ -170,7 +166,7 @@ pub fn one_history(calls: &[ExactCall], expires: Expires) -> Result<(), Contradi
     let moments = calls.iter().enumerate().map(|(at, call)| [(call.begun, at), (call.ended, at)]);
     let mut moments: Vec<(u64, usize)> = moments.flatten().collect();
     moments.sort_unstable();
-    // The latest state of a call that has ended, and that call.
+    // The latest state that any completed call has seen, and the index of that call.
     let (mut reached, mut reached_by) = (0, None);
     let mut chosen = BTreeMap::new();
     for (time, at) in moments {
@@ -270,7 +266,7 @@ impl<'a> BucketHistory<'a> {
         Ok(history)
     }
 
-    /// The last write of a key in a state, with the number of the first state that has it.
+    /// The last write of `key` as of `state`, with the number of the first state that includes the write.
     fn last_write(&self, key: &str, state: usize) -> Option<(usize, SeenKey)> {
         let writes = self.writes.get(key)?;
         Some(writes[writes.partition_point(|(since, _)| *since <= state).checked_sub(1)?])
@@ -280,20 +276,20 @@ impl<'a> BucketHistory<'a> {
         self.last_write(key, state).map(|(_, seen)| seen).unwrap_or_default()
     }
 
-    /// The call that wrote what a key has in a state.
+    /// The call that last wrote `key` as of `state`.
     fn writer(&self, key: &str, state: usize) -> Option<usize> {
         self.last_write(key, state).map(|(since, _)| self.causes[since - 1])
     }
 
-    /// Whether a response may show `seen` of a key whose last write is `model`. Only a read tells when a value has
-    /// expired, so other responses may find it gone at any time.
+    /// Whether a response may show `seen` for a key whose last write is `model`. Only a read reveals when a value
+    /// expired, so other responses may show an expiring value as absent at any time.
     fn shows(&self, key: &str, model: SeenKey, seen: SeenKey) -> bool {
         let has_no_value = model.value.is_none() || (self.expires)(key);
         seen == model || (seen == SeenKey::default() && has_no_value)
     }
 
-    /// Does a transaction on a state, with or without the values that may have expired. Returns what it has written, or
-    /// `None` if its response does not fit.
+    /// Replays a transaction on a state, with and without the values that may have expired. Returns the transaction's
+    /// writes, or `None` if its response does not fit.
     fn perform(&self, call: &ExactCall, state: usize, first: u64) -> Option<BucketModel> {
         [false, true].into_iter().find_map(|has_expired| {
             let (mut written, mut refused, mut revision) = (BucketModel::new(), Vec::new(), first);
@@ -320,7 +316,7 @@ impl<'a> BucketHistory<'a> {
         })
     }
 
-    /// Whether a state explains a response to a request that wrote nothing. Any state may explain a stale one.
+    /// Whether a state explains the response to a request that wrote nothing. A stale read may match any state.
     fn fits(&self, call: &ExactCall, state: usize) -> bool {
         match &call.response {
             ExactResponse::Done(_) | ExactResponse::Refused(_) => {
@@ -344,13 +340,13 @@ impl<'a> BucketHistory<'a> {
         }
     }
 
-    /// A write that does not fit, after the last writes of its keys.
+    /// Reports a write that does not fit, together with the previous writes of its keys.
     fn after_writers(&self, at: usize, state: usize) -> Contradiction {
         let writers = self.calls[at].steps.iter().filter_map(|step| self.writer(&step.key, state));
         Contradiction::new(ExactFault::WriteDoesNotFit, None, writers.take(2).chain([at]))
     }
 
-    /// Finds the calls that contradict a call which no state from `reached` on explains.
+    /// Finds the calls that contradict the call `at`, which fits no state from `reached` on.
     fn explain(&self, at: usize, reached: usize, reached_by: Option<usize>) -> Contradiction {
         let call = &self.calls[at];
         if self.states.contains_key(&at) {
@@ -369,7 +365,7 @@ impl<'a> BucketHistory<'a> {
             let writers = call.steps.iter().filter_map(|step| self.writer(&step.key, reached));
             return Contradiction::new(ExactFault::Unexplained, None, writers.take(2).chain([at]));
         };
-        // A write that had not returned yet is complete because another call has seen it.
+        // If the write had not returned yet, also report the call that had already seen it.
         let witness = reached_by.filter(|_| self.calls[write].ended > call.begun);
         let calls = [write].into_iter().chain(witness).chain([at]);
         Contradiction::new(ExactFault::MissedWrite, Some(key), calls)

@@ -1,6 +1,6 @@
-//! Checks of what clients were told. The simulator and `starling verify` both use them.
+//! Consistency checkers for histories of requests and responses. The simulator and `starling verify` both use them.
 //!
-//! This crate must never contain I/O, or anything that only a look into a node could tell.
+//! This crate must never contain I/O, or depend on a node's internal state.
 
 pub mod exact;
 pub mod linearizability;

@@ -1,9 +1,9 @@
-//! Checks whether some order of the calls explains what they returned, and has each call that ended
-//! before another began in front of it (Herlihy and Wing, *Linearizability*, 1990).
+//! Checks whether some order of the calls explains their results. The order must respect real time: if one call ended
+//! before another began, it comes first (Herlihy and Wing, *Linearizability*, 1990).
 //!
-//! The search is that of Wing and Gong, *Testing and Verifying Concurrent Objects* (1993), with the
-//! memoisation of Lowe, *Testing for linearizability* (2017): a set of calls that was placed before
-//! with the same resulting state is not searched again. To be used for one key at a time.
+//! The search follows Wing and Gong, *Testing and Verifying Concurrent Objects* (1993), with the memoisation of Lowe,
+//! *Testing for linearizability* (2017): each pair of placed calls and resulting state is searched only once. Check one
+//! key at a time.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -11,28 +11,26 @@ use std::hash::Hash;
 #[cfg(test)]
 mod tests;
 
-/// One call of a history. `M` is any moment that can be ordered.
+/// One call of a history. `M` is any ordered type of timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call<M, C> {
-    /// When it was sent.
     pub begun: M,
-    /// When it returned; `None`: never. Then it may take effect at any time, or not at all.
+    /// `None` if the call never returned. Such a call may take effect at any later time, or not at all.
     pub ended: Option<M>,
-    /// What was asked and returned.
+    /// The operation and its result.
     pub what: C,
 }
 
-/// What a history is checked against: a deterministic object.
+/// The deterministic object that a history is checked against.
 pub trait Model {
-    /// What was asked and returned.
+    /// An operation and its result.
     type Call;
-    /// The object.
     type State: Clone + Eq + Hash;
 
-    /// The object before any call.
+    /// The state before any call.
     fn initial(&self) -> Self::State;
 
-    /// The object after a call, if the call returns from this state what it did return.
+    /// Returns the state after `call`, or `None` if the call's result is impossible in `state`.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 
     /// Whether a call never changes the object. The search is quicker if it knows such calls.
@@ -51,11 +49,11 @@ pub fn is_linearizable<M: Ord + Copy, D: Model>(model: &D, calls: &[Call<M, D::C
 
 struct Search<'a, M, D: Model> {
     model: &'a D,
-    /// By begin.
+    /// Sorted by start time.
     calls: &'a [&'a Call<M, D::Call>],
 }
 
-/// Which calls were placed.
+/// A bit set of the calls that have been placed in the order.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Placed(Vec<u64>);
 
@@ -84,7 +82,7 @@ impl<M: Ord + Copy, D: Model> Search<'_, M, D> {
                 return true;
             }
             let mut candidates = self.candidates(&placed);
-            // A read that fits here loses nothing by coming first.
+            // A read that fits the current state can safely be placed first.
             let is_fitting_read = |call: &usize| {
                 let what = &self.calls[*call].what;
                 self.model.only_reads(what) && self.model.step(&state, what).is_some()
@@ -103,7 +101,7 @@ impl<M: Ord + Copy, D: Model> Search<'_, M, D> {
         false
     }
 
-    /// Calls that never returned need no place.
+    /// Whether all calls are placed, ignoring calls that never returned.
     fn is_done(&self, placed: &Placed) -> bool {
         (0..self.calls.len()).all(|call| placed.has(call) || self.calls[call].ended.is_none())
     }
@@ -127,7 +125,7 @@ pub enum RegisterCall<V> {
     Read(Vec<V>),
 }
 
-/// Holds the value that was written last.
+/// A model that holds the last written value.
 #[derive(Clone, Copy, Debug)]
 pub struct Register<V>(std::marker::PhantomData<V>);
 
@@ -160,8 +158,8 @@ impl<V: Clone + Eq + Hash> Model for Register<V> {
     }
 }
 
-/// Finds a few calls of a register that no order explains, and returns their places. `None` if the history is
-/// linearizable. Each write has to have a value of its own. Of several contradictions, a late one is returned.
+/// Returns the indexes of a few register calls that no order explains, or `None` if the history is linearizable. Each
+/// write must have a unique value. If there are several contradictions, a late one is returned.
 pub fn contradiction<M: Ord + Copy, V: Clone + Eq + Hash>(
     calls: &[Call<M, RegisterCall<V>>],
 ) -> Option<Vec<usize>> {
@@ -169,7 +167,7 @@ pub fn contradiction<M: Ord + Copy, V: Clone + Eq + Hash>(
         let some: Vec<_> = places.iter().map(|at| calls[*at].clone()).collect();
         !is_linearizable(&Register::default(), &some)
     };
-    // A history stays linearizable without a read, and without a write that no read shows.
+    // Removing a read, or a write that no read returned, never creates a contradiction.
     let is_unseen = |at: usize, places: &[usize]| {
         let RegisterCall::Write(value) = &calls[at].what else { return false };
         let shows = |read: &usize| matches!(&calls[*read].what, RegisterCall::Read(values) if values.contains(value));
@@ -187,7 +185,7 @@ pub fn contradiction<M: Ord + Copy, V: Clone + Eq + Hash>(
     Some(shrink(kept.clone(), |at| is_unseen(at, &kept), fails))
 }
 
-/// Removes as many of the removable places as it can while `fails` holds: first long runs of them, then single ones.
+/// Drops as many removable indexes as possible while `fails` stays true: first long runs, then single indexes.
 fn shrink(
     mut kept: Vec<usize>,
     is_removable: impl Fn(usize) -> bool,

@@ -9,7 +9,7 @@ fn call(time: (u64, u64), deed: Deed, response: ExactResponse) -> ExactCall {
     ExactCall { begun: time.0, ended: time.1, steps, response }
 }
 
-/// Writes its revision as the value.
+/// A write whose value equals its revision.
 fn put(time: (u64, u64), revision: u64) -> ExactCall {
     call(time, Deed::Put(revision), ExactResponse::Done(vec![seen(revision)]))
 }

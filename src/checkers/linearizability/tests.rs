@@ -18,7 +18,7 @@ fn holds(history: &[Call<u32, RegisterCall<u32>>]) -> bool {
 }
 
 #[test]
-fn a_history_without_overlap_is_what_it_seems() {
+fn calls_that_do_not_overlap_take_effect_in_order() {
     assert!(holds(&[]));
     assert!(holds(&[read(0, 1, None), write(2, 3, 7), read(4, 5, 7)]));
     assert!(!holds(&[write(0, 1, 7), read(2, 3, None)]), "a stale read");
