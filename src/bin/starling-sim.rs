@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use starling_sim::command::{Arguments, execute};
 
-/// The most bytes that a piece of work holds at a time.
+/// Runs `work` and returns its peak memory use, in bytes.
 fn most_bytes(work: &mut dyn FnMut()) -> u64 {
     allocation_counter::measure(work).bytes_max
 }

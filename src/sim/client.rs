@@ -1,4 +1,4 @@
-//! A simulated client: runs its script step by step, and remembers what it learned of each key.
+//! A simulated client. It runs its script step by step, and remembers the last response for each key.
 
 mod batches;
 mod lists;
@@ -27,13 +27,12 @@ use starling_protocol::operation::{
 use starling_storage::BoxFuture;
 use starling_types::{KeyPath, Level, Lifespan};
 
-/// How long a client waits beyond its timeout for an answer.
+/// How long a client keeps waiting for a response after the request's timeout.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often a write in doubt is tried again.
+/// The number of retries of a write with an unknown outcome.
 const RETRIES: u32 = 2;
 
-/// See the module's head.
 pub struct Client {
     number: usize,
     world: Arc<World>,
@@ -41,23 +40,23 @@ pub struct Client {
     memory: BTreeMap<usize, Memory>,
 }
 
-/// What a client remembers of a key.
+/// A client's memory of one key.
 #[derive(Clone, Debug, Default)]
 struct Memory {
     token: Option<String>,
     known: Known,
     set: Option<EtagSet>,
-    /// A write's answer was lost with its token: the next write could not build on that write.
+    /// Set when a write's response was lost. Without its context, the next write can't build on that write.
     is_lost: bool,
 }
 
 /// The result of an operation.
 enum ClientAnswer {
     Read(Box<Result<GetAnswer, OperationError>>),
-    /// And whether the node knew the write's name.
+    /// The flag says whether the node supports `Idempotency-Key`.
     Wrote(Box<Result<WriteAnswer, OperationError>>, bool),
     Listed(Box<Result<ListAnswer, ListError>>),
-    /// What a batch has read and written, and whether the node knew the writes' names.
+    /// The results of a batch. `knows_names` says whether the node supports `Idempotency-Key`.
     Done {
         read: Vec<Result<GetAnswer, OperationError>>,
         wrote: Vec<Result<WriteAnswer, OperationError>>,
@@ -65,12 +64,12 @@ enum ClientAnswer {
     },
 }
 
-/// Why a request was not answered.
+/// The reason why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NoAnswer {
     /// No node accepted the request.
     Refused,
-    /// A node may still be working on it.
+    /// A node may still be processing the request.
     Lost,
 }
 
@@ -83,19 +82,19 @@ struct Sending {
     claim: Claim,
     conditions: Vec<Condition>,
     lifespan: Lifespan,
-    /// What stands for its `Idempotency-Key`: it is sent again as it is.
+    /// The write's `Idempotency-Key`. A write that has one is retried unchanged.
     name: Option<Intent>,
     attempt: u32,
 }
 
 impl Sending {
-    /// The same write once more.
+    /// The next attempt of this write.
     fn again(self) -> Self {
         Self { attempt: self.attempt + 1, ..self }
     }
 }
 
-/// How long a value lives that anybody may replace. Some end while the run goes on.
+/// Chooses the lifespan of a value that any client may replace. Some values expire during the run.
 fn lifespan(value: ValueId) -> Lifespan {
     match value % 6 {
         0 => format!("{}ms", 100 + value % 37 * 300).parse().expect("a ttl"),
@@ -104,21 +103,19 @@ fn lifespan(value: ValueId) -> Lifespan {
     }
 }
 
-/// The name of some writes. A key with such a write is not purged for a day, so most keys have none.
+/// Gives some writes an `Idempotency-Key`. Such a write delays its key's purge by a day, so most keys get none.
 fn name(key: usize, value: ValueId) -> Option<Intent> {
     let is_named = key.is_multiple_of(3) && !value.is_multiple_of(4);
     is_named.then_some(Intent { key: value as u128, request: value as u64 })
 }
 
 impl Client {
-    /// The client of this number.
     pub fn new(number: usize, world: Arc<World>) -> Self {
         let seed = world.scenario.seed ^ 0xc11e_0000 ^ number as u64;
         let random = StdRng::seed_from_u64(seed);
         Self { number, world, random, memory: BTreeMap::new() }
     }
 
-    /// Runs the script.
     pub async fn run(mut self) {
         let world = Arc::clone(&self.world);
         for (number, step) in world.scenario.clients[self.number].steps.iter().enumerate() {
@@ -130,7 +127,7 @@ impl Client {
         }
     }
 
-    /// Takes a step at some site, with the contexts from all sites that it has used.
+    /// Runs a step at the site `world`. The client keeps its contexts from other sites.
     pub async fn step_in(&mut self, world: &Arc<World>, step: &Step) {
         self.world = Arc::clone(world);
         self.step(step).await;
@@ -170,7 +167,7 @@ impl Client {
         }
     }
 
-    /// Reads; says whether it was answered.
+    /// Reads a key, and returns whether the read succeeded.
     async fn get(&mut self, step: &Step) -> bool {
         let path = self.world.path(step.key);
         let number = self.world.history.begin(self.number, step.key, Request::Read);
@@ -181,7 +178,7 @@ impl Client {
             Box::pin(async move { ClientAnswer::Read(Box::new(node.get(get).await)) })
         });
         let Ok(answer) = answer.await else { return false };
-        let ClientAnswer::Read(answer) = answer else { unreachable!("a read is answered as one") };
+        let ClientAnswer::Read(answer) = answer else { unreachable!("expected a read response") };
         let is_answered = answer.is_ok();
         let outcome = match *answer {
             Ok(answer) => self.take_read(step, number, (&answer, begun_ms)),
@@ -208,11 +205,11 @@ impl Client {
             covers_all: self.world.kind(key) == &KeyKind::Lww,
         };
         if matches!(answer.shown, Shown::Nothing { .. }) {
-            // Where nothing is shown, the key has tombstones at most.
+            // An empty result may hide tombstones.
             known.values.push(None);
         }
         let memory = self.memory.entry(key).or_default();
-        // A chain builds on its own writes alone.
+        // A chain uses only the contexts of its own writes.
         if !matches!(self.world.kind(key), KeyKind::Chains { .. }) {
             *memory = Memory {
                 token: Some(answer.context.clone()),
@@ -241,8 +238,8 @@ impl Client {
         self.write(step, with, Content::Tombstone, None, Vec::new()).await;
     }
 
-    /// Writes. If the outcome is unknown, tries again: with the context that the error carried, or, if the write
-    /// has a name, as it was, through another node.
+    /// Writes, and retries if the outcome is unknown. A write with an `Idempotency-Key` is retried unchanged through
+    /// another node. Other writes are retried with the context from the error.
     async fn write(
         &mut self,
         step: &Step,
@@ -273,7 +270,7 @@ impl Client {
         self.write_until_known(step.clone(), sending).await;
     }
 
-    /// The name of a write, if it has one.
+    /// The `Idempotency-Key` of a write, if it gets one.
     fn name(&self, key: usize, value: ValueId) -> Option<Intent> {
         name(key, value).filter(|_| !self.world.scenario.loses_days())
     }
@@ -290,7 +287,7 @@ impl Client {
         }
     }
 
-    /// Writes once; returns what to try again with, if that makes sense.
+    /// Sends one attempt of a write. Returns the next attempt if the write should be retried.
     async fn try_write(&mut self, step: &Step, sending: Sending) -> Option<Sending> {
         let path = self.world.path(step.key);
         let request = Request::Write {
@@ -315,14 +312,14 @@ impl Client {
             }
         };
         let ClientAnswer::Wrote(answer, knows_names) = answer else {
-            unreachable!("a write is answered as one")
+            unreachable!("expected a write response")
         };
         let (outcome, retry) = self.take_answer(step, sending, *answer, knows_names);
         self.end(number, step, outcome);
         retry
     }
 
-    /// What became of a write, and what to try again with, if that makes sense.
+    /// Returns the outcome of a write, and the next attempt if the write should be retried.
     fn take_answer(
         &mut self,
         step: &Step,
@@ -334,7 +331,7 @@ impl Client {
             Ok(answer) => {
                 let is_named = knows_names && sending.name.is_some();
                 let written = self.take_written(step, &sending, answer, is_named);
-                // Some clients never get the answer, and ask again.
+                // Sometimes retry a successful write, as if the response had been lost.
                 let is_repeated = is_named && self.random.random_ratio(1, 3);
                 (written, is_repeated.then(|| sending.again()))
             }
@@ -350,7 +347,7 @@ impl Client {
     fn reach(&self, acks: Acks, step: &Step) -> Reach {
         let scenario = &self.world.scenario;
         let may_resize = scenario.may_resize(scenario.keys[step.key].bucket);
-        // Where n may change, only levels that depend on n are sure to overlap.
+        // If n may change, only `quorum` and `all` are sure to overlap.
         let follows = matches!(step.level, Level::Quorum | Level::All);
         let is_thin = scenario.may_lose_all_of(scenario.keys[step.key].bucket);
         let is_strict = !step.sloppy && step.level != Level::Any && (follows || !may_resize);
@@ -396,7 +393,7 @@ impl Client {
             return (doubt, None);
         };
         let Some(token) = context.clone() else {
-            // It failed before anything was minted, unless it was forwarded.
+            // Nothing was minted here, but the write may have been forwarded.
             self.memory.entry(key).or_default().is_lost = true;
             return (doubt, None);
         };
@@ -469,7 +466,7 @@ impl Client {
     }
 }
 
-/// A write on its way.
+/// The arguments of one write request.
 struct ToWrite {
     path: KeyPath,
     sending: Sending,

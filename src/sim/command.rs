@@ -1,4 +1,4 @@
-//! `starling-sim`: runs seeds, shows one, shrinks one; and fuzzes parsers.
+//! The `starling-sim` command: runs, traces and shrinks seeds, and fuzzes parsers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,26 +19,26 @@ use super::{exact, levels, sites};
 use starling_fuzz::{Fuzzing, Measure};
 use starling_node::PlantedBug;
 
-/// Runs whole clusters from seeds, with faults, and checks what they promise.
+/// Simulates whole clusters with faults, generated from seeds, and checks their guarantees.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "starling-sim", version)]
 pub struct Arguments {
     /// How many seeds to run.
     #[arg(long, default_value_t = 100, conflicts_with = "seed")]
     seeds: u64,
-    /// The first of them.
+    /// The first seed to run.
     #[arg(long, default_value_t = 0, conflicts_with = "seed")]
     from: u64,
-    /// Runs the seeds of a file too: one a line, # begins a comment.
+    /// Also runs the seeds in this file: one per line, and # begins a comment.
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     file: Option<PathBuf>,
-    /// Runs this seed alone.
+    /// Runs only this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Plays runs of an exact bucket, in place of the usual ones.
+    /// Simulates an exact bucket instead of ordinary buckets.
     #[arg(long, conflicts_with_all = ["shrink", "levels", "only_faults", "only_actions", "only_steps"])]
     exact: bool,
-    /// Plays runs of two or three sites that share buckets, in place of the usual ones.
+    /// Simulates two or three sites that share buckets, instead of one cluster.
     #[arg(long, conflicts_with_all = ["exact", "shrink", "levels", "only_faults", "only_actions", "only_steps"])]
     sites: bool,
     /// Prints the timeline of the run.
@@ -50,35 +50,35 @@ pub struct Arguments {
     /// Looks for fewer faults and operations that still fail.
     #[arg(long, requires = "seed")]
     shrink: bool,
-    /// Makes only these faults: numbers, with commas; an empty text for none.
+    /// Injects only these faults: comma-separated numbers, or an empty string for none.
     #[arg(long, value_name = "LIST", requires = "seed")]
     only_faults: Option<String>,
-    /// Has operators do only this: numbers, with commas; an empty text for nothing.
+    /// Runs only these operator actions: comma-separated numbers, or an empty string for none.
     #[arg(long, value_name = "NUMBERS")]
     only_actions: Option<String>,
-    /// Takes only these steps: client.step, with commas.
+    /// Runs only these client steps: comma-separated, each as client.step.
     #[arg(long, value_name = "LIST", requires = "seed")]
     only_steps: Option<String>,
-    /// Plants a bug in every node, to see it found.
+    /// Plants a known bug in every node, to check that the simulator finds it.
     #[arg(long, value_name = "NAME", value_parser = parse_bug)]
     bug: Option<PlantedBug>,
-    /// Prints the hash of each run: two builds with the same ones do the same.
+    /// Prints the trace hash of each run. Equal hashes show that two builds behaved identically.
     #[arg(long, conflicts_with = "seed")]
     hashes: bool,
-    /// Measures what N, R and W mean, with so many seeds for each number, and prints a table in Markdown.
+    /// Measures the effects of N, R and W, with --seeds runs per figure, and prints a Markdown table.
     #[arg(long, conflicts_with_all = ["seed", "file", "hashes", "bug", "only_actions", "threads"])]
     levels: bool,
-    /// How many threads run seeds; by default one a core.
+    /// The number of threads that run seeds. The default is one per core.
     #[arg(long)]
     threads: Option<usize>,
     #[command(flatten)]
     fuzz: Fuzzing,
 }
 
-/// At most so many smaller runs are tried.
+/// The maximum number of runs while shrinking.
 const SHRINK_RUNS: usize = 400;
 
-/// Runs what the arguments ask for; the exit code says whether anything was broken.
+/// Runs the command. The exit code says whether any property was violated.
 pub fn execute(arguments: &Arguments, measure: Measure) -> ExitCode {
     let fuzzed = arguments.fuzz.execute((arguments.from, arguments.threads()), measure);
     let outcome = fuzzed.and_then(|fuzzed| match (fuzzed, arguments.seed) {
@@ -111,7 +111,7 @@ fn show_levels(arguments: &Arguments) {
         println!("{row}");
         fewest = fewest.min(row.calm.reads).min(row.failures.reads);
     }
-    println!("\n{} runs for each number; shares are of at least {fewest} reads", arguments.seeds);
+    println!("\n{} runs per figure; each share is based on at least {fewest} reads", arguments.seeds);
 }
 
 fn parse_bug(name: &str) -> Result<PlantedBug, String> {
@@ -164,7 +164,7 @@ impl Arguments {
 
 fn each<T>(list: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
     let parts = list.split(',').filter(|part| !part.is_empty());
-    let parsed = parts.map(|part| parse(part).ok_or_else(|| format!("{part:?} is no such number")));
+    let parsed = parts.map(|part| parse(part).ok_or_else(|| format!("{part:?} is not valid here")));
     parsed.collect()
 }
 
@@ -232,7 +232,7 @@ fn show_shrunk(seed: u64, arguments: &Arguments) -> Result<bool, String> {
     Ok(false)
 }
 
-/// Prints what was broken, and how to see it again.
+/// Prints the violations, and the command that reproduces them.
 fn report(seed: u64, outcome: &RunOutcome, only: &Selection, arguments: &Arguments) {
     for violation in &outcome.violations {
         println!("\nseed {seed} breaks {}:\n{}", violation.property, violation.text);

@@ -50,7 +50,7 @@ fn shortened(text: &str) -> String {
     text.chars().take(120).collect()
 }
 
-/// The bytes of a batch that enter the trace's hash: all that it changes.
+/// Serialises all entries of a batch for the trace's hash.
 pub fn batch_bytes(node: usize, batch: &Batch) -> Vec<u8> {
     let mut bytes = vec![node as u8];
     let mut add = |kind: u8, space: Space, parts: [&[u8]; 2]| {

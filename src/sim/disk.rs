@@ -1,5 +1,5 @@
-//! A simulated disk. Writes become visible and durable after a delay, in groups. A power cut loses
-//! what was not synced, at a batch boundary. Every operation can fail.
+//! A simulated disk. Writes become visible and durable after a delay, in group commits. A power cut loses unsynced
+//! batches, but never part of a batch. Every operation can fail.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -22,26 +22,25 @@ use starling_types::Order;
 /// How often an `interval` store is synced.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// How a disk behaves.
+/// The latencies and failure rates of a disk.
 #[derive(Clone, Debug)]
 pub struct DiskFaults {
-    /// How long a group takes to become durable.
+    /// How long a group commit takes to become durable.
     pub sync: RangeInclusive<Duration>,
     /// The probability that a read has to wait for the disk.
     pub miss: f64,
-    /// How long such a read takes.
+    /// The latency of a read that waits for the disk.
     pub read: RangeInclusive<Duration>,
-    /// The probability that such a read fails.
+    /// The probability that a read which waits for the disk fails.
     pub read_error: f64,
-    /// The probability that a group fails with an unknown outcome.
+    /// The probability that a group commit fails with an unknown outcome.
     pub write_error: f64,
-    /// The probability that a batch is refused, known to have done nothing.
+    /// The probability that a batch is rejected without any effect.
     pub refusal: f64,
-    /// The probability that after such a failure all later writes fail, until the next start.
+    /// The probability that a write error wedges the disk: all writes then fail until the next start.
     pub wedge: f64,
     /// Syncs do nothing.
     pub lies: bool,
-    /// How much free space it has, in bytes.
     pub free_bytes: u64,
 }
 
@@ -64,15 +63,14 @@ impl Default for DiskFaults {
 /// Called with every batch when it is queued.
 pub type BatchWitness = Arc<dyn Fn(&Batch) + Send + Sync>;
 
-/// The open store on a simulated disk. It dies with its process; [`SimDisk::take_out`] says what
-/// the next start finds.
+/// An open store on a simulated disk. It ends with its process. [`SimDisk::take_out`] returns the data that survives.
 pub struct SimDisk {
     shared: Arc<SharedDisk>,
 }
 
 struct SharedDisk {
     durability: Durability,
-    /// Syncs only when it is told to.
+    /// Syncs only on request.
     memory: MemoryStore,
     state: Mutex<DiskState>,
     witness: BatchWitness,
@@ -84,7 +82,7 @@ struct DiskState {
     queue: Vec<Queued>,
     is_writing: bool,
     is_wedged: bool,
-    /// Taken out of its machine: nothing changes from then on.
+    /// Set by `take_out`. The data no longer changes afterwards.
     is_out: bool,
     is_closed: bool,
 }
@@ -98,9 +96,9 @@ struct Queued {
 /// How a process or its machine ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The operating system keeps running, and writes what it was given.
+    /// The operating system keeps running, so unsynced writes survive.
     ProcessDied,
-    /// What was not synced is lost.
+    /// Unsynced writes are lost.
     PowerCut,
 }
 
@@ -110,7 +108,7 @@ impl SimDisk {
         MemoryStore::new(Durability::Os)
     }
 
-    /// Opens what is on a disk.
+    /// Opens a store on the data in `memory`.
     pub fn new(
         memory: MemoryStore,
         durability: Durability,
@@ -134,28 +132,26 @@ impl SimDisk {
         Self { shared }
     }
 
-    /// Changes how it behaves from now on.
     pub fn set_faults(&self, faults: DiskFaults) {
         self.shared.lock().faults = faults;
     }
 
-    /// How it behaves.
     pub fn faults(&self) -> DiskFaults {
         self.shared.lock().faults.clone()
     }
 
-    /// Whether it fails every write until the next start.
+    /// Whether all writes fail until the next start.
     pub fn is_wedged(&self) -> bool {
         self.shared.lock().is_wedged
     }
 
-    /// What is visible now.
+    /// The data that reads currently see.
     pub fn memory(&self) -> &MemoryStore {
         &self.shared.memory
     }
 
-    /// Ends the store, and returns what the next start finds. Of the queued batches a random number
-    /// have reached the disk, the oldest first.
+    /// Closes the store, and returns the data that the next start will find. A random prefix of the queued batches
+    /// still reaches the disk.
     pub fn take_out(&self, ending: Ending) -> MemoryStore {
         let mut state = self.shared.lock();
         state.is_out = true;
@@ -193,7 +189,7 @@ impl DiskState {
     }
 }
 
-/// What becomes of one batch.
+/// The outcome of a queued batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Written,
@@ -206,13 +202,13 @@ impl SharedDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a batch visible, and durable unless that is put off.
+    /// Makes a batch visible. It also becomes durable, unless `syncing` defers that.
     fn apply(&self, batch: &Batch, syncing: Syncing) {
         let applied = self.memory.commit(batch.clone(), syncing).now_or_never();
         assert_eq!(applied, Some(Ok(())), "a store in memory applies at once");
     }
 
-    /// Writes the queue, group by group, until it is empty.
+    /// Drains the queue, one group commit at a time.
     async fn write(self: Arc<Self>) {
         loop {
             let (commit, wait) = {
@@ -230,7 +226,7 @@ impl SharedDisk {
         }
     }
 
-    /// Ends the first batches of the queue: all written or all failed, as one write of the system.
+    /// Completes the first `commit` batches of the queue. They succeed or fail together, like a single disk write.
     fn finish(&self, commit: usize) {
         let (fate, batches, is_lying) = {
             let mut state = self.lock();
@@ -270,7 +266,7 @@ impl SharedDisk {
         }
         let is_first = !state.is_wedged;
         state.is_wedged |= state.happens(|faults| faults.wedge);
-        // What a wedged store refuses is never written.
+        // Once the store is wedged, failed batches never reach the disk.
         match is_first && state.random.random_bool(0.5) {
             true => Fate::FailedButThere,
             false => Fate::FailedAndLost,

@@ -1,6 +1,7 @@
-//! Clients of a document bucket, beside random faults and changes of the ring.
+//! Clients that edit documents during random faults and ring transitions.
 //!
-//! Edit number 7 increments `/count` and `/by/7`, and adds 7 to `/all`. So each read shows which edits count, and how often.
+//! Edit number 7 increments `/count` and `/by/7`, and adds 7 to `/all`. So each read shows which edits were applied,
+//! and how often.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,10 +32,10 @@ use starling_types::{Level, Lifespan, RequestId};
 
 const EDITORS: u64 = 6;
 
-/// A key takes a limited number of writes. More editors would use them up long before the faults end.
+/// The writes per key are limited. More editors would reach that limit long before the faults end.
 const EDITORS_OF_A_SITE: u64 = 2;
 
-/// How often a write is sent.
+/// The maximum number of attempts per write.
 const ATTEMPTS: usize = 4;
 
 /// The editors of a run.
@@ -73,7 +74,7 @@ impl Editors {
         Self::at_site(world, 0, None)
     }
 
-    /// Like [`Self::start`]. They edit the same documents as the editors of another site.
+    /// Like [`Self::start`], for one site. The new editors share their documents with `others`.
     pub fn at_site(world: &Arc<World>, site: usize, others: Option<&Self>) -> Self {
         let shared = Shared {
             world: Arc::clone(world),
@@ -101,7 +102,7 @@ impl Editors {
         }
     }
 
-    /// How many writes they have sent.
+    /// Counts the writes that the editors have sent.
     pub fn writes(&self) -> usize {
         self.shared.stories().values().map(|story| story.writes.len()).sum()
     }
@@ -211,7 +212,7 @@ impl Shared {
         .await;
     }
 
-    /// Sends an edit or a DELETE, and repeats it through other nodes. Returns whether no attempt was left in doubt.
+    /// Sends an edit or a DELETE, and retries through other nodes. Returns false if any attempt has an unknown outcome.
     async fn send(
         &self,
         key: usize,
@@ -271,7 +272,7 @@ impl Shared {
         doubts == 0
     }
 
-    /// Numbers a write. `None` if the key has had so many that it could forget a receipt.
+    /// Registers a write and returns its number. Returns `None` if more writes could evict one of the key's receipts.
     fn begin(&self, key: usize, is_delete: bool, expires: bool) -> Option<usize> {
         let mut stories = self.stories();
         let story = stories.entry(key).or_default();

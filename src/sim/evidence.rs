@@ -1,4 +1,4 @@
-//! All that is known after a run, by key: what the properties are checked against.
+//! The facts recorded during a run, grouped by key. The properties are checked against them.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,26 @@ use super::observer::SeenVersion;
 use super::scenario::{KeyPlan, Scenario};
 use starling_protocol::causality::{Context, Dot, Record};
 
-/// A rule that was broken.
+/// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The property's name, as in the table of properties.
     pub property: &'static str,
-    /// What happened, with the history that shows it.
+    /// A description, with the relevant history.
     pub text: String,
 }
 
 impl Violation {
-    /// A violation of a property.
     pub fn new(property: &'static str, text: impl Into<String>) -> Self {
         Self { property, text: text.into() }
     }
 }
 
-/// What is known of one key.
+/// The facts about one key.
 #[derive(Debug)]
 pub struct KeyEvidence {
-    /// Its use.
     pub plan: KeyPlan,
-    /// The requests for it, in order, with their numbers.
+    /// The requests for this key, in order, with their numbers.
     pub attempts: Vec<(usize, Attempt)>,
     /// The mints for this key, in order.
     pub mints: Vec<Mint>,
@@ -36,23 +34,22 @@ pub struct KeyEvidence {
     pub versions: BTreeMap<Dot, SeenVersion>,
     /// The final records of replicas, by node, for nodes that can serve.
     pub finals: Vec<(usize, Record)>,
-    /// What was purged.
+    /// The dots of purged versions.
     pub purged: Context,
 }
 
-/// Which guarantees still hold under a run's faults.
+/// The guarantees that still hold under a run's faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Promises {
     /// Acknowledged means durable (`durability = sync`).
     pub is_durable: bool,
-    /// One disk may lose what it had acknowledged.
+    /// One disk may lose acknowledged writes.
     pub may_lose_a_disk: bool,
-    /// No disk lies about syncing or is rolled back: a node notices what its disk has lost.
+    /// No disk lies about syncing or is rolled back, so a node notices when it has lost data.
     pub is_honest: bool,
 }
 
 impl Promises {
-    /// Those of a scenario.
     pub fn of(scenario: &Scenario) -> Self {
         Self {
             is_durable: scenario.is_durable(),
@@ -73,17 +70,15 @@ impl Promises {
     }
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct Evidence {
-    /// What holds under the faults of the run.
     pub promises: Promises,
-    /// By key.
+    /// In the order of the scenario's keys.
     pub keys: Vec<KeyEvidence>,
 }
 
 impl Evidence {
-    /// Sorts what was recorded by key.
+    /// Groups the recorded history by key.
     pub fn new(scenario: &Scenario, recorded: Recorded, mut keys: Vec<KeyEvidence>) -> Self {
         if scenario.workload != crate::scenario::Workload::Listed {
             return Self { promises: Promises::of(scenario), keys: Vec::new() };
@@ -103,30 +98,25 @@ impl Evidence {
 pub struct Acknowledged<'a> {
     /// The number of the request.
     pub number: usize,
-    /// The request.
     pub attempt: &'a Attempt,
-    /// The version.
     pub dot: Dot,
-    /// How many replicas.
     pub reach: Reach,
-    /// It had an `Idempotency-Key`, which the node knew.
+    /// The write had an `Idempotency-Key`, and the node supported it.
     pub is_named: bool,
 }
 
-/// A read that was answered.
+/// A successful read.
 #[derive(Clone, Copy, Debug)]
 pub struct Answered<'a> {
     /// The number of the request.
     pub number: usize,
-    /// The request.
     pub attempt: &'a Attempt,
     /// The versions shown.
     pub shown: &'a [(Dot, Option<ValueId>)],
-    /// What its token covers.
+    /// The dots that the response's context covers.
     pub context: &'a Context,
-    /// The wall clock of the node that was asked, when it was asked, in ms since 1970.
+    /// The coordinator's wall clock at the time of the request, in ms since 1970.
     pub clock_ms: u64,
-    /// How many replicas.
     pub reach: Reach,
 }
 
@@ -146,7 +136,7 @@ impl KeyEvidence {
         })
     }
 
-    /// The answered reads, in the order in which they began.
+    /// The successful reads, in the order in which they began.
     pub fn answered(&self) -> impl Iterator<Item = Answered<'_>> {
         self.attempts.iter().filter_map(|(number, attempt)| match &attempt.outcome {
             ClientOutcome::Read { shown, context, clock_ms, reach } => {
@@ -157,13 +147,13 @@ impl KeyEvidence {
         })
     }
 
-    /// Whether the key may be down to a single replica while a disk may be lost.
+    /// Whether the key may have only one replica, in a run that may lose a disk.
     pub fn is_thin(&self) -> bool {
         let of_writes = self.acknowledged().map(|write| write.reach);
         of_writes.chain(self.answered().map(|read| read.reach)).any(|reach| reach.is_thin)
     }
 
-    /// What the write behind a mint claimed to have seen.
+    /// The context that the client sent with a minted write.
     pub fn claim(&self, mint: &Mint) -> Option<&Claim> {
         let at = self.attempts.binary_search_by_key(&mint.attempt, |(number, _)| *number).ok()?;
         match &self.attempts[at].1.request {
@@ -172,7 +162,7 @@ impl KeyEvidence {
         }
     }
 
-    /// Whether a mint may replace a version: its writer had seen it.
+    /// Whether `mint` may replace `dot`, which requires that its writer had seen that version.
     pub fn may_replace(&self, mint: &Mint, dot: Dot) -> bool {
         if !mint.seen.contains(dot) || dot == mint.dot {
             return false;
@@ -190,8 +180,7 @@ impl KeyEvidence {
         }
     }
 
-    /// The context, joined with what was purged: a client with this context need not see any of
-    /// that.
+    /// Adds the purged dots to a context. A client with this context need not be shown any version in the result.
     pub fn settled(&self, context: &Context) -> Context {
         let mut settled = context.clone();
         settled.join(&self.purged);
@@ -205,7 +194,7 @@ impl KeyEvidence {
         are_deleted || (value(a).is_some() && value(a) == value(b))
     }
 
-    /// The other versions that attempts of the same write have made.
+    /// The versions that other attempts of the same write created.
     pub fn other_attempts(&self, dot: Dot) -> impl Iterator<Item = Dot> {
         let value = self.versions.get(&dot).and_then(|version| version.value);
         let same = self.versions.iter().filter(move |(_, it)| value.is_some() && it.value == value);
@@ -217,7 +206,7 @@ impl KeyEvidence {
         self.versions.get(&dot).is_some_and(SeenVersion::may_be_deleted)
     }
 
-    /// The requests and mints around a version or a request, for a report.
+    /// Formats the key's history for a report. `about` selects the requests to show.
     pub fn story(&self, about: impl Fn(usize, &Attempt) -> bool) -> String {
         let mut lines = vec![format!("history of {}:", self.name())];
         for (number, attempt) in &self.attempts {

@@ -1,5 +1,5 @@
-//! Clients that write JSON values and query their index, beside random faults and changes of the ring. The index is dropped
-//! and declared again meanwhile.
+//! Clients that write JSON values and query their index, during random faults and ring transitions. Meanwhile the index
+//! is dropped and declared again.
 //!
 //! Each key has one writer. Its write number 7 stores `{"w": 7, "t": [...]}`, with one or two terms.
 
@@ -37,7 +37,7 @@ pub struct Finders {
 struct Shared {
     world: Arc<World>,
     is_over: AtomicBool,
-    /// By key.
+    /// Indexed by key.
     writes: Mutex<Vec<Vec<IndexedWrite>>>,
     queries: Mutex<Vec<Query>>,
 }
@@ -100,7 +100,7 @@ impl Finders {
         lock(&self.shared.queries).len()
     }
 
-    /// Checks all queries, and the rows of a cluster that has converged.
+    /// Checks all queries, and the index rows. The cluster must have converged.
     pub async fn finish(&self) -> Vec<Violation> {
         let (shared, mut violations) = (&self.shared, Vec::new());
         if shared.world.scenario.workload != Workload::Finders {

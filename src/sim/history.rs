@@ -1,4 +1,4 @@
-//! What clients asked and were answered, and what replicas minted: the basis of all checks.
+//! Records the clients' requests and responses, and the versions that replicas mint. All checks build on this.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use starling_protocol::causality::{Context, Dot, Version};
 use starling_protocol::document::DocumentState;
 use starling_types::{KeyPath, RequestId};
 
-/// A logical time that orders all requests and answers of clients. No two are equal.
+/// A unique logical timestamp. It orders all requests and responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(u64);
 
@@ -18,33 +18,31 @@ pub struct Moment(u64);
 /// Retries keep it. Deletes have none.
 pub type ValueId = usize;
 
-/// What a client knows of a key, from the answers that its context comes from.
+/// The versions of a key that a client saw in the responses behind its context.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// The versions.
     pub dots: Vec<Dot>,
-    /// Their values; `None` for a tombstone. Versions with the same value (twins) are known
-    /// together.
+    /// The values of `dots`, with `None` for a tombstone. Knowing a version includes its twins: versions with the same
+    /// value.
     pub values: Vec<Option<ValueId>>,
     /// The context covers every version that the key had, shown or not (`lww`).
     pub covers_all: bool,
 }
 
-/// What a write said it has seen.
+/// The context that a client sent with a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// The write had no context: the coordinator's own read decides.
     OwnRead,
     /// The context `none`.
     Nothing,
-    /// A context token, which stands for this knowledge.
+    /// A context token, with the versions that the client had seen.
     Token(Known),
 }
 
-/// What was asked.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// A read.
     Read,
     /// A list of the key's bucket.
     List,
@@ -52,14 +50,13 @@ pub enum Request {
     Write {
         /// The value; `None` for a tombstone.
         value: Option<ValueId>,
-        /// What the client says it has seen.
         claim: Claim,
-        /// Which attempt at this write: 1, and more for retries.
+        /// The attempt number, starting at 1.
         attempt: u32,
     },
 }
 
-/// How many replicas answered, and of how many.
+/// The number of replicas that an operation required, and the total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {
     /// R or W.
@@ -68,7 +65,7 @@ pub struct Reach {
     pub n: u8,
     /// Only replicas were counted, no fallbacks.
     pub is_strict: bool,
-    /// The key may be down to a single replica while a disk may be lost.
+    /// The key may have only one replica, in a run that may lose a disk.
     pub is_thin: bool,
 }
 
@@ -81,49 +78,47 @@ impl Reach {
         self.is_strict && other.is_strict && self.required + other.required > self.n
     }
 
-    /// Whether it is all replicas.
+    /// Whether the operation required all replicas.
     pub fn is_all(self) -> bool {
         self.is_strict && self.required == self.n
     }
 
-    /// Whether it is a majority.
+    /// Whether the operation required a majority of the replicas.
     pub fn is_quorum(self) -> bool {
         self.is_strict && self.required > self.n / 2
     }
 }
 
-/// The answer to the client.
+/// The outcome of a request, as the client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientOutcome {
-    /// No answer, yet or ever: a write may have been applied.
+    /// No response has arrived. A write may still have been applied.
     Unknown,
-    /// What a read has shown.
+    /// A successful read.
     Read {
         /// The versions and their values (`None`: a tombstone).
         shown: Vec<(Dot, Option<ValueId>)>,
-        /// What the answer's token covers.
+        /// The dots that the response's context covers.
         context: Context,
-        /// The wall clock of the node that was asked, when it was asked, in ms since 1970.
+        /// The coordinator's wall clock at the time of the request, in ms since 1970.
         clock_ms: u64,
-        /// How many replicas.
         reach: Reach,
     },
-    /// A list came to its end.
+    /// A completed list.
     Listed {
-        /// The versions that it showed, by the keys' names. Keys without a value are left out.
+        /// The listed versions, by key name. Keys without a value are omitted.
         shown: BTreeMap<String, Vec<Dot>>,
         /// Whether a majority of each key's replicas was read.
         is_quorum: bool,
     },
     /// A write was acknowledged.
     Written {
-        /// The version it made.
+        /// The new version.
         dot: Dot,
-        /// How many siblings the key has after it.
+        /// The number of siblings after the write.
         siblings: usize,
-        /// How many replicas.
         reach: Reach,
-        /// It had an `Idempotency-Key`, which the node knew.
+        /// The write had an `Idempotency-Key`, and the node supported it.
         is_named: bool,
     },
     /// The write failed and was not applied, or the read failed.
@@ -135,49 +130,41 @@ pub enum ClientOutcome {
 /// One request of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// Who asked.
     pub client: usize,
-    /// Which key, by its place in the scenario.
+    /// An index into the scenario's keys.
     pub key: usize,
-    /// When it set out.
     pub begun: Moment,
-    /// When it was answered.
+    /// `None` until a response arrives.
     pub ended: Option<Moment>,
-    /// What was asked.
     pub request: Request,
-    /// What was told.
     pub outcome: ClientOutcome,
 }
 
 /// A new version, as the replica that minted it saw it.
 #[derive(Clone, Debug)]
 pub struct Mint {
-    /// On which node, from 0 up.
+    /// The number of the minting node, from 0.
     pub node: usize,
-    /// The attempt that it belongs to.
+    /// The number of the request that caused the mint.
     pub attempt: usize,
-    /// The version.
     pub dot: Dot,
-    /// What it replaces.
+    /// The dots that the new version replaces.
     pub seen: Context,
 }
 
-/// The record of a run, in order. Clones share it.
+/// The ordered history of a run. Clones share the same data.
 #[derive(Clone, Default)]
 pub struct History {
     state: Arc<Mutex<Recorded>>,
 }
 
-/// What was recorded.
 #[derive(Clone, Debug, Default)]
 pub struct Recorded {
-    /// Every request.
     pub attempts: Vec<Attempt>,
-    /// Every mint.
     pub mints: Vec<Mint>,
-    /// The context of the record that each read is answered with, until the client has the answer.
+    /// The record's context for each read whose response is still in flight, by attempt.
     seen: BTreeMap<usize, Context>,
-    /// The attempts of batches, by their first one, which names the request, and by key.
+    /// Maps a batch and a key to that key's attempt. A batch is identified by its first attempt.
     batches: HashMap<(usize, KeyPath), usize>,
     clock: u64,
 }
@@ -196,7 +183,7 @@ impl Recorded {
         Moment(self.clock)
     }
 
-    /// The attempt that a node did something for.
+    /// Maps a request id and a key to the attempt's number.
     fn attempt(&self, id: &RequestId, path: &KeyPath) -> usize {
         let first = attempt_of(id);
         self.batches.get(&(first, path.clone())).copied().unwrap_or(first)
@@ -218,7 +205,7 @@ impl History {
         self.lock().attempts.len()
     }
 
-    /// Records the answer to a request.
+    /// Records the outcome of a request.
     pub fn end(&self, number: usize, outcome: ClientOutcome) {
         let mut state = self.lock();
         let ended = state.now();
@@ -245,19 +232,19 @@ impl History {
         self.lock().mints.retain(|mint| mint.dot != dot);
     }
 
-    /// Records the context of the record that a node answers a read with.
+    /// Stores the context of the record that a node returns for a read.
     pub fn show(&self, request_id: &RequestId, path: &KeyPath, seen: &Context) {
         let mut state = self.lock();
         let attempt = state.attempt(request_id, path);
         state.seen.insert(attempt, seen.clone());
     }
 
-    /// The context of the record that a read was answered with.
+    /// Removes and returns the context that `show` stored for a read.
     ///
     /// # Panics
-    /// If that read was not answered.
+    /// If no node has responded to the read.
     pub fn take_seen(&self, number: usize) -> Context {
-        self.lock().seen.remove(&number).expect("a node tells of every read that it answers")
+        self.lock().seen.remove(&number).expect("nodes report every successful read")
     }
 
     /// A client's requests from the number `first` on, with their numbers.
@@ -267,7 +254,7 @@ impl History {
         later.filter(|(_, attempt)| attempt.client == client).collect()
     }
 
-    /// All that was recorded.
+    /// A snapshot of the history.
     pub fn recorded(&self) -> Recorded {
         self.lock().clone()
     }
@@ -287,7 +274,7 @@ fn attempt_of(id: &RequestId) -> usize {
     number.expect("only requests of the simulation are made") as usize
 }
 
-/// The number that a value carries; `None` for a tombstone, a document or JSON. A text may follow the number.
+/// Parses the number at the start of a value. Returns `None` for a tombstone, a document or JSON.
 pub fn value_id(version: &Version) -> Option<ValueId> {
     let is_numbered =
         |body: &&Bytes| !body.starts_with(b"{") && DocumentState::decode(body).is_err();

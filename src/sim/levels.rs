@@ -1,5 +1,5 @@
-//! Measures what N, R and W mean: which failures reads and writes survive, and what readers see. The basis of
-//! docs/consistency.md.
+//! Measures the effects of N, R and W: which failures reads and writes survive, and what readers see. The results are
+//! the basis of docs/consistency.md.
 
 use std::fmt;
 use std::ops::Range;
@@ -34,15 +34,15 @@ pub const ROWS: [Levels; 11] = [
     Levels { n: 5, r: 3, w: 3 },
 ];
 
-/// The head of the table.
+/// The header of the table.
 pub const HEAD: &str = "\
 | N | R | W | dead for reads | dead for writes | disks lost | stale, calm | stale | own missed | gone back |
 |---|---|---|---|---|---|---|---|---|---|";
 
-/// What was seen in some runs.
+/// Counts summed over several runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Reads that were answered.
+    /// Reads that succeeded.
     pub reads: usize,
     /// Reads that got an error.
     pub failed_reads: usize,
@@ -52,9 +52,9 @@ pub struct Seen {
     pub failed_writes: usize,
     /// Reads that miss a write which was acknowledged before they began.
     pub stale: usize,
-    /// Those that miss a write of the reader's own.
+    /// Stale reads that miss the reader's own write.
     pub own_missed: usize,
-    /// Reads that show less than an earlier one had shown before they began.
+    /// Reads that show an older state than an earlier, completed read.
     pub gone_back: usize,
     /// Acknowledged writes that no disk has in the end.
     pub lost: usize,
@@ -78,7 +78,7 @@ impl Seen {
             match (&attempt.outcome, &attempt.request) {
                 (ClientOutcome::Read { .. } | ClientOutcome::Listed { .. }, _) => seen.reads += 1,
                 (ClientOutcome::Written { .. }, _) => seen.writes += 1,
-                // Clients lose some answers themselves.
+                // Not a failure of the cluster: clients drop some responses themselves.
                 (ClientOutcome::Unknown, _) => {}
                 (_, Request::Read | Request::List) => seen.failed_reads += 1,
                 (_, Request::Write { .. }) => seen.failed_writes += 1,
@@ -149,24 +149,23 @@ fn play_one(scenario: Scenario) -> Evidence {
     })
 }
 
-/// What was measured for a row. Displayed as a row of a table in Markdown.
+/// The measurements for one choice of N, R and W. Displayed as a Markdown table row.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// Of the row.
     pub levels: Levels,
-    /// With so many replicas dead, all reads are answered.
+    /// The number of dead replicas that reads tolerate.
     pub dead_for_reads: usize,
-    /// With so many replicas dead, all writes are acknowledged.
+    /// The number of dead replicas that writes tolerate.
     pub dead_for_writes: usize,
-    /// With so many disks lost, no acknowledged write is.
+    /// The number of disks that can be lost without losing an acknowledged write.
     pub lost_disks: usize,
-    /// What clients see where nothing fails.
+    /// The counts without faults.
     pub calm: Seen,
-    /// What they see while nodes fail.
+    /// The counts while nodes fail.
     pub failures: Seen,
 }
 
-/// Measures a row, with so many runs for each situation.
+/// Measures a row by running each situation once per seed.
 pub fn measure(levels: Levels, seeds: &Range<u64>) -> Row {
     let play = |situation| play(levels, situation, seeds.clone());
     let dead: Vec<Seen> = (1..levels.n).map(|dead| play(Situation::Dead(dead))).collect();

@@ -1,18 +1,18 @@
-//! Whole clusters from a seed: the very code of [`starling_node`] on a simulated network, disk and
-//! clock, on one thread and in virtual time, with faults that come from the seed too.
+//! A deterministic simulator of whole clusters. It runs the real [`starling_node`] code on a simulated network, disk
+//! and clock, on one thread and in virtual time. A seed determines the cluster, the load and the faults.
 //!
 //! ```text
 //! seed ─▶ scenario ─▶ world: machines (process, disk, clock), network, clients, nemesis, operators
 //!                       │ safety phase: faults and load; liveness phase: neither
 //!                       ▼
-//!                     evidence: what clients were told, what replicas minted and hold
+//!                     evidence: responses to clients, minted versions, final records
 //!                       ▼
 //!                     properties: one file each ─▶ violations, or none
 //! ```
 //!
-//! The models are FoundationDB's simulation (Zhou et al., SIGMOD 2021, section 4) and TigerBeetle's
-//! VOPR. What holds here: the same seed gives the same run, byte for byte. So nothing may read a
-//! clock of the machine, draw from its randomness, or iterate over an unordered map.
+//! The design follows FoundationDB's simulation (Zhou et al., SIGMOD 2021, section 4) and TigerBeetle's VOPR. The same
+//! seed must give the same run, byte for byte. So no code may read a real clock, use the system's randomness, or
+//! iterate over an unordered map.
 //!
 //! This crate must never contain its own copy of a node's logic, or be part of a build for users.
 

@@ -1,4 +1,4 @@
-//! What nodes log, as lines of the trace.
+//! Copies the nodes' log lines into the trace.
 
 use std::fmt::{self, Write as _};
 
@@ -12,9 +12,9 @@ use tracing_subscriber::{Layer, Registry};
 
 use super::trace::Trace;
 
-/// A layer that writes events to a trace, under the name of the node whose task made them.
+/// A `tracing` layer that writes each event to the trace, labelled with the node that logged it.
 pub struct TraceLog {
-    /// `None`: nobody will read them.
+    /// With `None`, events are discarded.
     trace: Option<Trace>,
 }
 
@@ -22,8 +22,8 @@ pub struct TraceLog {
 struct NodeName(String);
 
 impl TraceLog {
-    /// Takes what is logged on this thread from now on, until the guard is dropped. Each run needs one,
-    /// with a trace or without: see [`Self::register_callsite`].
+    /// Captures this thread's log until the guard is dropped. Every run must call this, even without a trace: see
+    /// [`Self::register_callsite`].
     pub fn install(trace: Option<Trace>) -> DefaultGuard {
         let layer = Self { trace };
         tracing::subscriber::set_default(Registry::default().with(layer))
@@ -31,8 +31,8 @@ impl TraceLog {
 }
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceLog {
-    /// `tracing` caches for all threads together whether a callsite is logged. It has to ask each
-    /// time: else a thread that logs nothing would silence the others.
+    /// Makes `tracing` check each event. Its cache of enabled callsites is shared by all threads, so a thread that logs
+    /// nothing would otherwise silence the others.
     fn register_callsite(&self, _: &'static Metadata<'static>) -> Interest {
         Interest::sometimes()
     }
@@ -76,7 +76,7 @@ impl Visit for Fields {
             "name" => self.name = Some(format!("{value:?}").trim_matches('"').to_owned()),
             "message" => self.message = format!("{value:?}"),
             other => {
-                write!(self.others, " {other}={value:?}").expect("a String takes everything");
+                write!(self.others, " {other}={value:?}").expect("in-memory write");
             }
         }
     }

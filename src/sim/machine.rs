@@ -1,4 +1,4 @@
-//! One simulated machine: a disk, a clock, and the process of a node on it, or none.
+//! One simulated machine: a disk, a clock, and at most one node process.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -25,7 +25,7 @@ use starling_storage::{
 use starling_telemetry::Metrics;
 use starling_types::{KeyPath, NodeId, Release};
 
-/// A wall clock that is off, drifts and jumps.
+/// A wall clock with an offset, drift and jumps.
 #[derive(Debug)]
 pub struct SimClock {
     begun: Instant,
@@ -38,7 +38,7 @@ impl SimClock {
         Self { begun: Instant::now(), offset_ms: AtomicI64::new(offset_ms), drift_ppm }
     }
 
-    /// Sets the clock right.
+    /// Sets the clock to the correct time.
     pub fn set_right(&self) {
         let elapsed = self.begun.elapsed().as_millis() as i64;
         self.offset_ms.store(-(elapsed * self.drift_ppm / 1_000_000), Ordering::Relaxed);
@@ -63,18 +63,16 @@ impl Clock for SimClock {
     }
 }
 
-/// What runs on a machine.
+/// A running node process and its resources.
 #[derive(Clone)]
 pub struct Running {
-    /// The process.
     pub process: Process,
     /// Set once the directory is open.
     node: Arc<OnceLock<Arc<Node>>>,
     /// The open store.
     pub disk: Arc<SimDisk>,
-    /// What the node counts.
     pub metrics: Arc<Metrics>,
-    /// A copy has taken its place, so its disk is no longer observed.
+    /// Set when a copy has replaced this process. Its disk is then no longer observed.
     is_abandoned: Arc<AtomicBool>,
 }
 
@@ -90,7 +88,7 @@ impl Running {
     }
 }
 
-/// Hands what arrives to a node, in its process.
+/// Delivers incoming messages to a node, inside the node's process.
 struct Inbox {
     process: Process,
     node: Arc<OnceLock<Arc<Node>>>,
@@ -114,23 +112,21 @@ impl Handler for Inbox {
     }
 }
 
-/// See the module's head.
 pub struct Machine {
-    /// From 0 up.
+    /// Starts at 0.
     pub number: usize,
     /// `node-1` for number 0.
     pub name: String,
-    /// Its wall clock.
     pub clock: Arc<SimClock>,
-    /// From when on its starts run this release, after it was made.
+    /// The machine's age at its upgrade. Later starts run the current release.
     upgraded_at: Duration,
-    /// The first cluster state that it had, as it was stored: for a planted bug.
+    /// The first cluster state that the node stored. Used by a planted bug.
     first_state: Arc<OnceLock<Bytes>>,
     state: Mutex<MachineState>,
 }
 
 struct MachineState {
-    /// Where peers reach it.
+    /// The peer address.
     address: PeerAddress,
     running: Option<Running>,
     disk: MemoryStore,
@@ -142,9 +138,9 @@ struct MachineState {
     has_lost_data: bool,
     /// The next start finds damage in these ranges.
     doubts: Vec<Doubtful>,
-    /// The node's identity on the disk that was lost: for a planted bug.
+    /// The node's identity from its lost disk. Used by a planted bug.
     lost_identity: Vec<(Bytes, Bytes)>,
-    /// Why it can never serve again.
+    /// The reason, if the machine is permanently out of service.
     retired: Option<String>,
     /// How often earlier processes of this machine found that they had lost history.
     losses: u64,
@@ -156,14 +152,13 @@ const LOST_HISTORY: &str = "lost-history";
 /// Called with every batch that is queued on a machine's disk, and the machine's number.
 pub type MachineWitness = Arc<dyn Fn(usize, &Batch) + Send + Sync>;
 
-/// Called for each write that a node keeps for a replica which did not take it.
+/// Called for each write that a node keeps for a replica that missed it.
 pub type KeptWitness = Arc<dyn Fn(usize, &NodeId, &KeyPath, Dot) + Send + Sync>;
 
-/// What all machines have in common.
+/// The state and settings that all machines share.
 pub struct Common {
-    /// The network.
     pub network: LoopbackNetwork,
-    /// The way to other sites, if the run has any.
+    /// The transport to other sites, if the run has any.
     pub sites: Option<Arc<dyn SiteTransport>>,
     /// Records mints.
     pub history: History,
@@ -171,22 +166,21 @@ pub struct Common {
     pub trace: Trace,
     /// Called for every batch.
     pub on_batch: MachineWitness,
-    /// Called for writes that a replica did not take.
+    /// Called for writes that a replica missed.
     pub on_untaken: KeptWitness,
     /// The bug that is planted in every node.
     pub bug: Option<PlantedBug>,
-    /// Of all nodes.
     pub durability: Durability,
-    /// Context tokens contain no more than they must.
+    /// Whether context tokens are reduced to the minimum.
     pub has_least_tokens: bool,
     /// See [`Instruments::has_short_lists`].
     pub has_short_lists: bool,
-    /// Seeds what nodes and disks draw.
+    /// Seeds the random generators of nodes and disks.
     pub seed: u64,
 }
 
 impl Machine {
-    /// One with an empty disk, switched off.
+    /// Creates a machine that is switched off and has an empty disk.
     pub fn new(number: usize, address: PeerAddress, clock: (i64, i64)) -> Self {
         let state = MachineState {
             address,
@@ -211,74 +205,71 @@ impl Machine {
         }
     }
 
-    /// Has its starts run release 0.1.0 at first, and this one from a time on.
+    /// Makes the machine start release 0.1.0 before the time `ms`, and the current release afterwards.
     pub fn upgraded_at(self, ms: u64) -> Self {
         Self { upgraded_at: Duration::from_millis(ms), ..self }
     }
 
-    /// What a start runs now.
+    /// The release that the machine would start now.
     fn release(&self) -> Release {
         if self.clock.steady() < self.upgraded_at { Release::FIRST } else { Release::THIS }
     }
 
-    /// Another machine, with a copy of this one's disk as a power cut would leave it; `None` where
-    /// nothing runs.
+    /// Creates another machine with a copy of the synced data on this disk. Returns `None` if this machine is off.
     pub fn copied(&self, address: PeerAddress) -> Option<Self> {
         let disk = self.running()?.disk.memory().crash();
         let copy = Self::new(self.number, address, (0, 0));
         let mut state = copy.lock();
-        // So that it draws other random numbers than this machine.
+        // A different start count gives the copy different random numbers.
         (state.disk, state.starts) = (disk, 1 << 16);
         drop(state);
         Some(copy)
     }
 
-    /// Where peers reach it.
+    /// The peer address.
     pub fn address(&self) -> PeerAddress {
         self.lock().address.clone()
     }
 
-    /// Gives a machine that is off another address.
+    /// Changes the address. The machine must be off.
     pub fn move_to(&self, address: PeerAddress) {
         self.lock().address = address;
     }
 
-    /// What a snapshot of its disk holds: what a power cut would leave.
+    /// Copies the data that would survive a power cut.
     pub fn snapshot(&self) -> MemoryStore {
         let state = self.lock();
         state.running.as_ref().map_or(&state.disk, |running| running.disk.memory()).crash()
     }
 
-    /// Takes its process away, which goes on at the present address. The machine is off then, and has no disk.
+    /// Detaches the process, which keeps running at the current address. The machine is left off and without a disk.
     pub fn abandon(&self) -> Option<Running> {
         let running = self.lock().running.take()?;
         running.is_abandoned.store(true, Ordering::Relaxed);
         Some(running)
     }
 
-    /// What runs, if something does.
     pub fn running(&self) -> Option<Running> {
         self.lock().running.clone()
     }
 
-    /// Why it can never serve again, if so.
+    /// The reason, if the machine is permanently out of service.
     pub fn retired(&self) -> Option<String> {
         self.lock().retired.clone()
     }
 
-    /// How often its nodes found that they had lost history.
+    /// Counts the lost-history alarms of all processes of this machine.
     pub fn losses(&self) -> u64 {
         let state = self.lock();
         let now = state.running.as_ref().map_or(0, |r| r.metrics.alarms(LOST_HISTORY));
         state.losses + now
     }
 
-    /// It can never serve again.
+    /// Takes the machine out of service permanently.
     pub fn retire(&self, why: &str) {
         self.lock().retired.get_or_insert_with(|| why.to_owned());
     }
 
-    /// Changes how its disk behaves.
     pub fn set_disk_faults(&self, change: impl FnOnce(&mut DiskFaults)) {
         let mut state = self.lock();
         change(&mut state.faults);
@@ -308,12 +299,12 @@ impl Machine {
         state.is_to_rebuild = true;
     }
 
-    /// Has the store report at the next start that its log was cut short.
+    /// Makes the store report a truncated log at the next start.
     pub fn cut_log_at_next_start(&self) {
         self.lock().has_lost_data = true;
     }
 
-    /// Has the store report at the next start that it has replaced a damaged file of this space.
+    /// Makes the store report at the next start that it has replaced a damaged file of this space.
     pub fn doubt_at_next_start(&self, space: Space) {
         let (first, last) = (Bytes::new(), Bytes::from_static(&[0xff; 16]));
         self.lock().doubts.push(Doubtful { space, first, last });
@@ -324,8 +315,7 @@ impl Machine {
         work(&mut self.lock().disk)
     }
 
-    /// Switches it on: makes the process, opens the directory, starts the node. Returns when it
-    /// serves or has failed.
+    /// Creates the process, opens the data directory, and starts the node. Returns once the node serves or has failed.
     ///
     /// # Errors
     /// [`StartError`]; the process has ended then.
@@ -352,8 +342,7 @@ impl Machine {
         outcome
     }
 
-    /// The process and its node's seams; `None` if a process runs already or the machine is
-    /// retired.
+    /// Creates the process and the node's `Seams`. Returns `None` if the machine is already running or is retired.
     fn switch_on(&self, settings: &Settings, common: &Common) -> Option<(Running, Seams)> {
         let mut state = self.lock();
         if state.running.is_some() || state.retired.is_some() {
@@ -362,7 +351,7 @@ impl Machine {
         state.starts += 1;
         let seed = common.seed ^ ((self.number as u64 + 1) << 32) ^ state.starts;
         if common.bug == Some(PlantedBug::WipedNodeVotes) {
-            // It goes on as if its disk had not been lost.
+            // The planted bug: the node keeps its identity although its disk was lost.
             for (key, value) in std::mem::take(&mut state.lost_identity) {
                 state.disk.damage(Space::Meta, key, value);
             }
@@ -457,7 +446,7 @@ impl Machine {
         })
     }
 
-    /// Ends its process at once. False where none ran.
+    /// Kills the process. Returns false if none was running.
     pub fn end(&self, ending: Ending, common: &Common) -> bool {
         let Some(running) = self.lock().running.take() else { return false };
         running.process.kill();
@@ -468,7 +457,7 @@ impl Machine {
         true
     }
 
-    /// Ends its process cleanly. False where none served.
+    /// Stops the node cleanly. Returns false if it was not serving.
     pub async fn stop(&self, common: &Common) -> bool {
         let Some(running) = self.running() else { return false };
         let Some(node) = running.serving() else { return false };

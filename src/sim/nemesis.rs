@@ -1,4 +1,4 @@
-//! Makes the faults of a scenario, each at its time, and ends them.
+//! Injects and ends the faults of a scenario at their scheduled times.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use starling_peer::PeerAddress;
 use starling_storage::{MemoryStore, Space};
 use starling_types::STARTS_SINCE;
 
-/// How soon a process that wakes up has to stop serving, if a copy has taken its place.
+/// How soon a resumed process must stop serving if a copy has replaced it.
 const REPLACED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Makes all faults that are selected, and returns when the last has ended.
+/// Injects all selected faults, and returns when the last one has ended.
 pub async fn run(world: Arc<World>) {
     let planned = world.scenario.faults.iter().enumerate();
     let planned = planned.filter(|(number, _)| world.only.has_fault(*number));
@@ -48,8 +48,8 @@ struct Making<'a> {
 
 impl Making<'_> {
     async fn begin_and_end(&self, fault: &Fault) {
-        // Before all nodes have formed the cluster, a lost promise would need operators to form it
-        // anew.
+        // Don't lose data while the cluster forms: if a node forgot its vote, operators would have to form the cluster
+        // again.
         let has_formed = self.world.observer.formed() >= self.world.scenario.nodes;
         if fault.loses_data() && !has_formed {
             return;
@@ -152,12 +152,12 @@ impl Making<'_> {
                 faults.sync = Duration::from_millis(20)..=Duration::from_millis(800);
                 faults.read = faults.sync.clone();
             }),
-            // It has some of the reserve left.
+            // Nearly full: part of the reserve is still free.
             Fault::FullDisk { node } if node % 2 == 0 => (node, |faults| {
                 faults.free_bytes = 200 << 20;
             }),
             Fault::FullDisk { node } => (node, |faults| faults.free_bytes = 0),
-            ref other => unreachable!("{other:?} is no fault of a disk"),
+            ref other => unreachable!("{other:?} is not a disk fault"),
         };
         let machine = &self.world.machines[node];
         machine.set_disk_faults(change);
@@ -207,13 +207,13 @@ impl Making<'_> {
         self.power_on(node);
     }
 
-    /// An address that no machine has had, and that no other fault takes.
+    /// An unused address that is unique to this fault.
     fn new_address(&self) -> PeerAddress {
         address(self.world.machines.len() + self.number)
     }
 
     async fn move_to(&self, moves: &[(usize, PeerAddress)]) {
-        // Nodes can't move while the cluster forms, or below this level.
+        // Nodes can't move while the cluster forms, or below the feature level `STARTS_SINCE`.
         let observer = &self.world.observer;
         let may_move =
             observer.latest_state().is_some_and(|state| state.features.level() >= STARTS_SINCE);
@@ -312,7 +312,7 @@ impl Making<'_> {
         }
     }
 
-    /// Makes a fault on some directions of the network.
+    /// Applies a fault to the affected network links.
     async fn link_fault(&self, fault: &Fault) {
         let network = &self.world.common.network;
         let directions = self.directions(fault);
@@ -333,7 +333,7 @@ impl Making<'_> {
         }
     }
 
-    /// The directions that a fault affects.
+    /// The directed links that a fault affects, as `(from, to)`.
     fn directions(&self, fault: &Fault) -> Vec<(usize, usize)> {
         let nodes = self.world.scenario.nodes;
         let all = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
@@ -346,7 +346,7 @@ impl Making<'_> {
                 between.filter(|(from, to)| (*from < first) != (*to < first)).collect()
             }
             Fault::RingOfMajorities => {
-                // A majority of n, less the node itself, half of them on each side.
+                // A node needs `nodes / 2` peers for a majority. It reaches half of them on each side.
                 let reach = (nodes / 2).div_ceil(2);
                 let is_apart = |(from, to): &(usize, usize)| {
                     let distance = from.abs_diff(*to);
@@ -354,7 +354,7 @@ impl Making<'_> {
                 };
                 between.filter(is_apart).collect()
             }
-            ref other => unreachable!("{other:?} is no fault of a link"),
+            ref other => unreachable!("{other:?} is not a link fault"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Watches what all machines write to their disks.
+//! Observes the disk writes of all machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,17 +17,17 @@ use starling_types::{KeyPath, NodeId};
 /// A version that reached some disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeenVersion {
-    /// What it holds; `None`: a tombstone.
+    /// `None` for a tombstone.
     pub value: Option<ValueId>,
-    /// From when on it counts as deleted, in ms since 1970; 0: never.
+    /// The expiry, in ms since 1970, or 0 for none.
     pub expires_ms: u64,
-    /// It has the receipt of an `Idempotency-Key`, and its context named no version that its minter did not know.
+    /// The version has an `Idempotency-Key` receipt, and its minter knew every version in the write's context.
     pub is_done_once: bool,
     checksum: u64,
 }
 
 impl SeenVersion {
-    /// Whether a read may have shown it as deleted.
+    /// Whether a read may have shown this version as deleted.
     pub fn may_be_deleted(&self) -> bool {
         self.value.is_none() || self.expires_ms > 0
     }
@@ -36,7 +36,6 @@ impl SeenVersion {
 /// Versions by key and dot.
 pub type SeenVersions = BTreeMap<KeyPath, BTreeMap<Dot, SeenVersion>>;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Observer {
     state: Mutex<ObserverState>,
@@ -46,7 +45,7 @@ pub struct Observer {
 struct ObserverState {
     versions: SeenVersions,
     states: BTreeMap<Bytes, usize>,
-    /// The latest of them.
+    /// The newest persisted cluster state.
     latest: Option<ClusterState>,
     /// The machines that have persisted a cluster state.
     formed: BTreeSet<usize>,
@@ -54,28 +53,28 @@ struct ObserverState {
     /// Batches by node.
     by_node: BTreeMap<usize, u64>,
     contradictions: Vec<String>,
-    /// What was purged, by key: the contexts of husks. Anything else that was queued for a disk may
-    /// never have reached it.
+    /// The purged dots of each key, taken from the contexts of husks. Other queued records prove nothing, because they
+    /// may never have reached the disk.
     purged: BTreeMap<KeyPath, Context>,
     /// The last husk of a key on a node.
     husks: BTreeMap<(usize, KeyPath), Context>,
-    /// The contexts of husks that were deleted, behind a fence, by key.
+    /// The contexts of husks that were deleted after a fence, by key.
     deleted: BTreeMap<KeyPath, Context>,
     risen: Vec<String>,
-    /// In which batch a version first came to a node.
+    /// The number of the batch that first brought each version to each node.
     arrivals: BTreeMap<(usize, Dot), u64>,
-    /// In which batch a node last wrote a hint.
+    /// The number of the batch that last wrote each hint, by node, target and key.
     hints: BTreeMap<(usize, NodeId, KeyPath), u64>,
     skipped_hints: Vec<String>,
     miscounted_processes: Vec<String>,
 }
 
 impl Observer {
-    /// A batch was queued on a machine's disk.
+    /// Records a batch that was queued on a machine's disk.
     pub fn saw(&self, node: usize, batch: &Batch) {
         let mut state = self.lock();
         state.batches += u64::from(!batch.is_empty());
-        // Values go on expiring in a quiet cluster, and lists of changes note that.
+        // Don't count writes to change lists: they record expiries, which continue even in a quiet cluster.
         let is_of_lists = |change: &BatchEntry| {
             matches!(
                 change,
@@ -114,7 +113,7 @@ impl Observer {
         self.lock().versions.clone()
     }
 
-    /// Every cluster state that was persisted, with a node that did.
+    /// Every persisted cluster state, each with one node that persisted it.
     pub fn states(&self) -> Vec<(Bytes, usize)> {
         self.lock().states.iter().map(|(state, node)| (state.clone(), *node)).collect()
     }
@@ -129,12 +128,12 @@ impl Observer {
         self.lock().formed.len()
     }
 
-    /// How many batches that change something were queued on a machine's disk.
+    /// Counts the batches queued on a machine's disk, except empty ones and updates of change lists.
     pub fn batches_of(&self, node: usize) -> u64 {
         self.lock().by_node.get(&node).copied().unwrap_or_default()
     }
 
-    /// What was purged, by key.
+    /// The purged dots, by key.
     pub fn purged(&self) -> BTreeMap<KeyPath, Context> {
         self.lock().purged.clone()
     }
@@ -144,7 +143,7 @@ impl Observer {
         self.lock().risen.clone()
     }
 
-    /// A node says that it keeps a write for a replica that did not take it.
+    /// Checks a node's claim that it has stored a hint for a replica that missed a write.
     pub fn untaken(&self, node: usize, target: &NodeId, path: &KeyPath, dot: Dot) {
         let mut state = self.lock();
         let arrival = state.arrivals.get(&(node, dot)).copied();
@@ -155,23 +154,23 @@ impl Observer {
         }
     }
 
-    /// Writes that were said to be kept for a replica, and were not.
+    /// Hints that a node claimed to have stored, but had not.
     pub fn skipped_hints(&self) -> Vec<String> {
         self.lock().skipped_hints.clone()
     }
 
-    /// Records that a process was allowed to run beside another one on the same data directory, or
-    /// that one was ended though it was alone.
+    /// Records that two processes were allowed to run on the same data directory, or that a lone process was stopped as
+    /// a duplicate.
     pub fn miscounted(&self, text: String) {
         self.lock().miscounted_processes.push(text);
     }
 
-    /// All that [`Self::miscounted`] has recorded.
+    /// The reports from [`Self::miscounted`].
     pub fn miscounted_processes(&self) -> Vec<String> {
         self.lock().miscounted_processes.clone()
     }
 
-    /// One dot with two values, wherever that was seen.
+    /// Reports of dots that were seen with two different values.
     pub fn contradictions(&self) -> Vec<String> {
         self.lock().contradictions.clone()
     }
@@ -205,7 +204,7 @@ impl ObserverState {
         }
     }
 
-    /// A husk was deleted.
+    /// Records the deletion of a husk.
     fn delete(&mut self, node: usize, key: &Bytes) {
         let (_, path) = parse_record_key(key).expect("nodes write keys of the schema");
         if let Some(context) = self.husks.remove(&(node, path.clone())) {
@@ -242,7 +241,7 @@ impl ObserverState {
             let (expires_ms, checksum) = (head.expires_ms, head.checksum);
             let seen = SeenVersion { value, expires_ms, is_done_once, checksum };
             let first = *known.entry(version.dot()).or_insert(seen);
-            // A record forgets its oldest receipts.
+            // Ignore `is_done_once`, because a record forgets its oldest receipts.
             if first != (SeenVersion { is_done_once: first.is_done_once, ..seen }) {
                 let dot = version.dot();
                 self.contradictions

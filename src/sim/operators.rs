@@ -1,5 +1,4 @@
-//! Operators: they change the ring during the run, and help where a cluster can't recover by
-//! itself.
+//! Simulated operators. They change the ring during the run, and step in when a cluster can't recover by itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,17 +14,17 @@ use starling_node::{Node, Phase};
 use starling_protocol::cluster::{Role, TransitionPhase};
 use starling_types::{Bucket, Epoch, Weight};
 
-/// Operators abort a transition after this long without a later state.
+/// Operators abort a transition that stays in one phase for this long.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The fewest nodes that a cluster shrinks to.
 const FEWEST: usize = 3;
 
-/// How long an operator waits before it repeats a request for an action in turn: less than a former
-/// holder needs to release its data.
+/// The retry delay for actions with `is_in_turn`. It is shorter than the time a former holder needs to release its
+/// data.
 const ASKS_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// Does what is planned, each at its time.
+/// Runs the planned actions at their scheduled times.
 pub async fn run(world: Arc<World>) {
     let planned = world.scenario.operators.iter().enumerate();
     let planned = planned.filter(|(number, _)| world.only.has_action(*number));
@@ -48,7 +47,7 @@ pub async fn run(world: Arc<World>) {
     }
 }
 
-/// Asks for one action after the other, each until it has begun: as soon as no transition runs.
+/// Runs actions in sequence. Retries each one until it starts, which requires that no transition is running.
 async fn act_in_turn(world: Arc<World>, planned: Vec<PlannedAction>, until: Instant) {
     let begun = Instant::now();
     for planned in planned {
@@ -62,12 +61,12 @@ async fn act_in_turn(world: Arc<World>, planned: Vec<PlannedAction>, until: Inst
     }
 }
 
-/// Whether no transition runs, by the latest state on any disk.
+/// Whether the newest state on any disk has no transition.
 fn is_settled(world: &World) -> bool {
     world.observer.latest_state().is_some_and(|state| state.transition.is_none())
 }
 
-/// Asks for a planned action; returns whether it has begun.
+/// Requests a planned action, and returns whether it has started.
 async fn act(world: &Arc<World>, planned: PlannedAction) -> bool {
     let Some((running, node)) = asked(world, planned.through) else { return false };
     let members = node
@@ -132,7 +131,7 @@ pub(super) async fn in_process<T: Send + 'static>(
     None
 }
 
-/// The first node that serves, counting from this one.
+/// Finds a serving node, starting the search at `first`.
 fn asked(world: &World, first: usize) -> Option<(Running, Arc<Node>)> {
     let machines = world.machines.iter().cycle().skip(first).take(world.machines.len());
     let serving = machines.filter_map(|machine| {
@@ -143,21 +142,20 @@ fn asked(world: &World, first: usize) -> Option<(Running, Arc<Node>)> {
     serving.into_iter().next()
 }
 
-/// The operators of a cluster that makes no progress: see [`Helper::look`].
+/// An operator who helps a stuck cluster: see [`Helper::look`].
 pub struct Helper {
-    /// The epoch that began the transition, its phase, and since when it is in that phase.
+    /// The transition's first epoch and current phase, and the time when that phase was first seen.
     seen: Option<(Option<(Epoch, TransitionPhase)>, Instant)>,
     waiting_since: Option<Instant>,
 }
 
 impl Helper {
-    /// One that has seen nothing yet.
     pub fn new() -> Self {
         Self { seen: None, waiting_since: None }
     }
 
-    /// Aborts a transition that is stuck, such as one that needs a lost disk. Replaces a node whose
-    /// disk was lost by itself, even where no other node holds its data.
+    /// Aborts a stuck transition, such as one that needs a lost disk. If a node has lost its disk, makes the node
+    /// replace itself, even if no other node holds its data.
     pub async fn look(&mut self, world: &Arc<World>) {
         let Some((running, node)) = asked(world, 0) else { return };
         let Some(state) = node.cluster_state() else { return };

@@ -1,5 +1,5 @@
-//! The two phases of a run. First faults and load together: nothing may be lost. Then no faults:
-//! the cluster has to converge within a bound, and then be quiet.
+//! The two phases of a run. The safety phase has load and faults, and must lose no data. The liveness phase has no
+//! faults: the cluster must converge in bounded time, and then stop writing.
 
 mod inspection;
 
@@ -28,27 +28,26 @@ use starling_protocol::cluster::Role;
 use starling_storage::Space;
 use starling_types::{Level, RequestId};
 
-/// From the end of all faults until every node that can serve does, and sees all others as up. By
-/// then a transition has ended or was aborted, and a node whose disk was lost was replaced by
-/// itself.
+/// The time limit for recovery after the faults end. By then, every usable node must serve and see all others as up.
+/// Any transition must have ended or been aborted, and a node that lost its disk must have replaced itself.
 const RECOVERED_WITHIN: Duration = Duration::from_secs(180);
 
-/// From then until every vnode is complete, all hints are delivered, and replicas are equal.
+/// The time limit after recovery until every vnode is complete, all hints are delivered, and replicas are equal.
 const MENDED_WITHIN: Duration = Duration::from_secs(90);
 
-/// From then until deletions are purged. Allows for wall clocks that were off by minutes.
+/// The time limit for purging deletions once replicas are equal. Allows for wall clocks that were off by minutes.
 pub const PURGED_WITHIN: Duration = Duration::from_secs(600);
 
-/// After this long, a key in quarantine has no other copy anywhere.
+/// A key that is still in quarantine after this long is assumed to have no intact copy.
 const LOSS_ACCEPTED_AFTER: Duration = Duration::from_secs(45);
 
-/// How long nothing may be written once the cluster has converged.
+/// A converged cluster must write nothing for this long.
 const QUIET_FOR: Duration = Duration::from_secs(12);
 
 /// The longest that any operation may take.
 pub const LONGEST_OPERATION: Duration = Duration::from_secs(6);
 
-/// From the end of all faults until the last client is done.
+/// The time limit for all clients to finish after the faults end.
 const CLIENTS_DONE_WITHIN: Duration = Duration::from_secs(300);
 
 const CONVERGES: &str = "P7 convergence";
@@ -56,7 +55,7 @@ const QUIET: &str = "P7 quiet";
 const BOUNDED: &str = "P11 bounded";
 const NO_FALSE_ALARM: &str = "no false alarm";
 
-/// Plays a whole scenario; returns what was broken while it ran, and the last state of the keys.
+/// Plays a whole scenario. Returns the violations found during the run, and the final state of the keys.
 pub async fn play(
     world: &Arc<World>,
     editors: &mut Editors,
@@ -100,8 +99,8 @@ pub async fn play(
     (violations, last_state(world))
 }
 
-/// No node may report lost history if its disk lost none: it would retire its actors, and its
-/// replicas would not count until they are repaired, for no reason.
+/// Checks that a node reports lost history only if its disk may have lost data. A false alarm needlessly retires the
+/// node's actors, and its replicas don't count until they are repaired.
 fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
     let scenario = &world.scenario;
     let may_have_lost = |machine: &Machine| {
@@ -117,7 +116,7 @@ fn false_alarms(world: &World, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Ends every fault there may be.
+/// Ends all faults.
 pub fn calm(world: &World) {
     let network = &world.common.network;
     network.heal_all();
@@ -136,13 +135,14 @@ pub async fn recovered(world: &Arc<World>) -> Result<(), Violation> {
     recover(world).await.map_err(|text| Violation::new(CONVERGES, text))
 }
 
-/// Waits until the replicas are equal too. It does not wait for purges, which may depend on other sites.
+/// Like `recovered`, but also waits until the replicas are equal. Does not wait for purges, which may depend on other
+/// sites.
 pub async fn repaired(world: &Arc<World>) -> Result<(), Violation> {
     recovered(world).await?;
     equal_in_time(world).await.map_err(|text| Violation::new(CONVERGES, text))
 }
 
-/// Starts what is off, as operators do, and waits for all to serve.
+/// Restarts stopped nodes, as operators would, and waits until all nodes serve.
 async fn recover(world: &Arc<World>) -> Result<(), String> {
     let deadline = Instant::now() + RECOVERED_WITHIN;
     let mut helper = Helper::new();
@@ -164,8 +164,8 @@ async fn recover(world: &Arc<World>) -> Result<(), String> {
     }
 }
 
-/// A node that is off is switched on; one that refuses to serve is started again once. If it still
-/// refuses then, its disk is not the one it had.
+/// Restarts a node that is off, refuses to serve, or has a wedged disk. If the scenario's victim refuses because its
+/// data directory was lost, it is rebuilt from its peers.
 async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
     let refuses =
         machine.running().and_then(|running| running.node()).and_then(|node| {
@@ -176,25 +176,25 @@ async fn restart_if_needed(world: &Arc<World>, machine: &Arc<Machine>) {
         });
     if let Some(why) = refuses {
         machine.end(super::disk::Ending::ProcessDied, &world.common);
-        // An older copy comes back by itself.
+        // A node on an older copy of its directory recovers without a rebuild.
         let is_lost = why.contains("data directory") && !why.contains("older copy");
         if machine.number == world.scenario.victim && is_lost {
             machine.rebuild_at_next_start();
         }
     }
     if machine.running().is_some_and(|running| running.disk.is_wedged()) {
-        // A real node would start again by itself, in its process.
+        // A real node would restart itself within its process.
         machine.end(super::disk::Ending::ProcessDied, &world.common);
     }
     if machine.running().is_none() {
         let (world, number) = (Arc::clone(world), machine.number);
         tokio::spawn(async move { world.power_on(number).await });
-        // So that the start has begun before the next check.
+        // Let the start begin before the next check.
         tokio::task::yield_now().await;
     }
 }
 
-/// Why a machine is not a healthy member of the cluster.
+/// Returns the reason if a machine is not a healthy member of the cluster.
 fn what_is_missing(world: &World, machine: &Machine) -> Option<String> {
     let name = &machine.name;
     let Some(running) = machine.running() else { return Some(format!("{name} is off")) };
@@ -209,7 +209,7 @@ fn what_is_missing(world: &World, machine: &Machine) -> Option<String> {
     wrongly.map(|id| format!("{name} takes {id} for down"))
 }
 
-/// What is still changing in the ring.
+/// Returns the reason if the ring has not settled yet.
 fn what_changes(world: &World) -> Option<String> {
     let state = world.observer.latest_state()?;
     if let Some(transition) = &state.transition {
@@ -246,12 +246,12 @@ async fn converge(world: &Arc<World>, violations: &mut Vec<Violation>) {
         let text = format!("late messages arrived, and {text}");
         return violations.push(Violation::new(CONVERGES, text));
     }
-    // Lets background work finish. A state that is decided meanwhile may cause more of it.
+    // Let background work finish. A new cluster state may be decided meanwhile, and cause more work.
     let mut epoch = epoch(world);
     sleep(LONGEST_OPERATION).await;
     equal(world, violations);
     trees_are_right(world, violations).await;
-    // A change that an operator asked for may be decided late. Then everything is checked again.
+    // An operator's request may be decided late. In that case, check everything again.
     for _ in 0..3 {
         let found = quiet(world).await;
         if epoch == self::epoch(world) {
@@ -272,11 +272,10 @@ fn epoch(world: &World) -> Option<u64> {
     world.observer.latest_state().map(|state| state.epoch.get())
 }
 
-/// Whether a converged cluster is quiet: neither reads of all replicas nor background work write
-/// anything.
+/// Checks that a converged cluster is quiet: neither reads of all replicas nor background work cause a write.
 async fn quiet(world: &Arc<World>) -> Vec<Violation> {
     let mut violations = Vec::new();
-    // Nodes that have left don't count: one with a failing disk may still try to record that.
+    // Ignore nodes that have left: one with a failing disk may still be trying to record its departure.
     let numbers: Vec<usize> = world.in_service().map(|machine| machine.number).collect();
     let batches =
         || -> u64 { numbers.iter().map(|number| world.observer.batches_of(*number)).sum() };
@@ -299,9 +298,9 @@ async fn quiet(world: &Arc<World>) -> Vec<Violation> {
     violations
 }
 
-/// Waits until replicas are equal and deletions are purged. Returns what is left if that takes too
-/// long. A change that was asked for during the faults may be decided only now, and leave a node
-/// that needs help again: then the wait begins anew.
+/// Waits until replicas are equal and deletions are purged. On timeout, describes the remaining work. A transition
+/// requested during the faults may be decided only now, and a node may then need help again. In that case the wait
+/// restarts.
 async fn settled(world: &Arc<World>) -> Result<(), String> {
     const TRIES: u32 = 3;
     let mut tried = 0;
@@ -316,7 +315,7 @@ async fn settled(world: &Arc<World>) -> Result<(), String> {
     }
 }
 
-/// Waits as [`settled`] does, in one epoch.
+/// Like [`settled`], but does not restart when the epoch changes.
 async fn at_rest(world: &Arc<World>) -> Result<(), String> {
     equal_in_time(world).await?;
     if timeout(PURGED_WITHIN, purged(world)).await.is_err() {
@@ -340,8 +339,8 @@ async fn come_together(world: &Arc<World>) {
     let mut is_accepted = false;
     while !what_is_open(world).await.is_empty() {
         sleep(Duration::from_millis(500)).await;
-        // Operators now give up records of which no replica has an undamaged copy. They do so once,
-        // and so not before the scrub has found all damage.
+        // Operators now accept the loss of records that have no intact copy. They do this only once, so they wait until
+        // the scrub has found all damage.
         let is_all_found = serving(world).all(|(number, _)| damaged(world, number).is_none());
         let is_due = is_all_found && begun.elapsed() > LOSS_ACCEPTED_AFTER;
         if is_due && !std::mem::replace(&mut is_accepted, true) {
@@ -353,7 +352,7 @@ async fn come_together(world: &Arc<World>) {
     }
 }
 
-/// Waits until no deletion is left to purge. With a node that is gone for good that never happens.
+/// Waits until all deletions are purged. Returns at once if a node is permanently gone, because that blocks purges.
 async fn purged(world: &World) {
     if world.machines.iter().any(|machine| machine.retired().is_some()) {
         return;
@@ -403,9 +402,9 @@ async fn sweep(world: &Arc<World>) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether what may grow has stayed small.
+/// Checks that the number of tasks and the size of contexts have stayed bounded.
 fn bounded(world: &World, violations: &mut Vec<Violation>) {
-    // Loops that never end, such as membership.
+    // Allows for permanent tasks, such as the membership loop.
     const IDLE_TASKS: usize = 8;
     for (number, node) in serving(world) {
         let tasks = node.tasks_under_way();

@@ -1,4 +1,4 @@
-//! One run of a seed: a runtime of one thread on which time is virtual, and on it the world.
+//! Runs one seed's world on a single-threaded runtime with virtual time.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,41 +18,39 @@ use super::trace::{Detail, Trace, Traced};
 use super::world::{Selection, World};
 use starling_node::PlantedBug;
 
-/// What to run besides the seed.
+/// The options of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Parts of the scenario.
+    /// The parts of the scenario to play.
     pub only: Selection,
-    /// A bug in every node.
+    /// A bug to plant in every node.
     pub bug: Option<PlantedBug>,
-    /// How much is kept as text.
+    /// The level of detail of the trace.
     pub detail: Detail,
 }
 
 /// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct RunOutcome {
-    /// Everything that was broken.
     pub violations: Vec<Violation>,
-    /// What happened.
     pub traced: Traced,
     /// Requests that clients sent.
     pub operations: usize,
-    /// Those that were acknowledged or answered.
+    /// The number of requests that succeeded.
     pub succeeded: usize,
     /// Virtual time, in ms.
     pub virtual_ms: u64,
 }
 
 impl RunOutcome {
-    /// Whether nothing was broken.
+    /// Whether the run had no violations.
     pub fn is_good(&self) -> bool {
         self.violations.is_empty()
     }
 }
 
 thread_local! {
-    /// What panicked on this thread while a run was on; tokio catches panics of tasks.
+    /// The panics on this thread during a run. They are collected here because tokio catches panics in tasks.
     static PANICS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
@@ -61,7 +59,7 @@ pub fn run(scenario: Scenario, options: &Options) -> RunOutcome {
     guarded(|| in_world(scenario, options, play))
 }
 
-/// Runs something, and counts each panic on its way as a violation.
+/// Calls `run`, and reports each panic as a violation.
 pub(super) fn guarded(run: impl FnOnce() -> RunOutcome) -> RunOutcome {
     note_panics();
     PANICS.set(Some(Vec::new()));
@@ -73,7 +71,7 @@ pub(super) fn guarded(run: impl FnOnce() -> RunOutcome) -> RunOutcome {
     outcome
 }
 
-/// Plays something in the world of a scenario, and adds the trace to its outcome.
+/// Calls `play` with the scenario's world, and adds the trace to the outcome.
 pub(super) fn in_world(
     scenario: Scenario,
     options: &Options,
@@ -85,7 +83,7 @@ pub(super) fn in_world(
     })
 }
 
-/// Plays something in virtual time, shuts its worlds down, and adds the trace to its outcome.
+/// Calls `play` in virtual time, shuts down the worlds that it returns, and adds the trace to the outcome.
 pub(super) fn with_trace(
     options: &Options,
     play: impl AsyncFnOnce(&Trace) -> (RunOutcome, Vec<Arc<World>>),
@@ -124,7 +122,7 @@ async fn play(world: &Arc<World>) -> RunOutcome {
     RunOutcome { violations, operations, succeeded, ..RunOutcome::default() }
 }
 
-/// Runs something on this thread alone, where time passes only while all tasks wait.
+/// Runs `work` on this thread. Time advances only while all tasks are waiting.
 pub(super) fn in_virtual_time<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()

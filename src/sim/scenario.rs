@@ -1,5 +1,5 @@
-//! What a seed stands for: a cluster, its clients' scripts, and the faults that befall it. Plain
-//! data, so that it can be printed, repeated and shrunk.
+//! The scenario that a seed generates: a cluster, its clients' scripts, and its faults. It is plain data, so it can be
+//! printed, repeated and shrunk.
 
 mod amnesia;
 mod batches;
@@ -35,54 +35,48 @@ pub use self::workloads::{EDITORS_FROM, FINDERS_FROM, SESSIONS_FROM, Workload};
 use starling_protocol::causality::REMEMBERED_MS;
 use starling_storage::Durability;
 
-/// How long faults are made, in virtual time.
+/// How long faults are injected, in virtual time.
 pub const SAFETY_PHASE: Duration = Duration::from_secs(60);
 
-/// All that a run does.
+/// The complete plan of a run.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// The seed it was drawn from; also seeds what is drawn during the run.
+    /// The seed that generated this scenario. It also seeds random choices during the run.
     pub seed: u64,
-    /// How many nodes, called `node-1` and so on.
+    /// The number of nodes. They are called `node-1` and so on.
     pub nodes: usize,
-    /// Of the ring.
     pub partitions: u32,
-    /// N.
     pub replication_factor: u8,
-    /// Of every node.
     pub durability: Durability,
     /// How long deletions are kept.
     pub gc_grace: Duration,
-    /// Of the network while no other is set.
+    /// The network conditions while no fault overrides them.
     pub weather: Weather,
-    /// How far each node's wall clock is off, in ms, and how many parts in a million it drifts.
+    /// Each node's wall clock offset in ms, and its drift in parts per million.
     pub clocks: Vec<(i64, i64)>,
-    /// From when on each machine's starts run this release, in ms; before that, release 0.1.0.
+    /// Each machine's upgrade time, in ms. Earlier starts run release 0.1.0, and later starts the current release.
     pub upgraded_at_ms: Vec<u64>,
     /// The keys that clients use.
     pub keys: Vec<KeyPlan>,
-    /// The clients.
     pub clients: Vec<ClientPlan>,
-    /// The faults, by time.
+    /// Sorted by time.
     pub faults: Vec<PlannedFault>,
     /// Nodes keep no hints, and compare their replicas seldom.
     pub is_lazy: bool,
     /// How many further nodes wait to join.
     pub spares: usize,
-    /// What operators do to the ring, by time.
+    /// The operators' actions on the ring, sorted by time.
     pub operators: Vec<PlannedAction>,
-    /// The one node, from 0 up, whose disk may lose what it had acknowledged.
+    /// The number (from 0) of the only node whose disk may lose acknowledged writes.
     pub victim: usize,
-    /// Context tokens name superseded versions only where they must, as for a key with hundreds of
-    /// actors.
+    /// Context tokens omit superseded versions where possible, as they do for a key with hundreds of actors.
     pub has_least_tokens: bool,
     /// Whether clients follow changes.
     pub following: Following,
-    /// The kind of its clients.
     pub workload: Workload,
     /// Lists read few records at once, and skip short runs of deleted keys.
     pub has_short_lists: bool,
-    /// The peers always notice a disk that is put back, because nothing else fails.
+    /// Peers always detect a restored disk, because nothing else fails.
     pub are_snapshots_noticed: bool,
 }
 
@@ -134,7 +128,7 @@ impl Scenario {
             spares,
             operators,
             victim,
-            // Not drawn, so that the rest of each seed's scenario stays the same.
+            // Uses no random number, so that the rest of each seed's scenario stays the same.
             has_least_tokens: seed % 2 == 1,
             following: Following::Nobody,
             workload: Workload::Listed,
@@ -161,12 +155,12 @@ impl Scenario {
         scenario
     }
 
-    /// Operations that the clients' scripts hold.
+    /// Counts the steps of all clients' scripts.
     pub fn operations(&self) -> usize {
         self.clients.iter().map(|client| client.steps.len()).sum()
     }
 
-    /// Whether clocks may jump by more than writes with an `Idempotency-Key` are remembered.
+    /// Whether clock errors may exceed the time for which an `Idempotency-Key` is remembered.
     pub fn loses_days(&self) -> bool {
         let is_long = |ms: i64| ms.unsigned_abs() > REMEMBERED_MS / 2;
         let jumps = |planned: &PlannedFault| matches!(planned.fault, Fault::ClockJump { by_ms, .. } if is_long(by_ms));
@@ -184,12 +178,12 @@ impl Scenario {
         is_resized || (self.replication_factor > 3 && !self.operators.is_empty())
     }
 
-    /// Whether the keys of a bucket may be down to one replica, on a disk that may be lost.
+    /// Whether a bucket may shrink to one replica, in a run that may lose a disk.
     pub fn may_lose_all_of(&self, bucket: &str) -> bool {
         self.loses_data() && self.sizes_of(bucket).any(|n| n == 1)
     }
 
-    /// Every n that operators ask for a bucket.
+    /// All values of n that operators request for a bucket.
     fn sizes_of(&self, bucket: &str) -> impl Iterator<Item = u8> {
         self.operators.iter().filter_map(move |planned| match planned.action {
             Action::Resize { bucket: resized, n } if resized == bucket => Some(n),
@@ -197,18 +191,17 @@ impl Scenario {
         })
     }
 
-    /// Whether a fault of the plan can make the victim lose what it had acknowledged.
+    /// Whether a planned fault can make the victim lose acknowledged writes.
     pub fn loses_data(&self) -> bool {
         self.faults.iter().any(|planned| planned.fault.loses_data())
     }
 
-    /// Whether a planned fault makes a disk lie about syncing, or rolls it back: its node does not
-    /// notice at once what was lost.
+    /// Whether a node may lose data without noticing at once, because its disk lies about syncing or is rolled back.
     pub fn deceives(&self) -> bool {
         !self.are_snapshots_noticed && self.faults.iter().any(|planned| planned.fault.deceives())
     }
 
-    /// Whether acknowledged writes are on disk, and stay there: no fault puts all disks back.
+    /// Whether acknowledged writes are synced, and no fault restores all disks from snapshots.
     pub fn is_durable(&self) -> bool {
         let restores = |planned: &PlannedFault| matches!(planned.fault, Fault::RestoreAll { .. });
         self.durability == Durability::Sync && !self.faults.iter().any(restores)

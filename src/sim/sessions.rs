@@ -1,7 +1,8 @@
-//! Clients with sessions or `max_staleness`, beside random faults and changes of the ring.
+//! Clients that use sessions or `max_staleness` during random faults and ring transitions.
 //!
-//! P19: a session never misses its writes or goes back, and no read is older than its bound. Each key has one writer, whose
-//! values are growing numbers. So a read is judged by its greatest number, and by the numbers that should be gone.
+//! P19: a session sees its own writes and never goes back, and no read exceeds its `max_staleness`. Each key has one
+//! writer, which writes increasing numbers. So the check looks at a read's greatest number, and at any numbers that
+//! should have been replaced.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -25,14 +26,14 @@ use starling_types::{KeyPath, Level, RequestId};
 
 pub const NAME: &str = "P19 sessions and bounds";
 
-/// After so many failures in a row, a client begins a new session: its write may have gone with a disk.
+/// A client starts a new session after this many failures in a row, because its write may have been lost with a disk.
 const MOST_FAILURES: u8 = 8;
 
 /// The clients of a run.
 pub struct SessionClients {
     is_over: Arc<AtomicBool>,
     running: Vec<JoinHandle<Result<usize, Violation>>>,
-    /// How many reads were judged. Known once the clients have stopped.
+    /// The number of checked reads. Set once the clients have stopped.
     pub reads: usize,
 }
 
@@ -60,7 +61,7 @@ impl SessionClients {
         Self { is_over, running, reads: 0 }
     }
 
-    /// Waits until all clients have stopped, and returns what they have found.
+    /// Stops the clients, and returns the violations that they found.
     pub async fn stop(&mut self) -> Vec<Violation> {
         self.is_over.store(true, Ordering::Relaxed);
         let mut violations = Vec::new();
@@ -74,7 +75,7 @@ impl SessionClients {
     }
 }
 
-/// The guarantees that one request asks for.
+/// The freshness requirements of one request.
 #[derive(Clone, Debug)]
 pub struct AskedFreshness {
     pub token: Option<String>,
@@ -82,7 +83,7 @@ pub struct AskedFreshness {
 }
 
 impl AskedFreshness {
-    /// A session, a bound, or both.
+    /// Randomly chooses a session, a staleness bound, or both.
     pub fn draw(token: Option<&str>, random: &mut StdRng) -> Self {
         let bound_ms =
             random.random_bool(0.5).then(|| [1, 300, 2_000, 6_000][random.random_range(0..4)]);
@@ -95,7 +96,8 @@ impl AskedFreshness {
         Instant::now().checked_sub(Duration::from_millis(self.bound_ms?.into()))
     }
 
-    /// The terms of a request at `one`, or with the bound. `None` if the node takes no sessions now.
+    /// Builds the options of a request at level `one`, or with the staleness bound. Returns `None` if the node does not
+    /// accept the session now.
     pub fn terms(&self, node: &Arc<Node>, path: &KeyPath, id: u128) -> Option<RequestOptions> {
         let open = |token| node.open_session(token, &path.bucket, Some(&path.key)).map(Arc::new);
         let session = self.token.as_deref().map(open).transpose().ok()?;
@@ -115,9 +117,9 @@ impl AskedFreshness {
 #[derive(Debug, Default)]
 struct SessionKnowledge {
     token: Option<String>,
-    /// The numbers of its last read or write.
+    /// The values of the session's last read or write.
     last: BTreeSet<u64>,
-    /// The numbers that it has replaced, or has seen replaced.
+    /// The values that the session has replaced, or has seen replaced.
     gone: BTreeSet<u64>,
     failures: u8,
 }
@@ -133,13 +135,13 @@ struct SessionClient {
     world: Arc<World>,
     path: KeyPath,
     random: StdRng,
-    /// The key's numbers that were acknowledged at quorum, each with the time.
+    /// The key's values that were acknowledged at quorum, each with the time.
     at_quorum: Arc<Mutex<Vec<(Instant, u64)>>>,
     known: SessionKnowledge,
 }
 
 impl SessionClient {
-    /// Returns how many reads it has judged.
+    /// Runs the client, and returns the number of checked reads.
     async fn work(mut self, writes: bool, is_over: Arc<AtomicBool>) -> Result<usize, Violation> {
         let mut reads = 0;
         for number in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {

@@ -1,24 +1,24 @@
-//! Makes a failing run smaller: fewer faults, fewer operations, and the same property broken.
+//! Shrinks a failing run to fewer faults and operations that still violate the same property.
 
 use super::run::{Options, RunOutcome, run};
 use super::scenario::Scenario;
 use super::world::Selection;
 
-/// What is left of a failing run.
+/// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The faults and steps that are enough.
+    /// The faults and steps that still cause the failure.
     pub only: Selection,
-    /// What they lead to.
+    /// The outcome of the shrunk run.
     pub outcome: RunOutcome,
-    /// How many runs it took.
+    /// The number of runs tried.
     pub runs: usize,
 }
 
-/// Tells of progress: faults and steps that are left.
+/// A progress callback. It receives the numbers of remaining faults and steps.
 pub type OnProgress<'a> = &'a mut dyn FnMut(usize, usize);
 
-/// Shrinks a run that fails; `None` if it does not. Tries at most `most_runs` smaller ones.
+/// Shrinks a failing run in at most `most_runs` attempts. Returns `None` if the run does not fail.
 pub fn shrink(
     seed: u64,
     options: &Options,
@@ -67,8 +67,8 @@ struct Shrinking {
 }
 
 impl Shrinking {
-    /// Leaves out ever smaller parts, as long as what is left still fails (Zeller, Hildebrandt,
-    /// *Simplifying and Isolating Failure-Inducing Input*, 2002).
+    /// Removes ever smaller chunks while the run still fails (Zeller, Hildebrandt, *Simplifying and Isolating
+    /// Failure-Inducing Input*, 2002).
     fn shrink(&mut self, on: OnProgress<'_>) {
         let mut size = self.steps.len().max(self.faults.len()).div_ceil(2);
         while size > 0 && self.runs < self.most_runs {
@@ -105,7 +105,7 @@ impl Shrinking {
         all
     }
 
-    /// What is left.
+    /// The remaining parts of the scenario.
     fn selection(&self) -> Selection {
         Selection {
             faults: Some(self.faults.clone()),

@@ -1,4 +1,4 @@
-//! What happened in a run, in order: always as a hash, on request as lines for people.
+//! The ordered events of a run. They are always hashed, and optionally kept as readable text.
 
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,16 +9,16 @@ use xxhash_rust::xxh3::Xxh3;
 /// How much of a run is kept as text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Detail {
-    /// Nothing; the hash only.
+    /// Only the hash.
     #[default]
     Hash,
-    /// Operations, faults, processes, and what nodes log.
+    /// Operations, faults, processes, and the nodes' logs.
     Timeline,
     /// Every message and batch too.
     Everything,
 }
 
-/// The trace of one run; clones are the same one.
+/// The trace of one run. Clones share the same data.
 #[derive(Clone)]
 pub struct Trace {
     begun: Instant,
@@ -34,19 +34,19 @@ struct TraceState {
     events: u64,
 }
 
-/// What is left of a trace when a run is over.
+/// The finished trace of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traced {
-    /// Over every event of the run, down to the bytes of each message and batch.
+    /// Covers every event, including the bytes of each message and batch.
     pub hash: u64,
     /// How many events there were.
     pub events: u64,
-    /// The lines, as far as they were asked for.
+    /// The text, at the requested level of detail.
     pub text: String,
 }
 
 impl Trace {
-    /// Begins one, now.
+    /// Starts a trace at the current time.
     pub fn new(detail: Detail) -> Self {
         let state = TraceState { hash: Xxh3::new(), text: String::new(), events: 0 };
         Self { begun: Instant::now(), detail, site: "", state: Arc::new(Mutex::new(state)) }
@@ -90,7 +90,7 @@ impl Trace {
             let (seconds, micros) = (now / 1_000_000, now % 1_000_000);
             let (who, line) = (self.label(who), text());
             writeln!(state.text, "{seconds:>3}.{:03}  {who:<8} {line}", micros / 1_000)
-                .expect("a String takes everything");
+                .expect("in-memory write");
         }
     }
 
@@ -100,11 +100,11 @@ impl Trace {
             let now = self.now_ms();
             let mut state = self.lock();
             writeln!(state.text, "{:>3}.{:03}  {who:<8} | {line}", now / 1_000, now % 1_000)
-                .expect("a String takes everything");
+                .expect("in-memory write");
         }
     }
 
-    /// All of it so far.
+    /// Returns the trace so far, and takes its text.
     pub fn finish(&self) -> Traced {
         let mut state = self.lock();
         let text = std::mem::take(&mut state.text);

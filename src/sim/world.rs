@@ -1,4 +1,4 @@
-//! The simulated world: machines, network, keys, and what is observed of them.
+//! The simulated world: machines, network, keys, and their observer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,29 +21,26 @@ use starling_types::{
     Bucket, Key, KeyPath, NodeId, PartitionCount, ReplicationFactor, Weight, Zone,
 };
 
-/// Which faults and steps of a scenario are played; by default all.
+/// The parts of a scenario to play. `None` selects all parts of that kind, and is the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The numbers of the faults.
     pub faults: Option<Vec<usize>>,
-    /// Client and step.
+    /// Sorted pairs of a client's number and a step's number.
     pub steps: Option<Vec<(usize, usize)>>,
     /// The numbers of the operators' actions.
     pub actions: Option<Vec<usize>>,
 }
 
 impl Selection {
-    /// Whether this fault is made.
     pub fn has_fault(&self, fault: usize) -> bool {
         self.faults.as_ref().is_none_or(|faults| faults.contains(&fault))
     }
 
-    /// Whether operators do this.
     pub fn has_action(&self, action: usize) -> bool {
         self.actions.as_ref().is_none_or(|actions| actions.contains(&action))
     }
 
-    /// Whether this step is taken.
     pub fn has_step(&self, client: usize, step: usize) -> bool {
         self.steps.as_ref().is_none_or(|steps| steps.binary_search(&(client, step)).is_ok())
     }
@@ -56,23 +53,19 @@ pub struct Surroundings {
     pub sites: Option<Arc<dyn SiteTransport>>,
 }
 
-/// See the module's head.
 pub struct World {
-    /// What is played.
     pub scenario: Scenario,
-    /// Which parts of it.
+    /// The parts of the scenario to play.
     pub only: Selection,
-    /// By number.
+    /// Indexed by machine number.
     pub machines: Vec<Arc<Machine>>,
-    /// What they have in common.
     pub common: Common,
-    /// The requests of clients, and their answers.
+    /// The clients' requests and responses.
     pub history: History,
-    /// What was seen on disks.
     pub observer: Arc<Observer>,
     paths: Vec<KeyPath>,
     template: Settings,
-    /// Clients hardly pause between steps.
+    /// Set by `hurry`.
     hurries: AtomicBool,
 }
 
@@ -129,12 +122,10 @@ impl World {
         })
     }
 
-    /// Where a key is.
     pub fn path(&self, key: usize) -> KeyPath {
         self.paths[key].clone()
     }
 
-    /// How a key is used.
     pub fn kind(&self, key: usize) -> &KeyKind {
         &self.scenario.keys[key].kind
     }
@@ -150,7 +141,7 @@ impl World {
         self.common.trace.note(&format!("client{client}"), &format!("#{attempt} {what}"));
     }
 
-    /// A client's pause between steps. Once all hurry, it is a fiftieth.
+    /// Sleeps between a client's steps. After `hurry`, pauses are 50 times shorter.
     pub async fn pause(&self, pause: Duration) {
         let pause = match self.hurries.load(Ordering::Relaxed) {
             true => pause / 50,
@@ -159,7 +150,7 @@ impl World {
         sleep(pause).await;
     }
 
-    /// From now on clients hardly pause.
+    /// Shortens the clients' pauses from now on.
     pub fn hurry(&self) {
         self.hurries.store(true, Ordering::Relaxed);
     }
@@ -172,8 +163,7 @@ impl World {
         }
     }
 
-    /// Switches a machine on and sees to it that it stays so: a start that fails because of a
-    /// failing disk is tried again, as a supervisor would.
+    /// Switches a machine on. Retries a start that fails because of the disk, as a supervisor would.
     pub async fn power_on(&self, number: usize) {
         let machine = &self.machines[number];
         for _ in 0..30 {
@@ -189,9 +179,9 @@ impl World {
                 | StartError::Exact(_) => {
                     sleep(Duration::from_secs(1)).await;
                 }
-                // As the server does, in its process.
+                // The real server restarts the node within its process.
                 error if error.starts_again() => {}
-                // As operators do where a directory is lost or is not the one it was.
+                // Rebuild the node, as operators do when a data directory is lost or was replaced.
                 StartError::RolledBack { .. } => {
                     machine.rebuild_at_next_start();
                     sleep(Duration::from_secs(1)).await;

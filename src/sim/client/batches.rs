@@ -14,20 +14,20 @@ use starling_types::Lifespan;
 /// How many keys a batch has.
 const KEYS: usize = 9;
 
-/// How far apart they are among [`FREE_KEYS`]. The two have no common factor, so that no key comes twice.
+/// The stride between a batch's keys. It is coprime with [`FREE_KEYS`], so no key appears twice.
 const APART: usize = 7;
 
 /// An operation of a batch, with its number in the history.
 struct Part {
     number: usize,
     step: Step,
-    /// What is written; `None`: the key is read.
+    /// `None` for a read.
     sending: Option<Sending>,
 }
 
 impl Client {
-    /// Reads and writes the key of a step and others, in one request. Writes that have a name are sent again by
-    /// themselves if their outcome is unknown.
+    /// Sends a batch with the step's key and several others. A write with an `Idempotency-Key` is retried individually
+    /// if its outcome is unknown.
     pub(super) async fn batch(&mut self, step: &Step) {
         let parts: Vec<Part> = (0..KEYS).map(|i| self.part(step, i)).collect();
         let first = parts[0].number;
@@ -57,7 +57,7 @@ impl Client {
             Ok(ClientAnswer::Done { read, wrote, knows_names }) => {
                 self.take_parts(parts, read, (wrote, knows_names), begun_ms)
             }
-            Ok(_) => unreachable!("a batch is answered as one"),
+            Ok(_) => unreachable!("expected a batch response"),
             Err(NoAnswer::Refused) => return,
             Err(NoAnswer::Lost) => {
                 let sent = parts.into_iter().map(|Part { step, sending, .. }| (step, sending));
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// Notes what became of each operation. Returns the writes to send again.
+    /// Records the outcome of each operation. Returns the writes to retry.
     fn take_parts(
         &mut self,
         parts: Vec<Part>,
@@ -82,12 +82,12 @@ impl Client {
         let mut unknown = Vec::new();
         for Part { number, step, sending } in parts {
             let outcome = match sending {
-                None => match read.next().expect("each has an answer") {
+                None => match read.next().expect("one result per operation") {
                     Ok(answer) => self.take_read(&step, number, (&answer, begun_ms)),
                     Err(error) => ClientOutcome::Failed(error.to_string()),
                 },
                 Some(sending) => {
-                    let answer = wrote.next().expect("each has an answer");
+                    let answer = wrote.next().expect("one result per operation");
                     let (outcome, again) = self.take_answer(&step, sending, answer, knows_names);
                     unknown.extend(again.map(|again| (step.clone(), again)));
                     outcome

@@ -1,4 +1,4 @@
-//! Lists of a whole bucket, page by page, each page through another node.
+//! Lists a whole bucket, fetching each page through a different node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use starling_node::operation::{List, ListAnswer, Selection, Service};
 use starling_protocol::causality::Dot;
 use starling_types::{Level, Order};
 
-/// How many keys a page has at most, so that a list has several.
+/// The page size. It is small, so that a list has several pages.
 const PAGE: usize = 7;
 
-/// How many times a client asks for pages in all before it gives up.
+/// The maximum number of page requests per list.
 const TRIES: usize = 60;
 
-/// How long it waits after a failed one.
+/// The delay after a failed request.
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl Client {
@@ -64,7 +64,7 @@ impl Client {
         });
         match answer.await.ok()? {
             ClientAnswer::Listed(answer) => answer.ok(),
-            _ => unreachable!("a list is answered as one"),
+            _ => unreachable!("expected a list response"),
         }
     }
 
@@ -75,7 +75,7 @@ impl Client {
     }
 }
 
-/// Notes what a page shows.
+/// Adds a page's keys and versions to `shown`.
 fn note(shown: &mut BTreeMap<String, Vec<Dot>>, page: &ListAnswer) {
     for listed in &page.keys {
         let name = String::from_utf8_lossy(listed.key.as_bytes()).into_owned();

@@ -1,7 +1,8 @@
-//! The clients of an exact bucket, and the record of what they were told.
+//! The clients of an exact bucket, and the history of their calls.
 //!
-//! Each value is a number that no other write has. A transaction without an `Idempotency-Key` also writes a key of its
-//! own, so the last list shows whether and when it took effect. One with a key is repeated until its outcome is known.
+//! Each write stores a unique number. A transaction without an `Idempotency-Key` also writes a unique marker key, so
+//! the final list shows whether and when it took effect. A transaction with an `Idempotency-Key` is retried until its
+//! outcome is known.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,7 +28,7 @@ pub const KEYS: [&str; 4] = ["k/a", "k/b", "k/c", "k/ttl"];
 /// How long a client waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a request with an `Idempotency-Key` is sent at most.
+/// The maximum number of attempts of a request with an `Idempotency-Key`.
 const TRIES: usize = 500;
 
 /// One operation of a transaction.
@@ -44,7 +45,6 @@ pub fn expires(key: &str) -> bool {
     key == KEYS[3]
 }
 
-/// See the module's head.
 pub struct ExactClients {
     stage: Stage,
     pub are_done: AtomicBool,
@@ -142,7 +142,7 @@ impl ExactClients {
         is_answered
     }
 
-    /// One client, until all are done.
+    /// Runs one client until `are_done` is set.
     pub async fn run(self: Arc<Self>, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         while !self.are_done.load(Ordering::Relaxed) {
@@ -203,7 +203,7 @@ impl ExactClients {
         )
     }
 
-    /// Reads a key through a node. Returns whether it was answered.
+    /// Reads a key through a node. Returns whether the read succeeded.
     pub async fn read(&self, node: usize, key: &'static str, level: Option<Level>) -> bool {
         let reading = self.stage.through(node, async move |node, bucket| {
             node.get(Get {
@@ -266,7 +266,7 @@ impl ExactClients {
         self.transact(node, vec![PlannedOperation::of("probe", Deed::Put(self.count()))]).await
     }
 
-    /// Reads the key that no client writes.
+    /// Reads the probe key, which only `write_probe` writes.
     pub async fn read_probe(self: Arc<Self>, node: usize) -> bool {
         self.read(node, "probe", None).await
     }
@@ -278,7 +278,8 @@ impl ExactClients {
         self.record(operations.clone(), self.send(node, &operations, None)).await
     }
 
-    /// Sends a transaction with an `Idempotency-Key` until its outcome is known, and now and then once more.
+    /// Retries a transaction with an `Idempotency-Key` until its outcome is known. Sometimes sends it once more
+    /// afterwards.
     async fn transact_once(&self, operations: Vec<PlannedOperation>, random: &mut StdRng) -> bool {
         let intent = Some(Intent { key: self.count().into(), request: 0 });
         let response = async {

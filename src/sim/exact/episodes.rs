@@ -1,4 +1,4 @@
-//! The faults and changes that an exact bucket goes through. No episode loses more than the bucket promises to survive.
+//! Episodes of faults and transitions for an exact bucket. Each stays within the failures that the bucket must survive.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use starling_protocol::exact::{LogEntry, LogPayload};
 use starling_storage::{KeyRange, ScanLimit, Space, Store, frame};
 use starling_types::Order;
 
-/// What an episode ends with.
+/// The result of an episode.
 type Played = Result<(), Violation>;
 
 fn ms(ms: u64) -> Duration {
@@ -41,7 +41,7 @@ pub struct Episodes<'a> {
 }
 
 impl Episodes<'_> {
-    /// Plays an episode that fits the cluster. Only the last one loses nodes for good.
+    /// Plays a random episode that suits the cluster. Only the last episode may lose nodes permanently.
     pub async fn play(&mut self, is_last: bool) -> Played {
         let (holders, nodes) = (self.stage.holders().len(), self.stage.members().len());
         let has_spare = self.next_spare < self.stage.world.machines.len();
@@ -133,7 +133,7 @@ impl Episodes<'_> {
         }
         let other = self.one_of(&Self::except(self.stage.members(), leader));
         self.probe(other, ms(1_000), &what).await?;
-        // A leader that wakes up has not heard of its successor, and must not respond to a read by itself.
+        // A resumed leader does not know of its successor, so it must not serve a read from its own state.
         world.common.network.isolate(&address(leader));
         let reading = tokio::spawn(Arc::clone(self.clients).read_probe(leader));
         sleep(ms(self.random.random_range(1..500))).await;
@@ -141,7 +141,7 @@ impl Episodes<'_> {
         sleep(ms(self.random.random_range(1..1_500))).await;
         self.calm();
         reading.await.expect("a client does not panic");
-        // A write that hangs does so to its end.
+        // A disk write that is already hanging still takes its full time.
         sleep(ms(if how == 3 { 3_000 } else { 0 })).await;
         Ok(())
     }
@@ -263,7 +263,8 @@ impl Episodes<'_> {
         self.wipe(node).await
     }
 
-    /// A voter forgets writes that only the leader has besides. It must not elect the third voter, which lacks them.
+    /// A restore makes one voter forget writes, leaving the leader with the only copy. That voter must not elect the
+    /// third voter, which never got the writes.
     async fn restore_a_voter(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);
@@ -286,7 +287,7 @@ impl Episodes<'_> {
         Ok(())
     }
 
-    /// The leader alone learns that a change of the voters is committed, and then loses its disk.
+    /// Only the leader learns that a membership change is committed. It then loses its disk.
     async fn lose_the_leader_in_a_change(&mut self) -> Played {
         let leader = self.stage.leader().await?;
         let others = Self::except(self.stage.holders(), leader);
@@ -310,7 +311,7 @@ impl Episodes<'_> {
         self.wipe(leader).await
     }
 
-    /// Whether a node's log has the entry after which another node no longer votes.
+    /// Whether the log of `node` has the entry that removes `leaving` from the voters.
     fn has_left_the_joint_phase(&self, node: usize, leaving: usize) -> bool {
         let Some(running) = self.stage.world.machines[node].running() else { return false };
         let limit = ScanLimit { entries: 3, bytes: 1 << 20 };

@@ -1,4 +1,4 @@
-//! Runs of an exact bucket: clients use it without a pause while one episode of faults follows the other.
+//! Simulates an exact bucket under continuous load, through a series of fault episodes.
 //!
 //! | property | what must hold |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | E2 failover | with one node down, hanging, cut off, or with a hanging disk, a write through another succeeds within a second |
 //! | E3 settling | after each episode the members are those of the ring, and the group was not founded again without need |
 //! | E4 equal members | in the end all members have the same rows, and no other node has any |
-//! | E5 plots | each plot aims faults at one moment, and checks the manual's promise for it (`plots/`) |
+//! | E5 plots | each plot injects faults at a chosen moment, and checks the documented guarantee (`plots/`) |
 
 mod clients;
 mod episodes;
@@ -123,7 +123,7 @@ async fn play(
         Episodes { stage, clients, random, next_spare: stage.world.scenario.nodes, generation: 0 };
     for number in 1..=EPISODES {
         sleep(Duration::from_millis(episodes.random.random_range(200..1_000))).await;
-        // A node that has just come back may have found only now that it needs a copy.
+        // A node that has just restarted may only now discover that it needs a copy of the data.
         stage.settle(episodes.generation).await?;
         episodes.play(number == EPISODES).await?;
         stage.settle(episodes.generation).await?;
@@ -135,7 +135,7 @@ async fn play(
     for reader in readers {
         reader.await.expect("a client does not panic")?;
     }
-    // Late copies of requests arrive, all values with a `ttl` expire, and the leader removes them.
+    // Wait until delayed requests have arrived, and the leader has removed all values with a `ttl`.
     stage.world.common.network.hurry();
     sleep(Duration::from_secs(6)).await;
     stage.compare_members()?;
@@ -211,7 +211,7 @@ impl Stage {
         super::operators::in_process(&running, work(running.serving()?, self.bucket.clone())).await
     }
 
-    /// Asks one node after the other for something, until one has done it.
+    /// Tries an operator's request on one node after another, until it succeeds.
     async fn operate<F: Future<Output = bool> + Send + 'static>(
         &self,
         what: &str,

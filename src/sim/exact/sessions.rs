@@ -1,4 +1,4 @@
-//! P19 in an exact bucket: one session holds across keys, and no read is older than its bound.
+//! P19 in an exact bucket: a session's guarantees hold across keys, and no read exceeds its `max_staleness`.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -14,7 +14,7 @@ use crate::evidence::Violation;
 use crate::sessions::{AskedFreshness, NAME};
 use starling_node::operation::{Get, Service};
 
-/// Reads the keys that the other clients write, until those are done.
+/// Reads the shared keys until the other clients are done.
 pub(super) async fn read(
     stage: Stage,
     clients: Arc<ExactClients>,
@@ -36,7 +36,7 @@ pub(super) async fn read(
             },
         );
         let Some(got) = reading.await.flatten() else { continue };
-        // A read that meets the creation of its key finds no revision.
+        // A read that races with the creation of its key finds no revision.
         let Some(shown) = got.exact.map(|read| read.revision).filter(|it| *it > 0) else {
             continue;
         };

@@ -1,5 +1,5 @@
-//! Readers of changes. Beside random faults they change nodes, crash, and go back to stored positions. `plots` plays the
-//! situations that chance seldom reaches.
+//! Readers of the change feed. During random faults they switch nodes, crash, and resume from stored positions. `plots`
+//! scripts the situations that random runs seldom reach.
 
 pub(super) mod plots;
 pub(super) mod reader;
@@ -22,17 +22,17 @@ use super::world::World;
 use starling_node::operation::{BucketPatch, Service};
 use starling_types::Bucket;
 
-/// How long readers may take to catch up in the end. Allows for expiries that were listed by a clock that was ahead.
+/// How long readers may take to catch up at the end. Allows for expiries that a node with a fast clock has listed.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(600);
 
 /// How a reader behaves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Habit {
-    /// It never stops, so that no reset hides what it has missed.
+    /// Never stops, so that no reset can hide a missed change.
     Steady,
-    /// It crashes, and goes back some pages.
+    /// Crashes, and resumes a few pages earlier.
     Crashing,
-    /// It is away for longer than deletions are kept, or begins again with `since=now`.
+    /// Stays away for longer than deletions are kept, or starts over with `since=now`.
     Absent,
 }
 
@@ -77,7 +77,7 @@ impl Followers {
     }
 }
 
-/// Asks a node to switch `changes` on. Returns whether it has.
+/// Enables `changes` for a bucket through a node. Returns whether that succeeded.
 async fn switch_on(world: &World, node: usize, bucket: &Bucket) -> bool {
     let (bucket, patch) =
         (bucket.clone(), BucketPatch { changes: Some(Some(true)), ..BucketPatch::default() });
@@ -86,7 +86,7 @@ async fn switch_on(world: &World, node: usize, bucket: &Bucket) -> bool {
         .is_some()
 }
 
-/// Reads pages, each through another node, until one has `caught_up`. False if none has in time.
+/// Reads pages through one node after another, until a page has `caught_up`. Returns false on timeout.
 async fn catch_up(world: &World, copy: &mut BucketCopy, within: Duration) -> bool {
     let until = Instant::now() + within;
     for node in (0..world.machines.len()).cycle().take_while(|_| Instant::now() < until) {

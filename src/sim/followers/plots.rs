@@ -1,5 +1,5 @@
-//! Situations in which a simpler rule would miss a change (correctness, section 13). Each is played on three nodes, with
-//! no other clients and faults.
+//! Scripted situations in which a simpler design would miss a change (correctness, section 13). Each runs on three
+//! nodes, without other clients or faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,7 +148,7 @@ async fn a_key_is_purged_during_a_round(stage: &Stage) -> Played {
     stage.write(0..1, Written::Value, ALL).await?;
     let mut copy = stage.reader(0).await?;
     stage.write(0..1, Written::Deletion, ALL).await?;
-    // The lists are read at once, and the records much later.
+    // The change lists are read immediately, and the records much later.
     stage.disks(ALL, |disk| (disk.miss, disk.read) = (1.0, SLOW..=SLOW));
     let purging = async {
         pause(50).await;
@@ -179,7 +179,7 @@ async fn a_list_is_damaged(stage: &Stage) -> Played {
     stage.check(&mut finder, 0).await?;
     pause(3_000).await;
     stage.check(&mut copy, 0).await?;
-    // The list serves again.
+    // The damaged change list works again.
     stage.hears(&mut copy, 2, stage.write(KEYS, Written::Sibling, &[1])).await
 }
 

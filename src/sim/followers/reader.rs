@@ -18,20 +18,20 @@ use starling_node::{Node, PlantedBug};
 use starling_protocol::causality::{Context, Dot, Shown, Version};
 use starling_types::{Bucket, Key, KeyPath, Level, Order, RequestId};
 
-/// The versions that are shown of a key, each with whether it is a value. Empty for a key without a value.
+/// A key's visible versions, each with `true` for a value or `false` for a tombstone. Empty if the key has no value.
 pub type ShownDots = Vec<(Dot, bool)>;
 
-/// What a reader was told of a key.
+/// The state of a key, as a reader received it.
 #[derive(Clone, Debug)]
 pub struct ToldKey {
     pub key: Key,
     pub shown: ShownDots,
     pub context: Context,
-    /// A value of it expires.
+    /// Whether any of the key's values expires.
     pub expires: bool,
 }
 
-/// A page, as a client has it.
+/// A page, as a client receives it.
 #[derive(Debug)]
 struct ToldPage {
     keys: Vec<ToldKey>,
@@ -40,21 +40,21 @@ struct ToldPage {
     caught_up: bool,
 }
 
-/// What a reader stores after each page.
+/// The progress that a reader persists after each page.
 #[derive(Clone, Debug)]
 pub struct Bookmark {
     since: Since,
-    /// When the last reset came, until its copy has ended.
+    /// The page count at the last reset. Cleared once the reader has caught up.
     reset_at: Option<u64>,
 }
 
-/// How a reader asks.
+/// The parameters of a reader's request.
 #[derive(Clone, Copy, Debug)]
 pub struct Manner {
     pub limit: usize,
     pub wait: Duration,
     pub timeout: Duration,
-    /// How many pages one request takes. More than one is a stream.
+    /// The number of pages per request. More than one simulates a stream.
     pub pages: usize,
 }
 
@@ -64,16 +64,15 @@ impl Default for Manner {
     }
 }
 
-/// See the module's head.
 pub struct BucketCopy {
     world: Arc<World>,
     pub bucket: Bucket,
     pub bookmark: Bookmark,
-    /// Each key with when it came, counted in pages. `None`: the reader can't know what the key holds.
+    /// Each key's versions, and the page count when they arrived. `None` if the reader can't know the versions.
     keys: BTreeMap<Key, (Option<ShownDots>, u64)>,
     pages: u64,
     pub resets: usize,
-    /// All that the reader was told, in order.
+    /// Every key state that the reader received, in order.
     pub told: Vec<ToldKey>,
 }
 
@@ -89,7 +88,7 @@ fn versions_of(shown: &Shown) -> &[Version] {
     }
 }
 
-/// The terms of a request at quorum that is in no client's history.
+/// The options of a quorum request that is not recorded in any client's history.
 pub fn quorum_terms() -> RequestOptions {
     RequestOptions {
         level: Some(Level::Quorum),
@@ -126,14 +125,15 @@ fn told_of(node: &Arc<Node>, bucket: &Bucket, change: &KeyChange) -> Option<Told
 }
 
 impl BucketCopy {
-    /// A reader that begins with a copy.
+    /// Creates a reader that starts by copying the whole bucket.
     pub fn new(world: &Arc<World>, bucket: Bucket) -> Self {
         let bookmark = Bookmark { since: Since::Beginning, reset_at: None };
         let (world, keys) = (Arc::clone(world), BTreeMap::new());
         Self { world, bucket, bookmark, keys, pages: 0, resets: 0, told: Vec::new() }
     }
 
-    /// Begins again with `since=now`, and then lists the keys. False if that fails; the reader is as before then.
+    /// Starts over with `since=now`, and then lists the keys. On failure, returns false and leaves the reader
+    /// unchanged.
     pub async fn begin_now(&mut self, node: usize) -> bool {
         let Some(mut pages) = self.fetch(node, Since::Now, Manner::default()).await else {
             return false;
@@ -155,7 +155,8 @@ impl BucketCopy {
             page.keys.into_iter().map(told).collect::<Option<Vec<_>>>()
         });
         let Some(listed) = listed.await else { return false };
-        // Replicas whose clocks are ahead may have listed the expiry of such a value before the reader began.
+        // Treat expiring values as unknown: a replica with a fast clock may have listed the expiry before the reader
+        // began.
         let known = |told: ToldKey| (told.key, ((!told.expires).then_some(told.shown), self.pages));
         self.keys = listed.into_iter().map(known).collect();
         self.bookmark =
@@ -169,7 +170,7 @@ impl BucketCopy {
         pages.into_iter().map(|page| self.take(node, page)).last()
     }
 
-    /// The process dies, and goes on from a bookmark. The copy of the keys is on disk.
+    /// Simulates a crash and a restart from `bookmark`. The copied keys are on disk, and survive.
     pub fn crash(&mut self, bookmark: Bookmark) {
         self.bookmark = bookmark;
         if self.world.common.bug == Some(PlantedBug::ResetKeptInMemory) {
@@ -177,7 +178,7 @@ impl BucketCopy {
         }
     }
 
-    /// Whether the copy has this for a key, as far as the reader can know.
+    /// Whether the copy has these versions of a key. Also true if the reader can't know the key's versions.
     pub fn has(&self, key: &Key, shown: &ShownDots) -> bool {
         match self.keys.get(key) {
             Some((held, _)) => held.as_ref().is_none_or(|held| held == shown),
@@ -185,7 +186,7 @@ impl BucketCopy {
         }
     }
 
-    /// What the copy has for a key, for reports.
+    /// Formats the copy's state of a key, for reports.
     pub fn describe(&self, key: &Key) -> String {
         format!("{:?}", self.keys.get(key).map(|(held, _)| held))
     }

@@ -1,4 +1,4 @@
-//! What plots are made of: writes that reach chosen replicas, restarts, repair, and what readers must have by when.
+//! The building blocks of plots: writes to chosen replicas, restarts, repairs, and checks of readers.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -20,7 +20,7 @@ use starling_node::{Clock, Node};
 use starling_protocol::causality::{Content, Liveness, New, Record, Resolve, Value};
 use starling_types::{Bucket, Level};
 
-/// What has gone wrong in a plot.
+/// The result of a plot.
 pub type Played = Result<(), String>;
 
 /// The keys that plots use. Their replicas are in different orders.
@@ -32,22 +32,21 @@ pub const ALL: &[usize] = &[0, 1, 2];
 /// How soon a waiting reader gets a change.
 pub const PROMPTLY: Duration = Duration::from_secs(1);
 
-/// How long anything else may take.
+/// The timeout of all other waits.
 const AT_LAST: Duration = Duration::from_secs(60);
 
-/// What is written.
+/// The kind of a write.
 #[derive(Clone, Copy)]
 pub enum Written {
-    /// A value that replaces what its first node holds.
+    /// A value that replaces the versions on the first node written to.
     Value,
-    /// A value beside the others.
+    /// A value that replaces nothing.
     Sibling,
     /// A value that expires after ten seconds.
     Expiring,
     Deletion,
 }
 
-/// See the module's head.
 pub struct Stage {
     pub world: Arc<World>,
     bucket: Bucket,
@@ -125,7 +124,7 @@ impl Stage {
         join_all(keys.map(put)).await.iter().all(Option::is_some)
     }
 
-    /// Equal values would be shown as one.
+    /// Returns a unique value, because equal siblings would be shown as one.
     fn new_value(&self) -> Content {
         let body = Bytes::from(format!("v{}", self.values.replace(self.values.get() + 1)));
         Content::Value(Value { body, ..Value::default() })
@@ -163,7 +162,7 @@ impl Stage {
         self.world.machines[0].clock.wall_ms()
     }
 
-    /// Has the nodes compare their replicas until these are equal.
+    /// Runs repairs until the replicas are equal.
     pub async fn repair(&self) -> Played {
         for node in ALL {
             through(&self.world, *node, |node| async move {
@@ -190,7 +189,7 @@ impl Stage {
         self.until("the deletions are purged", is_gone).await
     }
 
-    /// A key of which a reader lacks what all replicas hold together.
+    /// Finds a key for which the reader's copy differs from the merge of all replicas.
     fn lacked(&self, copy: &BucketCopy) -> Option<usize> {
         let (keys, now_ms) = (last_state(&self.world), self.now_ms());
         KEYS.into_iter().find(|key| {
@@ -203,7 +202,7 @@ impl Stage {
         })
     }
 
-    /// Has a reader wait at a node while something is written. It must have everything [`PROMPTLY`] afterwards.
+    /// Runs a write while a reader waits at a node. The reader must be up to date within [`PROMPTLY`].
     pub async fn hears(
         &self,
         copy: &mut BucketCopy,

@@ -1,4 +1,4 @@
-//! What the machines hold at a moment, and why replicas have not converged.
+//! Inspects the machines' data, and explains why replicas have not converged.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use starling_storage::schema::{parse_hint_key, parse_noted_key, parse_record_key
 use starling_storage::{Cached, Space, Store};
 use starling_types::{KeyPath, NodeId, VnodeId};
 
-/// Why the replicas have not converged; an empty text if they have.
+/// Explains why the replicas have not converged. Returns an empty string if they have.
 pub(super) async fn what_is_open(world: &World) -> String {
     for (number, node) in serving(world) {
         let incomplete = node.incomplete_vnodes();
@@ -40,7 +40,7 @@ pub(super) async fn what_is_open(world: &World) -> String {
     differing.pop().map_or(String::new(), |violation| violation.text)
 }
 
-/// A key whose record on a machine is damaged. A read finds it, or at last the scrub.
+/// Finds a key with a damaged record on a machine. A read or the scrub will eventually detect the damage.
 pub(super) fn damaged(world: &World, number: usize) -> Option<KeyPath> {
     let running = world.machines[number].running()?;
     let records = running.disk.memory().entries(Space::Records);
@@ -49,8 +49,7 @@ pub(super) fn damaged(world: &World, number: usize) -> Option<KeyPath> {
     parse_record_key(&key).ok().map(|(_, path)| path)
 }
 
-/// A key in a vnode that no longer holds it. A disk that was rolled back can bring one; the scrub
-/// drops it.
+/// Finds a key stored in a vnode that no longer owns it. A rolled-back disk can cause this. The scrub drops such keys.
 pub(super) fn left_over(world: &World, number: usize, node: &Node) -> Option<KeyPath> {
     let running = world.machines[number].running()?;
     let records = running.disk.memory().entries(Space::Records);
@@ -58,13 +57,13 @@ pub(super) fn left_over(world: &World, number: usize, node: &Node) -> Option<Key
     places.find(|(vnode, path)| node.is_left_over(*vnode, path)).map(|(_, path)| path)
 }
 
-/// How many keys of a machine are in quarantine, as their record was damaged.
+/// Counts a machine's keys that are in quarantine because of damage.
 pub(super) fn quarantined(world: &World, number: usize) -> usize {
     let running = world.machines[number].running();
     running.map_or(0, |running| running.disk.memory().entries(Space::Quarantine).len())
 }
 
-/// The targets of a machine's hints that could be delivered.
+/// The targets of a machine's deliverable hints.
 pub(super) fn hints(world: &World, number: usize) -> Vec<String> {
     let Some(running) = world.machines[number].running() else { return Vec::new() };
     let entries = running.disk.memory().entries(Space::Hints);
@@ -79,8 +78,8 @@ pub(super) fn hints(world: &World, number: usize) -> Vec<String> {
     targets.collect()
 }
 
-/// The deleted keys of a machine, and those that expire soon. A clock that was a year ahead may have dated
-/// others.
+/// A machine's keys that are deleted or expire soon. Skips entries far in the future, which may come from a clock that
+/// was a year ahead.
 pub(crate) fn deleted(world: &World, number: usize) -> Vec<bytes::Bytes> {
     const SOON_MS: u64 = 3_600_000;
     let machine = &world.machines[number];
@@ -95,8 +94,8 @@ pub(super) fn is_there(world: &World, id: &NodeId) -> bool {
     world.is_in_service(node_number(id))
 }
 
-/// Whether some replica of a vnode is incomplete and can't be repaired, as one that it needs is
-/// gone for good.
+/// Whether a replica of the vnode is still incomplete. It can't be repaired if a replica that it needs is permanently
+/// gone.
 pub(super) fn is_beyond_mending(world: &World, vnode: VnodeId) -> bool {
     serving(world).any(|(_, node)| {
         node.incomplete_vnodes().iter().any(|(incomplete, _)| *incomplete == vnode)
@@ -110,7 +109,7 @@ pub(crate) fn serving(world: &World) -> impl Iterator<Item = (usize, Arc<Node>)>
     })
 }
 
-/// Whether the replicas of each key are the same, byte for byte.
+/// Checks that the replicas of each key are identical.
 pub(super) fn equal(world: &World, violations: &mut Vec<Violation>) {
     for key in last_state(world) {
         let Some((first, record)) = key.finals.first() else { continue };
@@ -122,7 +121,7 @@ pub(super) fn equal(world: &World, violations: &mut Vec<Violation>) {
     }
 }
 
-/// What the replicas of each key hold.
+/// Collects the current records of each key's replicas.
 pub(crate) fn last_state(world: &World) -> Vec<KeyEvidence> {
     let mut versions = world.observer.versions();
     let mut purged = world.observer.purged();

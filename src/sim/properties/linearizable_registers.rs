@@ -19,7 +19,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     }
 }
 
-/// The call that the checker has to place. Failed requests have no effect.
+/// Converts an attempt into a call for the checker. Skips failed requests, which have no effect.
 fn call(attempt: &Attempt) -> Option<Call<Moment, RegisterCall<ValueId>>> {
     let (what, ended) = match (&attempt.request, &attempt.outcome) {
         (Request::Read, ClientOutcome::Read { shown, .. }) => {

@@ -1,7 +1,7 @@
 //! The properties of the design's table (correctness, section 9), each in a file of its own.
 //!
-//! Those that are checked here follow from what was recorded. Convergence, quiet, trees, drained
-//! hints and bounds (P7, P9 to P11) are checked in `phases.rs` while the world still runs. So is P15.
+//! These checks use the recorded history. Convergence, quiescence, hash trees, drained hints and bounds (P7, P9 to P11)
+//! are checked in `phases.rs` while the world still runs. So is P15.
 
 mod linearizable_registers;
 mod one_process_a_directory;
@@ -25,7 +25,7 @@ pub(super) mod p20_equal_sites;
 use super::evidence::{Evidence, Violation};
 use super::observer::Observer;
 
-/// Checks them all.
+/// Checks the recorded history against all properties.
 pub fn check(evidence: &Evidence, observer: &Observer) -> Vec<Violation> {
     let by_key = [
         p01_no_acknowledged_write_lost::check,

@@ -1,5 +1,5 @@
-//! Of two processes on copies of one data directory, the later one ends. No other start ends for
-//! that reason. If the later one could not find the earlier one, that one stops serving when it is back.
+//! If two processes run on copies of one data directory, the later one exits. No other process exits as a duplicate. If
+//! the earlier process was unreachable at that time, it stops serving when it returns.
 
 use crate::evidence::Violation;
 use crate::observer::Observer;

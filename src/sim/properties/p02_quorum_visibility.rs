@@ -1,5 +1,5 @@
-//! P2: with R+W > n a completed write, or one that covers it, is in every read that starts later;
-//! also in the read that a write without a context does at its own level.
+//! P2: with R+W > n, every read shows each write that completed before it, or a write that covers that one. This
+//! includes the internal read of a write without a context, at that write's level.
 
 use crate::evidence::{Acknowledged, KeyEvidence, Promises, Violation};
 use crate::history::{Claim, ClientOutcome};

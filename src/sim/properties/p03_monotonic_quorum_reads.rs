@@ -1,4 +1,4 @@
-//! P3: with blocking repair a later quorum read never shows less.
+//! P3: with blocking read repair, a quorum read never shows an older state than an earlier quorum read.
 
 use crate::evidence::{Answered, KeyEvidence, Promises, Violation};
 

@@ -1,5 +1,5 @@
-//! P4: once a write is acknowledged, what it covers never reappears in a read with R+W > n. What was purged never reaches a disk again. No read shows a value that has expired
-//! by the clock of the node that was asked.
+//! P4: once a write is acknowledged, the versions that it covers never reappear in a read with R+W > n. Purged versions
+//! never reach a disk again. No read shows a value that has expired by its coordinator's clock.
 
 use crate::evidence::{Evidence, KeyEvidence, Promises, Violation};
 use crate::history::Reach;
@@ -16,7 +16,7 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
         key.acknowledged().filter(|write| write.reach.is_all() || promises.keep(write.reach))
     {
         let Some(mint) = key.mints.iter().find(|mint| mint.dot == write.dot) else { continue };
-        // Strict reads only: what a fallback keeps may be older than what the replica has by now.
+        // Check only strict reads: a fallback's copy may be older than the replica's.
         let risen = key.answered().filter(|read| meets(write.reach, read.reach)).find(|read| {
             write.attempt.ended.is_some_and(|ended| ended < read.attempt.begun)
                 && read.shown.iter().any(|(dot, _)| mint.seen.contains(*dot))
@@ -52,7 +52,7 @@ fn meets(write: Reach, read: Reach) -> bool {
     write.meets(read) || (write.is_all() && read.is_strict)
 }
 
-/// What has expired stays hidden.
+/// Checks that no read shows an expired value.
 fn expired(key: &KeyEvidence, violations: &mut Vec<Violation>) {
     for read in key.answered() {
         let is_over = |dot| {
@@ -68,7 +68,7 @@ fn expired(key: &KeyEvidence, violations: &mut Vec<Violation>) {
     }
 }
 
-/// What was purged stays purged.
+/// Checks that no purged value reached a disk again.
 pub(super) fn check_purged(
     evidence: &Evidence,
     observer: &Observer,

@@ -1,4 +1,4 @@
-//! P5: a version disappears only under a write that had seen it, or another attempt of the same write.
+//! P5: a version is replaced only by a write that had seen it, or had seen another attempt of the same write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub(super) fn check(key: &KeyEvidence, _promises: Promises, violations: &mut Vec
     reads(key, &writes_over, violations);
 }
 
-/// The writes of a key whose writers claimed to have seen a version, by version.
+/// For each version of a key, the writes that claim to have seen it.
 struct WritesOver(BTreeMap<Dot, Vec<Dot>>);
 
 impl WritesOver {
@@ -27,13 +27,13 @@ impl WritesOver {
         Self(key.versions.keys().map(|dot| (*dot, over(*dot))).collect())
     }
 
-    /// Whether a context covers a write over this version.
+    /// Whether `seen` covers a write that replaced `dot`.
     fn explain(&self, dot: Dot, seen: &Context) -> bool {
         self.0.get(&dot).is_some_and(|over| over.iter().any(|mint| seen.contains(*mint)))
     }
 }
 
-/// A write replaces only what its writer had seen, or what was replaced before.
+/// Checks that a write replaces only versions that its writer had seen, or that were already replaced.
 fn claims(key: &KeyEvidence, violations: &mut Vec<Violation>) {
     let mut replaced = BTreeSet::new();
     for mint in &key.mints {
@@ -48,7 +48,7 @@ fn claims(key: &KeyEvidence, violations: &mut Vec<Violation>) {
                 replaced.insert(dot);
                 continue;
             }
-            // The floor makes every later mint count what was purged as seen.
+            // Because of the floor, every later mint counts purged versions as seen.
             if key.purged.contains(dot) {
                 continue;
             }
@@ -63,7 +63,7 @@ fn claims(key: &KeyEvidence, violations: &mut Vec<Violation>) {
     }
 }
 
-/// A version that is gone from a final record was replaced by a write that the record covers.
+/// Checks that each version missing from a final record was replaced by a write that the record covers.
 fn in_the_end(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) {
     for (node, record) in &key.finals {
         let gone = |dot: &&Dot| record.context().contains(**dot) && record.version(**dot).is_none();
@@ -80,7 +80,7 @@ fn in_the_end(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violati
     }
 }
 
-/// A version that a read covers but does not show was replaced by a write that the read covers too.
+/// Checks that if a read covers a version without showing it, the read also covers a write that replaced the version.
 fn reads(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) {
     if key.plan.kind == KeyKind::Lww {
         return;
@@ -108,7 +108,7 @@ fn reads(key: &KeyEvidence, over: &WritesOver, violations: &mut Vec<Violation>) 
     }
 }
 
-/// Whether it is a tombstone that was purged, or an expired value.
+/// Whether `dot` is a tombstone or an expiring value, and was purged.
 fn was_purged(key: &KeyEvidence, dot: Dot) -> bool {
     key.may_be_deleted(dot) && key.purged.contains(dot)
 }

@@ -1,5 +1,6 @@
-//! P6: a write is minted once. A chain of contextual writes never yields siblings, and two chains
-//! on one key end in exactly two, even with retries. No answer shows two values of one chain.
+//! P6: a write is minted once. In a chain, each write sends the context of the previous one. One chain never yields
+//! siblings, and two chains on one key end in exactly two, even with retries. No response shows two values of one
+//! chain.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ fn chains(
     writers: &[usize],
     violations: &mut Vec<Violation>,
 ) {
-    // A write that was acknowledged by one replica alone may be lost with that one's disk.
+    // A write that only one replica acknowledged may be lost with that replica's disk.
     if !promises.is_durable || promises.may_lose_a_disk || has_lost_track(key) {
         return;
     }
@@ -84,7 +85,7 @@ fn chains(
     }
 }
 
-/// Whether some write was never answered, or stayed in doubt to the end.
+/// Whether some write got no response, or its outcome was never resolved.
 fn has_lost_track(key: &KeyEvidence) -> bool {
     key.attempts.iter().enumerate().any(|(at, (_, attempt))| {
         let Request::Write { value, .. } = &attempt.request else { return false };

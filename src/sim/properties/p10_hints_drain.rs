@@ -1,5 +1,5 @@
-//! P10: a write that a replica did not take is kept for it. That hints drain is checked in
-//! `phases.rs`, after the end of all faults.
+//! P10: a hint is stored for each write that a replica missed. `phases.rs` checks that the hints are delivered after
+//! the faults end.
 
 use crate::evidence::Violation;
 use crate::observer::Observer;

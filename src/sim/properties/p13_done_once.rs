@@ -1,5 +1,5 @@
-//! P13: a write with an `Idempotency-Key` that was acknowledged by a majority is not done again when it is sent again.
-//! Attempts that were left in doubt count as the same write: no read shows two of them, and once another write has
+//! P13: once a majority has acknowledged a write with an `Idempotency-Key`, a retry does not apply it again. Attempts
+//! with an unknown outcome count as the same write. No read shows two such attempts, and once another write has
 //! replaced one, no quorum read shows any.
 
 use std::collections::BTreeSet;
@@ -40,12 +40,13 @@ pub(super) fn check(key: &KeyEvidence, promises: Promises, violations: &mut Vec<
     }
 }
 
-/// Checks that a read shows no attempt of a write beside another attempt, or beside what has replaced another attempt.
+/// Checks that a read never shows two attempts of one write, or one attempt together with a write that replaced
+/// another.
 fn shown_again(key: &KeyEvidence, read: &Answered<'_>) -> Option<Violation> {
     let is_named = |dot: &Dot| key.versions.get(dot).is_some_and(|version| version.is_done_once);
     let is_shown = |dot: Dot| read.shown.iter().any(|(shown, _)| *shown == dot);
     let is_seen = |dot: &Dot| read.context.contains(*dot);
-    // Where two writes were repeated, the last attempt of one may be what has replaced the other.
+    // If two writes were both retried, the last attempt of one may have replaced the other write.
     let repeated = key
         .versions
         .keys()
@@ -83,7 +84,7 @@ fn was_on_a_quorum(key: &KeyEvidence, dot: Dot, read: &Answered<'_>) -> bool {
     })
 }
 
-/// Whether a version was made for a try that began once the write had been acknowledged as another one.
+/// Whether the version of `again` was minted for an attempt that began after `first` was acknowledged.
 fn is_new(key: &KeyEvidence, first: &Acknowledged<'_>, again: &Acknowledged<'_>) -> bool {
     let mint = key.mints.iter().find(|mint| mint.dot == again.dot);
     let tried = mint.and_then(|mint| {
@@ -93,7 +94,7 @@ fn is_new(key: &KeyEvidence, first: &Acknowledged<'_>, again: &Acknowledged<'_>)
     tried.is_none_or(|begun| first.attempt.ended.is_some_and(|ended| ended < begun))
 }
 
-/// What sets one write apart from all others.
+/// The id of the written value, which identifies a write across retries.
 fn value(write: &Acknowledged<'_>) -> Option<usize> {
     match write.attempt.request {
         Request::Write { value, .. } => value,

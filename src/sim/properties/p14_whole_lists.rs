@@ -1,5 +1,5 @@
-//! P14: a list at quorum has every key with a value that a majority had acknowledged before the list began, unless
-//! something may have deleted it since. It shows nothing that such a write had replaced.
+//! P14: if a majority acknowledged a value before a quorum list began, the list includes its key, unless the key may
+//! have been deleted since. The list shows no version that such a write replaced.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use starling_protocol::causality::Dot;
 
 const NAME: &str = "P14 whole lists";
 
-/// What a list showed of each key.
+/// The versions that a list showed, by key.
 type Shown = BTreeMap<String, Vec<Dot>>;
 
 pub(super) fn check(evidence: &Evidence, violations: &mut Vec<Violation>) {
@@ -35,7 +35,7 @@ pub(super) fn check(evidence: &Evidence, violations: &mut Vec<Violation>) {
     }
 }
 
-/// What is wrong with what a list shows of a key.
+/// Describes the error, if a list shows a key incorrectly.
 fn wrong(
     key: &KeyEvidence,
     list: &Attempt,
@@ -70,7 +70,7 @@ fn may_be_gone(key: &KeyEvidence, dot: Dot, list: &Attempt) -> bool {
         let attempt = key.attempts.iter().find(|(number, _)| *number == mint.attempt);
         attempt.is_none_or(|(_, attempt)| Some(attempt.begun) < list.ended)
     };
-    // A context may leave out what its own versions had replaced, so the way from one to the next is followed.
+    // Follow the replacements transitively, because a context may omit versions that were replaced earlier.
     let mut later = vec![dot];
     for mint in &key.mints {
         let has_seen = later.iter().any(|seen| mint.seen.contains(*seen));

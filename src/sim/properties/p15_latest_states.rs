@@ -1,4 +1,4 @@
-//! P15: a reader of changes ends with what the bucket holds, and no key goes back for it.
+//! P15: a reader of the change feed ends up with the bucket's contents, and never sees a key go back to an older state.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use starling_types::{Key, KeyPath};
 
 pub const NAME: &str = "P15 latest states";
 
-/// A value that has expired so shortly before the check may not be listed yet.
+/// An expiry this recent may not be in the feed yet.
 const JUST_EXPIRED_MS: u64 = 2_000;
 
 /// Checks a reader after the replicas have converged.
@@ -34,7 +34,7 @@ fn missed(world: &World, copy: &BucketCopy) -> Option<String> {
         let (_, record) = key.finals.first().filter(|_| path.bucket == copy.bucket)?;
         let policy = if key.plan.kind == KeyKind::Lww { Resolve::Lww } else { Resolve::Siblings };
         let shown = dots_of(&record.at(now_ms).shown(policy));
-        // A node whose clock was ahead may have shown such a value as deleted.
+        // Skip values that just expired or have yet to: a node with a fast clock may have shown them as deleted.
         let is_open = record.expires_between(now_ms - JUST_EXPIRED_MS, u64::MAX - 1);
         (!is_open && !copy.has(&path.key, &shown)).then(|| {
             format!("{} holds {shown:?}, but a reader has {}", key.name(), copy.describe(&path.key))
@@ -42,7 +42,7 @@ fn missed(world: &World, copy: &BucketCopy) -> Option<String> {
     })
 }
 
-/// A key of which the reader got a state that has not seen the one before.
+/// Finds a key for which the reader received a state that does not cover the previous state.
 pub fn gone_back(world: &World, copy: &BucketCopy) -> Option<String> {
     if world.scenario.loses_data() {
         return None;

@@ -1,5 +1,6 @@
-//! P17: a document shows what its writes give. Each edit counts at most once, with all of its operations or none. A quorum
-//! read shows each edit that a quorum had acknowledged, unless a DELETE may have seen it, and none that a DELETE has seen.
+//! P17: a document is the result of its writes. Each edit is applied atomically and at most once. A quorum read shows
+//! each edit that a quorum had acknowledged, unless a DELETE may have seen the edit. It shows no edit that a DELETE has
+//! seen.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,10 +13,10 @@ use crate::evidence::Violation;
 
 const NAME: &str = "P17 merged documents";
 
-/// How long after its client has given up a write may still be minted: its timeout, and more.
+/// A write may still be minted this long after its client gave up. This is well above the request's timeout.
 const MINTED_WITHIN: Duration = Duration::from_secs(600);
 
-/// All reads and writes of one key. The place of an edit is its number.
+/// All reads and writes of one key. An edit's number is its index in `writes`.
 #[derive(Default)]
 pub struct KeyStory {
     pub writes: Vec<SentWrite>,
@@ -41,7 +42,7 @@ pub enum WriteEnd {
 pub struct DocumentRead {
     pub begun: Instant,
     pub ended: Instant,
-    /// The sites whose writes at quorum it has to show. Empty for a read below quorum.
+    /// The sites whose quorum writes this read must show. Empty for a read below quorum.
     pub covers: Vec<usize>,
     /// `None` if the key has no value.
     pub json: Option<Bytes>,

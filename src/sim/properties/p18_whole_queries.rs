@@ -1,6 +1,9 @@
-//! P18: a query has the guarantees of a quorum read. Its results match and are sorted, and show no value that was replaced
-//! before it began. It finds a value that was acknowledged before and is still there afterwards, once for each term. If it
-//! has one page, it finds each key that matched all the time.
+//! P18: a query has the guarantees of a quorum read:
+//!
+//! - The results match the query and are sorted.
+//! - No result shows a value that was replaced before the query began.
+//! - A value that was acknowledged before the query, and still exists afterwards, is found once for each term.
+//! - A query with a single page finds every key that matched throughout.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,20 +20,20 @@ pub const TERMS: u8 = 5;
 /// A write of a key's only writer.
 #[derive(Clone, Debug)]
 pub struct IndexedWrite {
-    /// None for a DELETE.
+    /// Empty for a DELETE.
     pub terms: Vec<u8>,
-    /// When a quorum had it, if the writer was told so.
+    /// The time at which the write was acknowledged at quorum, if it was.
     pub acknowledged: Option<Instant>,
 }
 
-/// A query that was read to its end. Values are named by the numbers of their writes.
+/// A completed query. Values are identified by the numbers of their writes.
 #[derive(Debug)]
 pub struct Query {
     pub range: Range<u8>,
     pub is_reversed: bool,
     pub begun: Instant,
     pub pages: usize,
-    /// Each key with the values that it was shown with.
+    /// Each returned key with its values.
     pub results: Vec<(usize, Vec<usize>)>,
     /// By key: the values that a quorum read has shown afterwards.
     pub after: Vec<Vec<usize>>,
@@ -43,7 +46,7 @@ pub fn check(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<Violation> {
     Some(Violation::new(NAME, format!("{wrong}: {query:?}")))
 }
 
-/// A result does not name its term, so each takes the first one that keeps the order.
+/// Checks the sort order. Results don't include their terms, so each is assigned the first term that keeps the order.
 fn check_order(query: &Query, writes: &[Vec<IndexedWrite>]) -> Option<String> {
     let mut results: Vec<_> = query.results.iter().collect();
     if query.is_reversed {

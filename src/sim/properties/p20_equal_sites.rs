@@ -14,12 +14,12 @@ use starling_node::operation::Service;
 
 const NAME: &str = "P20 equal sites";
 
-/// How long no record may be fetched once the sites are equal.
+/// Once the sites are equal, they must fetch no record for this long.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 
 /// Waits until the sites have converged, and checks that they stay quiet.
 pub async fn check(sites: &Deployment, within: Duration) -> Checked {
-    // A change of a ring may be decided late, and cause a copy. Then the check begins again.
+    // A transition may be decided late, and cause a full copy. In that case, restart the check.
     loop {
         let before = epochs(sites);
         converge(sites, within).await?;
@@ -41,7 +41,7 @@ fn epochs(sites: &Deployment) -> Vec<Option<starling_types::Epoch>> {
     sites.worlds.iter().map(|world| Some(world.observer.latest_state()?.epoch)).collect()
 }
 
-/// Waits until the sites are equal, and each pull has passed the moment at which they became so.
+/// Waits until the sites are equal, and then until every pull has caught up to that moment.
 pub async fn converge(sites: &Deployment, within: Duration) -> Checked {
     let (until, mut equal_since) = (Instant::now() + within, None);
     loop {
@@ -81,7 +81,7 @@ fn unpurged(sites: &Deployment) -> Option<String> {
     })
 }
 
-/// Finds a pull that some node does not show as `following`, and as complete up to a moment.
+/// Finds a pull that, according to some node, is not `following` or has not caught up to `moment`.
 fn lagging(sites: &Deployment, moment: Instant) -> Option<String> {
     let passed = moment.elapsed().as_secs_f64();
     sites.members().into_iter().find_map(|site| {

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use super::{Action, Fault, PlannedAction, PlannedFault, Scenario, Weather};
 use starling_storage::Durability;
 
-/// Makes a scenario one of these.
+/// Rewrites a scenario to follow the timeline above.
 pub(super) fn turn(scenario: &mut Scenario, random: &mut StdRng) {
     let nodes = 3;
     let mut fault = |at_ms: u64, for_ms: u64, fault| {

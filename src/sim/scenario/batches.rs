@@ -1,4 +1,4 @@
-//! Worlds in which further clients read and write many keys in one request, beside everything else that was drawn.
+//! Scenarios with additional clients that send batches.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -6,22 +6,21 @@ use rand::{RngExt, SeedableRng};
 use super::{Call, ClientPlan, SAFETY_PHASE, Scenario, Step, workload};
 use starling_types::Level;
 
-/// Sets these draws apart from all others of a seed.
+/// Mixed into the seed to get an independent random stream.
 const APART: u64 = 0xba7c_4000;
 
-/// One seed in so many is such a world.
+/// A seed is selected if `seed % ONE_IN == WHICH`.
 const ONE_IN: u64 = 5;
 
-/// Which one of them.
 const WHICH: u64 = 2;
 
 /// How many clients send batches.
 const CLIENTS: usize = 3;
 
-/// How many batches each of them sends.
+/// The number of batches per client.
 const BATCHES: usize = 60;
 
-/// Makes some scenarios one of these.
+/// Adds the batch clients, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     if scenario.seed % ONE_IN != WHICH {
         return;

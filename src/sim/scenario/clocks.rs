@@ -1,27 +1,27 @@
-//! Wall clocks that are wrong by a year, from the start or for a while, beside everything else that
-//! was drawn. They date the deletions and hints that wait on disk.
+//! Makes wall clocks wrong by a year in some scenarios, from the start or temporarily. This affects the timestamps of
+//! stored deletions and hints.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Fault, PlannedFault, SAFETY_PHASE, Scenario};
 
-/// Sets these draws apart from all others of a seed.
+/// Mixed into the seed to get an independent random stream.
 const APART: u64 = 0xc10c_c5a1_1a5e;
 
-/// How many seeds in a hundred.
+/// The percentage of seeds that are selected.
 const PERCENT: u32 = 6;
 
 const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1_000;
 
-/// Makes some scenarios one of these.
+/// Adds the clock errors, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     let mut random = StdRng::seed_from_u64(scenario.seed ^ APART);
     if !random.random_ratio(PERCENT, 100) {
         return;
     }
     let by_ms = if random.random_bool(0.7) { YEAR_MS } else { -YEAR_MS };
-    // All clocks, as with a wrong time server, or some.
+    // Either all clocks are wrong, as with a bad time server, or only some.
     let are_all = random.random_bool(0.3);
     for node in 0..scenario.nodes {
         match random.random_range(0..4) {

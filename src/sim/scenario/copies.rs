@@ -1,23 +1,22 @@
-//! Copies of a running node's disk are started beside it. Everything else that was drawn goes on,
-//! except what stops that node or hides it from the copy. Each copy must end, and no node may have
-//! heard of it.
+//! Starts copies of a node's disk while the original is running. The scenario's other faults remain, unless they would
+//! stop the original or hide it from the copy. Each copy must exit before any node learns of it.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Fault, PlannedFault, Scenario, Weather};
 
-/// Separates these draws from all others of a seed. It decides which seeds become such scenarios:
-/// none of those in `tests/simulator/seeds.txt`.
+/// Mixed into the seed to get an independent random stream. This value selects none of the seeds in
+/// `tests/simulator/seeds.txt`.
 const APART: u64 = 0x00c0_b1e5;
 
-/// The percentage of the seeds that no other special scenario takes.
+/// The percentage of seeds that are selected, among those without another special scenario.
 const PERCENT: u32 = 4;
 
-/// When all nodes serve, and when the last copy is started.
+/// Copies start within this period, which begins once all nodes serve.
 const BETWEEN_MS: std::ops::Range<u64> = 8_000..50_000;
 
-/// Makes some scenarios one of these; whether it is one.
+/// Adds the copies if the seed is selected, and returns whether it is.
 pub(super) fn turn_some(scenario: &mut Scenario) -> bool {
     let mut random = StdRng::seed_from_u64(scenario.seed ^ APART);
     let turns = random.random_ratio(PERCENT, 100);

@@ -1,4 +1,4 @@
-//! Worlds in which crowds of further clients write one key at the same moment, so that their writes share rounds.
+//! Adds crowds to some scenarios: clients that write one key at the same moment, so that their writes share rounds.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -6,20 +6,19 @@ use rand::{RngExt, SeedableRng};
 use super::{Call, ClientPlan, SAFETY_PHASE, Scenario, Step, With, workload};
 use starling_types::Level;
 
-/// Sets these draws apart from all others of a seed.
+/// Mixed into the seed to get an independent random stream.
 const APART: u64 = 0xc20d_5000;
 
-/// One seed in so many is such a world.
+/// A seed is selected if `seed % ONE_IN == WHICH`.
 const ONE_IN: u64 = 3;
 
-/// Which one of them.
 const WHICH: u64 = 1;
 
 const CROWDS: usize = 4;
 const CLIENTS_OF_A_CROWD: usize = 8;
 const STEPS: usize = 8;
 
-/// Makes some scenarios one of these.
+/// Adds the crowds, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     if scenario.seed % ONE_IN != WHICH {
         return;
@@ -42,7 +41,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     }
 }
 
-/// A step with all that the clients of a crowd have in common. Half of the crowds come just before a fault.
+/// The template step for all clients of a crowd. Half of the crowds start just before a fault.
 fn first_step(random: &mut StdRng, scenario: &Scenario) -> Step {
     let faults = &scenario.faults;
     let think_ms = match random.random_bool(0.5) && !faults.is_empty() {

@@ -1,21 +1,21 @@
-//! Damages a disk that holds a write which another replica has missed (see [`lopsided`]): a read
-//! that trusts the damaged replica misses the write. For a while the writer can't reach the damaged
-//! replica either: else it would be repaired before any read.
+//! Damages a disk that holds a write which another replica has missed (see [`lopsided`]). A read that trusted the
+//! damaged replica would miss the write. The writer is briefly cut off from the damaged replica, so that the damage is
+//! not repaired before any read.
 
 use rand::rngs::StdRng;
 
 use super::{Fault, PlannedFault, Scenario, lopsided};
 
-/// How often it is damaged: each time, only some of the records are.
+/// How often the disk is damaged. Each time affects only some records.
 const TIMES: u64 = 4;
 
-/// The time between.
+/// The interval between these faults.
 const EVERY_MS: u64 = 4_000;
 
-/// How long it can't be repaired.
+/// How long the damaged replica is cut off from repair.
 const UNMENDED_MS: u64 = 2_000;
 
-/// Makes a scenario one of these.
+/// Rewrites a scenario as described above.
 pub(super) fn turn(scenario: &mut Scenario, random: &mut StdRng) {
     let nodes = 3;
     lopsided::turn(scenario, random, (nodes, 0), |scenario, _, roles| {

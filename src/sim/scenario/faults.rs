@@ -1,4 +1,4 @@
-//! Faults, and plans of them.
+//! The kinds of faults, and their random schedules.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -10,20 +10,20 @@ use rand::rngs::StdRng;
 use super::SAFETY_PHASE;
 use starling_peer::loopback::Link;
 
-/// How the network is as a whole.
+/// The conditions of the whole network.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Weather {
     /// The longest usual delay of a message, in ms.
     pub delay_ms: u32,
     /// The probability of a message being lost.
     pub loss: f64,
-    /// Of being late: by up to `late_ms`.
+    /// The probability that a message is delayed by up to `late_ms`.
     pub late: f64,
-    /// The longest time by which a message is late, in ms; it may be hours.
+    /// The longest delay of a late message. It may be hours.
     pub late_ms: u32,
-    /// Of arriving twice.
+    /// The probability that a message arrives twice.
     pub duplication: f64,
-    /// Of the connection breaking, before or after the request was worked off.
+    /// The probability that the connection breaks, before or after the request is processed.
     pub breaks: f64,
 }
 
@@ -58,7 +58,7 @@ impl Weather {
         }
     }
 
-    /// The faults of one direction of the network in this weather.
+    /// The behaviour of one directed link under these conditions.
     pub fn link(&self) -> Link {
         let ms = |least, most| Duration::from_millis(least)..=Duration::from_millis(most);
         Link {
@@ -67,7 +67,7 @@ impl Weather {
             late: self.late,
             late_by: ms(u64::from(self.delay_ms), u64::from(self.late_ms.max(self.delay_ms))),
             duplication: self.duplication,
-            // Within the time for which nodes remember what was forwarded to them.
+            // Duplicates arrive while nodes still remember the forwarded request.
             again_after: ms(0, 60_000),
             break_before: self.breaks,
             break_after: self.breaks,
@@ -81,153 +81,125 @@ impl Weather {
 pub enum Fault {
     /// The process is killed, and started again after a while.
     Kill {
-        /// Which.
         node: usize,
-        /// The machine loses power: what was not synced is gone.
+        /// The machine also loses power, and with it all unsynced writes.
         power: bool,
     },
     /// All machines lose power at once.
     PowerCutOfAll,
     /// The node is stopped cleanly, and started again after a while.
     Stop {
-        /// Which.
         node: usize,
     },
     /// The process is stopped as by SIGSTOP, and resumed after a while.
     Pause {
-        /// Which.
         node: usize,
     },
-    /// The process gets little time on its processor.
+    /// The process gets little CPU time.
     Slow {
-        /// Which.
         node: usize,
     },
-    /// Messages of one direction are swallowed.
+    /// Messages in one direction are silently dropped.
     Cut {
-        /// Whose.
         from: usize,
-        /// To whom.
         to: usize,
     },
     /// A node is cut off from all others, both ways.
     Isolate {
-        /// Which.
         node: usize,
     },
-    /// Two groups can't reach each other.
+    /// The network splits into two sides.
     Split {
-        /// How many of the nodes, from the first, are in one of them.
+        /// Nodes `0..first` form one side.
         first: usize,
     },
-    /// Each node reaches a majority, and each another one: its neighbours in a ring.
+    /// The nodes form a circle and reach only their neighbours, so each sees a different majority.
     RingOfMajorities,
-    /// Connections of one direction are refused.
+    /// Connections in one direction are refused.
     Refuse {
-        /// Whose.
         from: usize,
-        /// To whom.
         to: usize,
     },
     /// The connection of one node to another breaks.
     Break {
-        /// Whose.
         from: usize,
-        /// To whom.
         to: usize,
     },
-    /// The whole network changes.
+    /// The conditions of the whole network change.
     Weather(Weather),
     /// One direction becomes slow.
     SlowLink {
-        /// Whose.
         from: usize,
-        /// To whom.
         to: usize,
         /// The longest delay, in ms.
         delay_ms: u32,
     },
-    /// Writes to a disk fail now and then, in doubt; maybe all after the first.
+    /// Some writes to a disk fail with an unknown outcome.
     DiskErrors {
-        /// Whose.
         node: usize,
-        /// All after the first.
+        /// After an error, all later writes fail too.
         wedges: bool,
     },
     /// Reads from a disk fail now and then.
     ReadErrors {
-        /// Whose.
         node: usize,
     },
     /// A disk takes long to sync.
     SlowDisk {
-        /// Whose.
         node: usize,
     },
     /// A disk is full.
     FullDisk {
-        /// Whose.
         node: usize,
     },
     /// Some records of a disk are damaged.
     Corrupt {
-        /// Whose.
         node: usize,
     },
-    /// The disk is lost with its machine, which comes back with an empty one.
+    /// The machine goes down, and comes back with an empty disk.
     LoseDisk {
-        /// Whose.
         node: usize,
     },
-    /// A copy of the disk is made, and put back when the fault ends.
+    /// A snapshot of the disk is taken, and restored when the fault ends.
     OldCopy {
-        /// Whose.
         node: usize,
     },
-    /// A copy of the disk of a running node is started beside it.
+    /// A second process starts on a copy of a running node's disk.
     StartCopy {
-        /// Whose.
         node: usize,
     },
-    /// A snapshot is taken. When the fault ends, the process is suspended and the snapshot is started at another
-    /// address. Once that serves, the old process wakes up.
+    /// A snapshot is taken. When the fault ends, the process is suspended, and a new process starts from the snapshot
+    /// at another address. Once the new process serves, the old one resumes.
     WakeUp {
-        /// Which.
         node: usize,
     },
-    /// All disks are copied at one moment, and put back when the fault ends.
+    /// Snapshots of all disks are taken at one moment, and restored when the fault ends.
     RestoreAll {
         /// The nodes are stopped cleanly for the copy.
         is_stopped: bool,
     },
     /// The machine loses power, and comes back at a new address.
     Move {
-        /// Which.
         node: usize,
     },
     /// Two machines lose power, and each comes back at the address of the other.
     Swap {
-        /// One.
         node: usize,
-        /// The other.
         other: usize,
     },
-    /// A disk says that it synced what it did not; it loses power when the fault ends.
+    /// A disk acknowledges syncs without doing them, and loses power when the fault ends.
     LyingDisk {
-        /// Whose.
         node: usize,
     },
-    /// A wall clock jumps, by so many ms, for good.
+    /// A wall clock jumps, and keeps the new offset.
     ClockJump {
-        /// Whose.
         node: usize,
-        /// By how much.
         by_ms: i64,
     },
 }
 
 impl Fault {
-    /// Whether a disk may lose what was acknowledged.
+    /// Whether a disk may lose acknowledged writes.
     pub fn loses_data(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::LoseDisk { .. }) || self.deceives()
     }
@@ -246,11 +218,10 @@ impl Fault {
 /// A fault with its time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlannedFault {
-    /// When it begins, in ms of virtual time.
+    /// The start, in ms of virtual time.
     pub at_ms: u64,
-    /// How long it lasts.
+    /// The duration.
     pub for_ms: u64,
-    /// What it is.
     pub fault: Fault,
 }
 
@@ -260,7 +231,7 @@ impl fmt::Display for PlannedFault {
     }
 }
 
-/// A clock's offset in ms and its drift in parts in a million.
+/// Draws a clock's offset in ms, and its drift in parts per million.
 pub(super) fn clock(random: &mut StdRng) -> (i64, i64) {
     match random.random_range(0..3) {
         0 => (random.random_range(-60_000..60_000), random.random_range(-200..200)),
@@ -268,14 +239,14 @@ pub(super) fn clock(random: &mut StdRng) -> (i64, i64) {
     }
 }
 
-/// The faults of one run, by time.
+/// Draws the faults of one run, sorted by time.
 pub(super) fn plan(random: &mut StdRng, nodes: usize, victim: usize) -> Vec<PlannedFault> {
     let count = random.random_range(3..=24);
     let end = SAFETY_PHASE.as_millis() as u64;
     let may_lose_data = random.random_bool(0.5);
     let mut faults = Vec::new();
     for _ in 0..count {
-        // Now and then while the cluster is still forming.
+        // Some faults begin while the cluster is still forming.
         let at_ms = random.random_range(0..end - 2_000);
         let for_ms = match random.random_range(0..4) {
             0 => random.random_range(50..1_000),

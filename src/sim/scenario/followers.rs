@@ -1,4 +1,4 @@
-//! Worlds with readers of changes. Their seeds have a range of their own.
+//! Scenarios with readers of the change feed. They have their own range of seeds.
 
 use std::time::Duration;
 
@@ -13,21 +13,20 @@ pub const PLOTS_FROM: u64 = 1_000_000_000_000_000;
 /// How many plots there are.
 pub const PLOT_COUNT: u64 = PLOTS.len() as u64;
 
-/// The seeds from this one on have readers beside everything else that was drawn.
+/// Seeds from this one on add readers to an ordinary random scenario.
 pub const READERS_FROM: u64 = PLOTS_FROM + 1_000_000;
 
 /// Whether clients follow changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Following {
-    /// None does.
     Nobody,
-    /// Some do, beside the other clients and the faults.
+    /// Readers run alongside the other clients and the faults.
     AtRandom,
     /// Nothing happens except the plot with this number.
     Plot(usize),
 }
 
-/// Makes some scenarios one of these.
+/// Sets up a plot or adds readers, if the seed is in one of these ranges.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     if (PLOTS_FROM..READERS_FROM).contains(&scenario.seed) {
         return set_stage(scenario);

@@ -1,9 +1,9 @@
-//! Nodes that move, and disks that are put back (correctness, section 11). There are three kinds:
+//! Scenarios in which nodes move or disks are restored (correctness, section 11). There are three kinds:
 //!
-//! - Nodes come back at new or swapped addresses, beside everything else that was drawn.
-//! - One node is restored from snapshots, and its old process may wake up again. Nothing else fails, so its peers
-//!   always notice, and every promise holds that holds for a lost disk.
-//! - All disks are copied at one moment, and put back later. Clients keep their contexts from in between.
+//! - Nodes come back at new or swapped addresses, in addition to the scenario's other faults.
+//! - One node is restored from snapshots, and its old process may resume. Nothing else fails, so its peers always
+//!   notice. The guarantees are the same as for a lost disk.
+//! - All disks are copied at one moment, and restored later. Clients keep the contexts that they got in between.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use rand::{RngExt, SeedableRng};
 use super::{Fault, PlannedFault, Scenario, Weather};
 use starling_storage::Durability;
 
-/// Separates these draws from all others of a seed. It decides which seeds become such scenarios:
-/// none of the older ones in `tests/simulator/seeds.txt`.
+/// Mixed into the seed to get an independent random stream. This value selects none of the older seeds in
+/// `tests/simulator/seeds.txt`.
 const APART: u64 = 0x1de2_c700;
 
-/// How many seeds in a hundred.
+/// The percentage of seeds that are selected.
 const PERCENT: u32 = 12;
 
 /// By then all nodes serve at the feature level of this release.
 const FIRST_AT_MS: u64 = 8_000;
 
-/// Makes some scenarios one of these.
+/// Applies one of the three kinds, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     let mut random = StdRng::seed_from_u64(scenario.seed ^ APART);
     if !random.random_ratio(PERCENT, 100) {
@@ -40,7 +40,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
 
 fn moves(scenario: &mut Scenario, random: &mut StdRng) {
     let nodes = scenario.nodes;
-    // A copy has to find its original at any time.
+    // `StartCopy` needs an original that is always reachable.
     scenario.faults.retain(|planned| !matches!(planned.fault, Fault::StartCopy { .. }));
     for _ in 0..random.random_range(1..=4) {
         let (at_ms, for_ms) =
@@ -74,7 +74,7 @@ fn snapshots(scenario: &mut Scenario, random: &mut StdRng) {
         let wakes = matches!(fault, Fault::WakeUp { .. });
         scenario.faults.push(PlannedFault { at_ms, for_ms, fault });
         if wakes {
-            // Its end is not known beforehand.
+            // The end of a `WakeUp` is not known in advance, so no fault can follow it.
             return;
         }
         at_ms += for_ms + random.random_range(3_000..8_000);
@@ -89,7 +89,7 @@ fn restore_all(scenario: &mut Scenario, random: &mut StdRng) {
     scenario.faults.push(PlannedFault { at_ms, for_ms, fault });
 }
 
-/// Takes all other faults away, and has deletions purged soon.
+/// Removes all other faults, and shortens the time until deletions are purged.
 fn calm_down(scenario: &mut Scenario) {
     scenario.faults.clear();
     scenario.operators.clear();

@@ -1,5 +1,5 @@
-//! Scenarios that show what a choice of N, R and W means: a cluster of N nodes, in which each client writes a
-//! key of its own at W and reads all keys at R, and one kind of failure.
+//! Scenarios that measure a choice of N, R and W under one kind of failure. The cluster has N nodes. Each client writes
+//! its own key at W, and reads all keys at R.
 
 use std::num::NonZeroU8;
 use std::time::Duration;
@@ -31,24 +31,22 @@ pub const LEVELS_PLAYED_FOR: Duration = Duration::from_millis(LOSS_AT_MS + 1_000
 /// How many replicas a key has, and how many of them take part in a read and in a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
-    /// N.
     pub n: u8,
-    /// R.
     pub r: u8,
-    /// W.
     pub w: u8,
 }
 
-/// What befalls the cluster.
+/// The kind of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Situation {
-    /// Nothing.
+    /// No failures.
     Calm,
     /// Nodes die or are cut off, some at the same time, and are back after some seconds.
     Failures,
-    /// So many nodes are dead.
+    /// This many nodes are dead.
     Dead(u8),
-    /// Clients write while only W nodes can reach each other. Right after that so many of all disks are lost.
+    /// Clients write while only W nodes can reach each other. Right afterwards, this many of the cluster's disks are
+    /// lost.
     LostDisks(u8),
 }
 
@@ -130,7 +128,7 @@ fn failures(random: &mut StdRng, nodes: usize) -> Vec<PlannedFault> {
     (0..8).map(planned).collect()
 }
 
-/// A client's script: bursts, as a client that has just written often reads at once.
+/// A client's script. Steps come in bursts, because real clients often read right after a write.
 fn steps(
     random: &mut StdRng,
     client: usize,

@@ -1,4 +1,4 @@
-//! Worlds in which one more client lists whole buckets, again and again, beside everything else that was drawn.
+//! Scenarios with an additional client that repeatedly lists whole buckets.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -6,22 +6,21 @@ use rand::{RngExt, SeedableRng};
 use super::{Call, ClientPlan, SAFETY_PHASE, Scenario, Step, With, workload};
 use starling_types::Level;
 
-/// Sets these draws apart from all others of a seed.
+/// Mixed into the seed to get an independent random stream.
 const APART: u64 = 0x0115_7000;
 
-/// One seed in so many is such a world.
+/// A seed is selected if `seed % ONE_IN == WHICH`.
 const ONE_IN: u64 = 7;
 
-/// Which one of them.
 const WHICH: u64 = 3;
 
-/// In one of so many such worlds deleted keys lie close together, and lists skip them.
+/// One in this many selected scenarios has runs of deleted keys for lists to skip.
 const DENSE_ONE_IN: u64 = 2;
 
 /// How many lists the client asks for.
 const LISTS: usize = 60;
 
-/// Makes some scenarios one of these.
+/// Adds the listing client, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     if scenario.seed % ONE_IN != WHICH {
         return;
@@ -35,7 +34,6 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     }
 }
 
-/// Adds a client that asks for lists.
 fn add_lists(scenario: &mut Scenario, random: &mut StdRng) {
     let mean_ms = SAFETY_PHASE.as_millis() as u64 / LISTS as u64;
     let steps = (0..LISTS).map(|_| Step {
@@ -52,7 +50,7 @@ fn add_lists(scenario: &mut Scenario, random: &mut StdRng) {
     scenario.clients.push(ClientPlan { steps });
 }
 
-/// Has clients delete most of the keys that they would write.
+/// Turns most writes of the shared keys into deletes.
 fn delete_most(scenario: &mut Scenario, random: &mut StdRng) {
     for step in scenario.clients.iter_mut().flat_map(|client| &mut client.steps) {
         let is_write = matches!(step.call, Call::Put(With::OwnRead | With::Context));

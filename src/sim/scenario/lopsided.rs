@@ -1,16 +1,16 @@
-//! Replicas that differ for half a minute, as nothing repairs them. All writes go through one node,
-//! whose messages to some replicas are lost. Hints are off, and comparisons are rare. Nobody reads
-//! until the event that the scenario is about has happened.
+//! A base scenario in which replicas differ for half a minute without repair. All writes go through one node, whose
+//! messages to some replicas are lost. Hints are off, and anti-entropy seldom runs. Reads begin only after the event
+//! under test.
 //!
 //! ```text
-//!  14 s   one node's messages to some replicas are swallowed; all writes go through that node
-//!  27 s   whatever the world is about: [`THEN_AT_MS`]
+//!  14 s   one node's messages to some replicas are dropped; all writes go through that node
+//!  27 s   the event under test: [`THEN_AT_MS`]
 //!  30 s   reads at quorum, through all nodes
-//!  52 s   the network is well again
+//!  52 s   the network heals
 //! ```
 //!
-//! Indirect probes keep the unreached replicas from being seen as down, so nothing happens that a
-//! node's return would trigger.
+//! Thanks to indirect probes, the unreachable replicas are never marked down. So the work that follows a node's return
+//! is never triggered.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -20,7 +20,7 @@ use super::{Call, ClientPlan, Fault, KeyKind, PlannedFault, Scenario, Step, Weat
 use starling_storage::Durability;
 use starling_types::Level;
 
-/// When the event that the scenario is about happens.
+/// The time of the event under test.
 pub(super) const THEN_AT_MS: u64 = 27_000;
 
 const CUT_FROM_MS: u64 = 14_000;
@@ -35,15 +35,15 @@ pub(super) struct Roles {
     pub(super) missing: Vec<usize>,
 }
 
-/// Makes a scenario one of these, with so many nodes that all hold every key, and so many that wait
-/// to join. `then` adds the event that it is about.
+/// Rewrites a scenario to follow the timeline above. All `nodes` hold every key, and `spares` more wait to join. `then`
+/// adds the event under test.
 pub(super) fn turn(
     scenario: &mut Scenario,
     random: &mut StdRng,
     (nodes, spares): (usize, usize),
     then: impl FnOnce(&mut Scenario, &mut StdRng, &Roles),
 ) {
-    // Not the first node: that one drives transitions, and has to reach all.
+    // Skip the first node, which drives transitions and must reach all nodes.
     let writer = random.random_range(1..nodes);
     // A quorum is still reached.
     let others = (0..nodes - 2).map(|i| 1 + (writer + i) % (nodes - 1));
@@ -71,7 +71,7 @@ pub(super) fn turn(
     }
 }
 
-/// The writes of a script through one node at first, its reads later.
+/// Rearranges a script: first the writes, all through one node, and then the reads.
 fn script<'a>(
     plan: &ClientPlan,
     client: usize,

@@ -1,4 +1,4 @@
-//! What operators do to the ring, drawn before the run.
+//! Plans the operators' actions on the ring.
 
 use std::fmt;
 
@@ -7,27 +7,23 @@ use rand::rngs::StdRng;
 
 use super::SAFETY_PHASE;
 
-/// The bucket whose n operators change; in some worlds that of another one too.
+/// The bucket whose n operators change. Some scenarios resize a second bucket too.
 pub(super) const RESIZED_BUCKET: &str = "free";
 
-/// One thing that an operator asks for. Nodes are counted from 0.
+/// An operator's request. Nodes are counted from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A waiting node joins.
     Join {
-        /// Which.
         node: usize,
     },
     /// Two nodes join at once.
     JoinBoth {
-        /// One.
         node: usize,
-        /// The other.
         other: usize,
     },
     /// A node leaves.
     Leave {
-        /// Which.
         node: usize,
     },
     /// One node takes another's place.
@@ -39,16 +35,13 @@ pub enum Action {
     },
     /// A node gets another weight.
     Weigh {
-        /// Which.
         node: usize,
-        /// In thousandths.
         thousandths: u32,
     },
     /// A bucket gets another n.
     Resize {
-        /// Which.
         bucket: &'static str,
-        /// How many replicas its keys have.
+        /// The new number of replicas.
         n: u8,
     },
     /// The running transition is aborted.
@@ -60,11 +53,10 @@ pub enum Action {
 pub struct PlannedAction {
     /// In ms of virtual time.
     pub at_ms: u64,
-    /// Through which node, if it serves.
+    /// The node that gets the request, if it is serving.
     pub through: usize,
-    /// What.
     pub action: Action,
-    /// Operators repeat the request until it has begun, after all earlier actions in turn.
+    /// Actions with this flag run in sequence, and each is retried until it starts.
     pub is_in_turn: bool,
 }
 
@@ -75,7 +67,7 @@ impl fmt::Display for PlannedAction {
     }
 }
 
-/// How many nodes wait to join, and what operators do, by time.
+/// Draws the number of spare nodes, and the operators' actions sorted by time.
 pub(super) fn plan(random: &mut StdRng, nodes: usize) -> (usize, Vec<PlannedAction>) {
     if random.random_bool(0.4) {
         return (0, Vec::new());

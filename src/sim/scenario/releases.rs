@@ -1,18 +1,17 @@
-//! Clusters of two releases: nodes that begin with release 0.1.0 are stopped and started with this one, one
-//! after the other, beside everything else that was drawn. Some never are.
+//! Scenarios that add a rolling upgrade from release 0.1.0. Some nodes may never be upgraded.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Fault, PlannedFault, SAFETY_PHASE, Scenario};
 
-/// Sets these draws apart from all others of a seed.
+/// Mixed into the seed to get an independent random stream.
 const APART: u64 = 0x0011_0012;
 
-/// How many seeds in a hundred.
+/// The percentage of seeds that are selected.
 const PERCENT: u32 = 15;
 
-/// Makes some scenarios one of these.
+/// Adds the upgrade, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     scenario.upgraded_at_ms = vec![0; scenario.clocks.len()];
     let mut random = StdRng::seed_from_u64(scenario.seed ^ APART);
@@ -22,7 +21,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
     let end_ms = SAFETY_PHASE.as_millis() as u64;
     let are_all_upgraded = random.random_bool(0.8);
     for node in 0..scenario.nodes {
-        // Some founders are of this release from the start.
+        // Some founders run the current release from the start.
         if random.random_bool(0.2) {
             continue;
         }

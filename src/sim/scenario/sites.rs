@@ -14,7 +14,7 @@ use starling_storage::Durability;
 
 const END_MS: u64 = SAFETY_PHASE.as_millis() as u64;
 
-/// Every site has at least so many nodes.
+/// The minimum number of nodes per site.
 const FEWEST_NODES: usize = 3;
 
 /// The plan of a run with several sites. Sites are counted from 0.
@@ -22,10 +22,10 @@ pub struct SitesScenario {
     /// All sites have the same keys.
     pub sites: Vec<Scenario>,
     pub clients: Vec<ClientPlan>,
-    /// The probability that a message between sites is lost, and also that it is late.
+    /// The probability that a message between sites is lost. Late messages have the same probability.
     pub loss: f64,
     pub cuts: Vec<PlannedCut>,
-    /// Each change follows a pause, which begins when the change before it is done.
+    /// Each action with its delay after the end of the previous action.
     pub changes: Vec<(Duration, SitesChange)>,
 }
 
@@ -44,7 +44,7 @@ pub struct PlannedCut {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SitesChange {
     Join(usize),
-    /// The other sites remove this one, with a pause after each.
+    /// Each other site removes this one, with a pause after each removal.
     Remove(usize, Duration),
     Copy {
         at: usize,
@@ -82,7 +82,8 @@ impl SitesScenario {
     }
 }
 
-/// Three nodes without faults, which purge after a second. Sites need different seeds: equal seeds draw equal actors.
+/// A site of three nodes without faults, which purges after a second. Each site needs its own seed, because equal seeds
+/// generate equal actors.
 pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
     Scenario {
         seed: random.random(),
@@ -109,7 +110,8 @@ pub fn calm_site(random: &mut StdRng, keys: Vec<KeyPlan>) -> Scenario {
     }
 }
 
-/// A site with a share of the usual faults. As for readers of changes, no disk lies or goes back unnoticed.
+/// A site with a share of the usual faults. No disk lies or is rolled back unnoticed, as in the change feed's
+/// scenarios.
 fn faulty_site(random: &mut StdRng, keys: Vec<KeyPlan>, share: f64) -> Scenario {
     let nodes = random.random_range(FEWEST_NODES..=4);
     let victim = random.random_range(0..nodes);

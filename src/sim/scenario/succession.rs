@@ -1,11 +1,14 @@
-//! Buckets whose n changes again and again, one transition after the other, beside everything else
-//! that was drawn. Either one bucket goes there and back (3, 5, 3, 1), or two take turns, and the
-//! second follows the first to its table.
+//! Scenarios in which back-to-back transitions change a bucket's n. Either one bucket goes back and forth
+//! (3, 5, 3, 1), or two buckets alternate and the second follows the first to its table.
 //!
-//! A change right after another meets what that one has left: records to be handed over and
-//! dropped, in vnodes that other buckets keep; purge numbers of two vnodes of a partition; actors
-//! of vnodes that a bucket leaves and comes back to. With few faults, keys are deleted and purged
-//! between two changes; with all faults, they are not. Both are drawn.
+//! Each transition then runs into the leftovers of the previous one:
+//!
+//! - records still to be handed over and dropped, in vnodes that other buckets use
+//! - the purge numbers of two vnodes of one partition
+//! - the actors of vnodes that a bucket leaves and returns to
+//!
+//! Some scenarios keep few faults, so that keys are deleted and purged between transitions. Others keep all faults,
+//! which prevents those purges.
 
 use std::time::Duration;
 
@@ -15,20 +18,20 @@ use rand::{RngExt, SeedableRng};
 use super::operators::RESIZED_BUCKET;
 use super::{Action, Fault, KeyKind, PlannedAction, PlannedFault, Scenario};
 
-/// Separates these draws from all others of a seed. It decides which seeds become such scenarios:
-/// none of the older ones in `tests/simulator/seeds.txt`.
+/// Mixed into the seed to get an independent random stream. This value selects none of the older seeds in
+/// `tests/simulator/seeds.txt`.
 const APART: u64 = 0x5acc_e551_051c;
 
-/// The percentage of the seeds that no other special scenario takes.
+/// The percentage of seeds that are selected, among those without another special scenario.
 const PERCENT: u32 = 15;
 
 /// Half of the [`KeyKind::Free`] keys move to this bucket.
 const OTHER_BUCKET: &str = "other";
 
-/// The last change is asked for by then.
+/// The latest time at which a transition is requested.
 const LAST_AT_MS: u64 = 50_000;
 
-/// Makes some scenarios one of these.
+/// Adds the transitions, if the seed is selected.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     let mut random = StdRng::seed_from_u64(scenario.seed ^ APART);
     if random.random_ratio(PERCENT, 100) {
@@ -56,12 +59,11 @@ fn turn(scenario: &mut Scenario, random: &mut StdRng) {
         _ => changes(scenario, random, &buckets),
     };
     scenario.operators.extend(changes);
-    // In one order with the others; those in turn keep theirs.
+    // The sort is stable, so actions with `is_in_turn` keep their order.
     scenario.operators.sort_by_key(|planned| planned.at_ms);
 }
 
-/// Keeps a few of the faults, none of which loses data: transitions end, and there is time to purge
-/// between them.
+/// Keeps only a few faults that lose no data, so that transitions finish and leave time for purges.
 fn calm_down(scenario: &mut Scenario, random: &mut StdRng) {
     scenario.faults.retain(|planned| {
         let is_lasting = matches!(planned.fault, Fault::Weather(_) | Fault::ClockJump { .. });
@@ -81,8 +83,8 @@ fn divide(scenario: &mut Scenario) {
     }
 }
 
-/// One bucket moves to a table of its own and leaves it again. Another takes its place at once,
-/// before the leftovers are dropped, and leaves as well once keys were purged.
+/// The first bucket moves to an unused table and leaves it again. The second moves in before the leftovers are dropped,
+/// and leaves after keys have been purged.
 fn in_its_place(
     scenario: &Scenario,
     random: &mut StdRng,
@@ -101,8 +103,8 @@ fn in_its_place(
     ]
 }
 
-/// One bucket follows another to its new table while some nodes, whose disks are slow, have yet to
-/// drop what the first one left; keys were purged before, so the numbers of the two tables differ.
+/// The second bucket follows the first to a new table, before nodes with slow disks have dropped the first bucket's
+/// leftovers. Keys were purged earlier, so the two tables have different purge numbers.
 fn on_its_heels(
     scenario: &mut Scenario,
     random: &mut StdRng,
@@ -115,7 +117,7 @@ fn on_its_heels(
     let slow_disk = |node| PlannedFault { at_ms, for_ms: 35_000, fault: Fault::SlowDisk { node } };
     scenario.faults = slow.into_iter().map(slow_disk).collect();
     scenario.gc_grace = Duration::from_secs(2);
-    // So few that a slow disk has dropped them in time.
+    // Use few partitions, so that a slow disk can drop them in time.
     scenario.partitions = 16;
     vec![
         resize(at_ms, first, away),
@@ -125,7 +127,7 @@ fn on_its_heels(
     ]
 }
 
-/// An n whose table is used only by the buckets that change theirs.
+/// Picks an n other than the default, so that only resized buckets use its table.
 fn size_of_its_own(scenario: &Scenario, random: &mut StdRng) -> u8 {
     let others: Vec<u8> =
         [1, 2, 5].into_iter().filter(|n| *n != scenario.replication_factor).collect();
@@ -138,7 +140,7 @@ fn resize(at_ms: u64, bucket: &'static str, n: u8) -> PlannedAction {
     PlannedAction { at_ms, through: 0, action, is_in_turn: true }
 }
 
-/// The changes, by time: each to a new n for the bucket, if all earlier ones succeed.
+/// Plans resizes, sorted by time. Each gives its bucket a different n, provided that all earlier resizes succeed.
 fn changes(
     scenario: &Scenario,
     random: &mut StdRng,
@@ -153,7 +155,7 @@ fn changes(
         sizes[which] = n;
         let through = random.random_range(0..scenario.nodes);
         changes.push(PlannedAction { through, ..resize(at_ms, buckets[which], n) });
-        // Mostly the other bucket is next, right after this one.
+        // Usually switch to the other bucket for the next resize.
         if random.random_bool(0.7) {
             which = (which + 1) % buckets.len();
         }
@@ -164,7 +166,7 @@ fn changes(
     changes
 }
 
-/// Another n for a bucket: often the one that another bucket has by now.
+/// Picks a new n for a bucket, often the current n of the other bucket.
 fn next_size(random: &mut StdRng, sizes: &[u8], which: usize) -> u8 {
     let elsewhere = sizes[(which + 1) % sizes.len()];
     if elsewhere != sizes[which] && random.random_bool(0.6) {

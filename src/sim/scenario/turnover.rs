@@ -1,6 +1,5 @@
-//! A ring that changes while its replicas differ, so that only the transition itself can repair
-//! them (see [`lopsided`]). The transition has to wait for the network, as some passes can't be
-//! made.
+//! The ring changes while replicas differ, so only the transition itself can repair them (see [`lopsided`]). Some
+//! transfers are blocked, so the transition must wait until the network heals.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -10,7 +9,7 @@ use super::{Action, PlannedAction, Scenario, lopsided};
 
 const SPARES: usize = 2;
 
-/// Makes a scenario one of these.
+/// Rewrites a scenario as described above.
 pub(super) fn turn(scenario: &mut Scenario, random: &mut StdRng) {
     let shrinks = random.random_bool(0.5);
     let nodes = if shrinks { 5 } else { 3 };

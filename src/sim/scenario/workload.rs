@@ -1,4 +1,4 @@
-//! What clients do: scripts, drawn before the run.
+//! Generates the clients' scripts before the run.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -6,22 +6,20 @@ use rand::rngs::StdRng;
 use super::SAFETY_PHASE;
 use starling_types::Level;
 
-/// The use of a key, which decides what can be checked of it.
+/// A key's access pattern. It determines which properties can be checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyKind {
-    /// All clients, in every way.
+    /// Any client may do any operation.
     Free,
     /// As [`Self::Free`], in a bucket where the newest of concurrent writes wins.
     Lww,
     /// One client writes at quorum, others read at quorum: an atomic register.
     Register {
-        /// Who writes.
         writer: usize,
     },
     /// Each of these clients writes with the context of its own last write and never reads: each
     /// chain ends in one value.
     Chains {
-        /// Who writes.
         writers: Vec<usize>,
     },
 }
@@ -36,18 +34,15 @@ impl KeyKind {
 /// A key that clients use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPlan {
-    /// Its bucket.
     pub bucket: &'static str,
-    /// Its name.
     pub name: String,
-    /// Its use.
     pub kind: KeyKind,
 }
 
 /// The context that a write sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum With {
-    /// The context of the client's last answer about this key, if it has one.
+    /// The context from the client's last response for this key, if any.
     Context,
     /// No context.
     OwnRead,
@@ -55,24 +50,21 @@ pub enum With {
     Nothing,
 }
 
-/// What a step asks for.
+/// The operation of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// A read.
     Get,
     /// Two reads, one right after the other, through two nodes.
     GetTwice,
-    /// A write.
     Put(With),
-    /// Two writes through two nodes, the second one with the context of the first, at once after it.
+    /// Two back-to-back writes through two nodes. The second sends the context of the first.
     PutTwice,
-    /// A delete.
     Delete(With),
     /// A read, then a write with its context.
     ReadModifyWrite,
-    /// A write if nothing is there.
+    /// A write on the condition that the key has no value.
     PutIfNothing,
-    /// A write if what the client last saw is still there.
+    /// A write on the condition that the key is unchanged since the client last saw it.
     PutIfUnchanged,
     /// A list of the key's whole bucket, page by page.
     List,
@@ -83,13 +75,12 @@ pub enum Call {
 /// One step of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// How long the client waits before, in ms.
+    /// The pause before this step.
     pub think_ms: u64,
-    /// Which of the keys.
+    /// An index into the scenario's keys.
     pub key: usize,
-    /// Which node, from 0 up.
+    /// The number of the coordinator, from 0.
     pub node: usize,
-    /// What.
     pub call: Call,
     /// R or W.
     pub level: Level,
@@ -97,20 +88,19 @@ pub struct Step {
     pub sloppy: bool,
     /// The client's own timeout, in ms.
     pub timeout_ms: u64,
-    /// The client hangs up after so many ms.
+    /// If set, the client disconnects after this time.
     pub hangs_up_ms: Option<u64>,
 }
 
-/// A client: one step after the other.
+/// One client's script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientPlan {
-    /// Its script.
     pub steps: Vec<Step>,
 }
 
 const CLIENTS: usize = 16;
 const STEPS: usize = 130;
-/// How many keys all clients use in every way. They come first.
+/// The number of `KeyKind::Free` keys. They come first among the scenario's keys.
 pub const FREE_KEYS: usize = 30;
 const HOT_KEYS: usize = 2;
 const LWW_KEYS: usize = 3;
@@ -135,7 +125,7 @@ pub(super) fn plan(
     (keys, clients)
 }
 
-/// Has each write to a chain followed at once by another through another node. All else stays as it was drawn.
+/// Turns each write of a chain into two back-to-back writes through different nodes. Other steps are unchanged.
 pub(super) fn hurry_chains(keys: &[KeyPlan], clients: &mut [ClientPlan]) {
     for step in clients.iter_mut().flat_map(|client| &mut client.steps) {
         let is_chain = matches!(keys[step.key].kind, KeyKind::Chains { .. });

@@ -1,4 +1,4 @@
-//! Worlds whose clients edit documents, query an index, or have sessions. Their seeds have ranges of their own.
+//! Scenarios whose clients edit documents, query an index, or have sessions. Each kind has its own range of seeds.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ pub const FINDERS_FROM: u64 = 3 * PLOTS_FROM;
 /// The seeds from this one on have clients with sessions, also in runs of an exact bucket.
 pub const SESSIONS_FROM: u64 = 4 * PLOTS_FROM;
 
-/// The clients of a run. All except the listed ones keep a history of their own.
+/// The kind of clients in a run. Each kind except `Listed` keeps its own history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
-    /// The scenario lists them, with their steps.
+    /// The scripted clients in `Scenario::clients`.
     Listed,
-    /// The keys are documents, and P17 judges.
+    /// The clients edit documents. Checked by P17.
     Editors,
-    /// The keys have an index, and P18 judges.
+    /// The clients query an index. Checked by P18.
     Finders,
-    /// The clients have sessions or `max_staleness`, and P19 judges.
+    /// The clients use sessions or `max_staleness`. Checked by P19.
     Sessions,
 }
 
-/// Makes some scenarios one of these. They keep all faults that a write at `quorum` has to survive.
+/// Sets the workload, if the seed is in one of these ranges. Keeps all faults that a `quorum` write must survive.
 pub(super) fn turn_some(scenario: &mut Scenario) {
     if scenario.seed < EDITORS_FROM {
         return;
@@ -43,7 +43,7 @@ pub(super) fn turn_some(scenario: &mut Scenario) {
         ..FINDERS_FROM => Workload::Editors,
         FINDERS_FROM..SESSIONS_FROM => Workload::Finders,
         SESSIONS_FROM.. => {
-            // After the grace, a session may go on without a write that no replica has.
+            // Use a long grace period: after it, a session may continue without a write that no replica has.
             scenario.gc_grace = Duration::from_secs(3_600);
             Workload::Sessions
         }

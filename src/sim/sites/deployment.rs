@@ -22,14 +22,14 @@ use starling_node::operation::{
 };
 use starling_types::{Bucket, SiteName};
 
-/// How long operators repeat a request. It outlasts all faults, and the recovery from them.
+/// How long operators retry a request. This is longer than all faults and the recovery from them.
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(300);
 
 /// The outcome of a part of a run.
 pub type Checked<T = ()> = Result<T, Violation>;
 
 pub struct Deployment {
-    /// By site.
+    /// Indexed by site.
     pub worlds: Vec<Arc<World>>,
     pub network: Arc<SiteNetwork>,
     pub history: History,
@@ -42,7 +42,7 @@ pub fn site_name(site: usize) -> SiteName {
 }
 
 impl Deployment {
-    /// Starts a cluster for each scenario, and plays something with them.
+    /// Starts a cluster for each scenario, and calls `play`.
     pub fn play(
         sites: &[Scenario],
         options: &Options,
@@ -110,7 +110,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// The patch by which one of these sites names the others.
+    /// The bucket patch that makes the site `at` share with the other `sites`.
     pub fn list_of_sites(&self, at: usize, sites: &[usize]) -> BucketPatch {
         let others = sites.iter().copied().filter(|site| *site != at).map(site_name);
         let has_documents = self.worlds[at].scenario.workload == Workload::Editors;
@@ -121,7 +121,7 @@ impl Deployment {
         }
     }
 
-    /// Removes a site at all others, with a pause after each. The removed site keeps running.
+    /// Removes a site from each other site, with a pause after each removal. The removed site keeps running.
     pub async fn remove(&self, site: usize, pause: Duration) -> Checked {
         for at in self.members().into_iter().filter(|at| *at != site) {
             self.order(at, site, SiteOrder::Remove).await?;

@@ -30,7 +30,7 @@ struct FaultyRun<'a> {
     sites: &'a Deployment,
     scenario: &'a SitesScenario,
     visits: Visits<'a>,
-    /// By site: sites join in the order of their numbers.
+    /// Indexed by site, because sites join in the order of their numbers.
     editors: RefCell<Vec<Editors>>,
 }
 
@@ -83,7 +83,7 @@ impl FaultyRun<'_> {
         Ok(())
     }
 
-    /// Runs a client's script. Every second client often takes its contexts to another site.
+    /// Runs a client's script. Half of the clients often switch sites, and keep their contexts.
     async fn client(&self, number: usize) {
         let worlds = &self.sites.worlds;
         let mut random = StdRng::seed_from_u64(worlds[0].scenario.seed ^ number as u64);
@@ -97,7 +97,7 @@ impl FaultyRun<'_> {
         }
     }
 
-    /// Makes all faults, ends them, and waits until all nodes serve.
+    /// Injects all faults, ends them, and waits until all nodes serve.
     async fn make_faults(&self) -> Checked {
         let Deployment { worlds, network, trace, .. } = self.sites;
         network.set_weather(DELAY_MS, self.scenario.loss);

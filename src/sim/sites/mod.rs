@@ -5,7 +5,7 @@
 //! deployment   the worlds, and the operators who join and remove sites
 //! faulty       a run with clients and random faults
 //! visits       the site of each request, and the checks that need it
-//! plots        situations that chance seldom reaches; `stage` has their steps
+//! plots        scripted situations that random runs seldom reach; `stage` has their steps
 //! ```
 
 pub(super) mod deployment;
@@ -27,7 +27,7 @@ pub fn run(seed: u64, options: &Options) -> RunOutcome {
     })
 }
 
-/// The name of a site, which is the same at all others.
+/// The name by which all sites know this site.
 pub(super) fn name_of(site: usize) -> &'static str {
     ["a", "b", "c"][site]
 }

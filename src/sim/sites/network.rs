@@ -92,7 +92,7 @@ impl GateState {
 pub struct Gate(Arc<GateState>);
 
 impl Gate {
-    /// Counts the messages that it has held or refused.
+    /// Counts the messages that this gate has held or refused.
     pub fn caught(&self) -> usize {
         self.0.caught.load(Ordering::Relaxed)
     }
@@ -158,7 +158,7 @@ impl SiteNetwork {
         state.hosts.iter().filter(|(_, it)| it.site == site).map(|(url, _)| url.clone()).collect()
     }
 
-    /// Sets the usual delay of a message, and the probability that it is lost. It is late as often.
+    /// Sets the usual delay of a message. `loss` is the probability of a lost message, and also of a late one.
     pub fn set_weather(&self, delay_ms: RangeInclusive<u64>, loss: f64) {
         let mut state = self.lock();
         (state.delay_ms, state.loss) = (delay_ms, loss);
@@ -178,7 +178,7 @@ impl SiteNetwork {
         self.lock().fetches
     }
 
-    /// Returns when a message arrives, and never if it is lost.
+    /// Resolves when the message arrives. Never resolves if the message is lost.
     async fn carry(&self, pair: SitePair, leg: Leg) -> Result<(), SiteFailure> {
         let Some(delay) = self.draw_delay() else { return std::future::pending().await };
         sleep(delay).await;

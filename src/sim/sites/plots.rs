@@ -1,4 +1,4 @@
-//! Situations in which a simpler rule would lose a write, bring a deleted value back, or never purge.
+//! Scripted situations in which a simpler design would lose a write, resurrect a deleted value, or never purge.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const C: usize = 2;
 const X: ValueId = 1;
 const Y: ValueId = 2;
 
-/// A plot begins when A and B follow each other.
+/// A scripted situation. It begins once the sites A and B pull from each other.
 struct SitePlot {
     name: &'static str,
     play: for<'a> fn(&'a SiteStage<'a>) -> LocalBoxFuture<'a, Checked>,
@@ -68,10 +68,10 @@ const PLOTS: &[SitePlot] = plots![
     a_removed_site_returns_empty(2, Free) finds JoinsAgain,
 ];
 
-/// So many seeds in a row play each plot once.
+/// This many consecutive seeds play each plot once.
 pub const PLOT_COUNT: u64 = PLOTS.len() as u64;
 
-/// The first seed of the plot that is aimed at a planted bug.
+/// The first seed of the plot that is designed to find this planted bug.
 pub fn plot_against(bug: PlantedBug) -> Option<u64> {
     PLOTS.iter().position(|plot| plot.finds.contains(&bug)).map(|at| PLOTS_FROM + at as u64)
 }
@@ -129,7 +129,7 @@ async fn a_fetch_arrives_after_the_removal(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// A hint for that replica would pass the fence.
+/// The fetched record must not become a hint for the replica that is down: the hint would bypass the fence.
 async fn a_late_fetch_finds_a_replica_down(stage: &SiteStage<'_>) -> Checked {
     let fetch = delete_during_fetch(stage, B).await?;
     stage.purges(B).await?;
@@ -140,7 +140,7 @@ async fn a_late_fetch_finds_a_replica_down(stage: &SiteStage<'_>) -> Checked {
 }
 
 async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
-    // Otherwise a page could pass only some of x's entries, and the next page would list x again.
+    // Stop polling first. Otherwise a page could cover only some of x's entries, and the next page would list x again.
     let changes = stop_polls(stage).await?;
     stage.put(A, X).await?;
     let fetch = stage.block(B, A, Hold(Response(Records)));
@@ -152,7 +152,7 @@ async fn the_puller_dies_during_a_fetch(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[X]).await
 }
 
-/// Keeps B's requests for changes from reaching A. B counts as `following` until they time out at all URLs.
+/// Holds B's requests for changes before they reach A. B counts as `following` until they time out at all URLs.
 async fn stop_polls(stage: &SiteStage<'_>) -> Checked<Gate> {
     let changes = stage.block(B, A, Hold(Request(Changes)));
     stage.until("no request for changes is open", || changes.caught() > 0).await?;
@@ -202,7 +202,7 @@ async fn a_value_is_deleted_on_its_way(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// B's tombstone is later than x, but has not seen it. If B strips the tombstone, x shows.
+/// B's tombstone is newer than x, but concurrent with it. If B stripped the tombstone, x would become visible.
 async fn hide(stage: &SiteStage<'_>, write_x: impl Future<Output = Checked>) -> Checked {
     let y = stage.put_everywhere(B, Y).await?;
     let changes = stop_polls(stage).await?;
@@ -246,7 +246,7 @@ async fn a_tombstone_is_fetched_during_its_purge(stage: &SiteStage<'_>) -> Check
     let question = stage.block(B, A, Hold(Request(MayFence)));
     stage.delete(B, x).await?;
     stage.until("each replica of B leads a purge", || question.caught() >= 3).await?;
-    // The echo of the tombstone differs from B's husk.
+    // A sends the tombstone back to B. It differs from B's husk, so B fetches it.
     let fetch = stage.block(B, A, Hold(Response(Records)));
     drop(changes);
     stage.until("the tombstone is on its way", || fetch.caught() > 0).await?;
@@ -273,7 +273,7 @@ async fn a_site_is_half_removed(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// A asks C before C has copied B's tombstone. The same question reaches B after B has stripped.
+/// A's purge request reaches C before C has copied B's tombstone, and reaches B after B has stripped the tombstone.
 async fn a_site_joins_during_a_purge(stage: &SiteStage<'_>) -> Checked {
     let strip_at_b = strip_only_at_a(stage).await?;
     let strip_at_c = stage.block(C, A, Refuse(Request(MayStrip)));
@@ -309,7 +309,7 @@ async fn a_removed_site_returns_with_data(stage: &SiteStage<'_>) -> Checked {
     stage.ends_with(&[]).await
 }
 
-/// A's floor covers x, so y would replace x at B unseen.
+/// A's floor covers x. So A's write y would replace x at B without having seen it.
 async fn a_removed_site_returns_empty(stage: &SiteStage<'_>) -> Checked {
     part_and_purge(stage, A).await?;
     let _copy = stage.block(A, B, Refuse(Request(Changes)));

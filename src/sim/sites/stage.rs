@@ -23,15 +23,15 @@ use starling_protocol::causality::{Content, Record, Shown, Value};
 use starling_storage::Space;
 use starling_types::{KeyPath, Level};
 
-/// Broken if a plot does not reach its situation. That does not count as finding a planted bug.
+/// The property that fails if a plot can't set up its situation. That does not count as finding a planted bug.
 const STAGED: &str = "the plot is played";
 
 const AT_LAST: Duration = Duration::from_secs(40);
 
-/// Time enough for a purge that nothing holds up. A held fetch outlasts it.
+/// Long enough for an unobstructed purge, but shorter than the timeout of a held fetch.
 pub const PURGE_TIME: Duration = Duration::from_secs(6);
 
-/// Time enough for a waiting request for changes to end, and for a note to reach all nodes.
+/// Long enough for a long poll of changes to end, and for a pull's progress note to reach all nodes.
 pub const ROUND_TIME: Duration = Duration::from_secs(2);
 
 /// Sites of three nodes, with one key.
@@ -81,7 +81,7 @@ impl SiteStage<'_> {
         response.ok_or_else(|| at_site(site, Violation::new(STAGED, format!("{what} has failed"))))
     }
 
-    /// Writes a value beside all others. Returns its context.
+    /// Writes a value as a sibling of any others. Returns its context.
     pub async fn put(&self, site: usize, value: ValueId) -> Checked<String> {
         self.write(site, content(value), None).await
     }
@@ -110,7 +110,7 @@ impl SiteStage<'_> {
         .await
     }
 
-    /// Writes a value, and waits until it and its echo have reached all sites.
+    /// Writes a value, and waits until all sites have pulled it and echoed it back.
     pub async fn put_everywhere(&self, site: usize, value: ValueId) -> Checked<String> {
         let context = self.put(site, value).await?;
         self.all_catch_up().await?;
@@ -125,7 +125,7 @@ impl SiteStage<'_> {
         .await
     }
 
-    /// A pull as each node shows it.
+    /// Each node's view of a pull.
     fn pulls(&self, at: usize, from: usize) -> impl Iterator<Item = Option<PullView>> {
         serving(&self.sites.worlds[at]).map(move |(_, node)| {
             node.sites().ok()?.sites.remove(&site_name(from))?.buckets.remove(&self.path().bucket)
@@ -184,7 +184,7 @@ impl SiteStage<'_> {
         Ok(())
     }
 
-    /// Tries to share the bucket again between sites that have parted. Returns whether both have accepted that.
+    /// Tries to share the bucket again between two sites that removed each other. Returns whether both accepted.
     pub async fn rejoin(&self, both: [usize; 2]) -> Checked<bool> {
         self.sites.introduce(&both).await?;
         for at in both {

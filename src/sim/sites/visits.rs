@@ -1,4 +1,4 @@
-//! Records the site of each request, and checks the promises that depend on it.
+//! Records the site of each request, and checks the guarantees that depend on the site.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ struct QuorumWrite {
 
 pub(super) struct Visits<'a> {
     sites: &'a Deployment,
-    /// By the number of the request.
+    /// Maps the number of a request to its site.
     site_of: RefCell<BTreeMap<usize, usize>>,
     writes: RefCell<Vec<QuorumWrite>>,
 }
@@ -55,7 +55,7 @@ impl<'a> Visits<'a> {
         }
     }
 
-    /// Checks once a second that each site has the writes that its `behind_seconds` promise.
+    /// Checks once a second that each site has all writes older than its reported `behind_seconds`.
     pub async fn watch_lag(&self, time: Duration) -> Checked {
         for _ in 0..time.as_secs() {
             sleep(Duration::from_secs(1)).await;
@@ -66,7 +66,7 @@ impl<'a> Visits<'a> {
 
     fn check_lag(&self, site: usize) -> Checked {
         let (world, writes) = (&self.sites.worlds[site], self.writes.borrow());
-        // A node that restarts measures its absence by its wall clock.
+        // Skip runs with clock jumps: a restarted node measures its downtime by the wall clock.
         let jumps =
             world.scenario.faults.iter().any(|it| matches!(it.fault, Fault::ClockJump { .. }));
         if jumps || writes.is_empty() {

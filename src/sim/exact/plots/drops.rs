@@ -25,9 +25,9 @@ const SHARED: [&str; 4] = ["a", "b", "c", "d"];
 #[derive(Default)]
 struct Written {
     is_over: bool,
-    /// The values of writes that had ended, with any outcome, before the drop did.
+    /// The values of all writes that ended before the drop finished, whatever their outcome.
     old: BTreeSet<String>,
-    /// The keys that were acknowledged at quorum after the drop. Each is written once, and is its own value.
+    /// The keys that were acknowledged at quorum after the drop. Each is written once, with its name as the value.
     new: Vec<String>,
 }
 
@@ -98,7 +98,8 @@ impl Stage {
     }
 }
 
-/// Afterwards no disk has an older value, also not a restored one. Later writes stay, and no old context replaces them.
+/// After the drop, no disk may hold an older value, not even a restored disk. Later writes must survive, even against a
+/// write with a context from before the drop.
 pub async fn a_bucket_is_dropped(stage: &Stage, is_exact: bool) -> Played {
     let mut random = StdRng::seed_from_u64(stage.world.scenario.seed);
     stage.begin(None).await?;

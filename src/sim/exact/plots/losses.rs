@@ -16,7 +16,7 @@ fn ids(nodes: &[usize]) -> BTreeSet<NodeId> {
 }
 
 impl Stage {
-    /// Removes nodes, and returns at the moment in which the ring has changed and the voters have not.
+    /// Removes nodes. Returns after the ring has changed, but before the set of voters has.
     async fn remove_until_finish(&self, nodes: &[usize]) -> Played {
         self.apply("removes voters", ChangeRequest { leave: ids(nodes), ..<_>::default() }).await?;
         until("the transition is finished", || self.state().transition.is_none()).await
@@ -33,7 +33,7 @@ impl Stage {
     }
 }
 
-/// Two voters are cut off when the ring no longer names them. They still decide for the bucket.
+/// Two voters are cut off just after they leave the ring. The group still needs their votes.
 pub async fn leavers_are_cut_off(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;
@@ -117,7 +117,7 @@ pub async fn a_founder_is_alone(stage: &Stage) -> Played {
     stage.expect(lost, "k", Some("new")).await
 }
 
-/// The new replica has all the data, and is still a learner of the dead node.
+/// The only voter dies while leaving. The new replica has all the data, but is still a learner.
 pub async fn the_only_voter_dies_as_it_leaves(stage: &Stage) -> Played {
     stage.begin(Some(1)).await?;
     let voter = stage.leader().await?;
@@ -128,7 +128,8 @@ pub async fn the_only_voter_dies_as_it_leaves(stage: &Stage) -> Played {
     stage.expect(stage.others(&[voter])[0], "k", Some("old")).await
 }
 
-/// The node from whose copy the group goes on dies before another one has copied it. The status has to ask for that node.
+/// The group is founded again from one node's copy, and that node dies before any other has the data. The status must
+/// report the bucket as down.
 pub async fn the_founder_dies(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;

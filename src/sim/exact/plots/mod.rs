@@ -1,4 +1,5 @@
-//! Plots aim faults at moments that chance does not reach. Each checks the manual's promise for its moment.
+//! A plot is a scripted scenario. It injects faults at a moment that random runs don't hit, and checks the documented
+//! guarantee for that case.
 
 mod drops;
 mod losses;
@@ -18,7 +19,7 @@ use crate::scenario::{PLOTS_FROM, Scenario};
 use starling_storage::{BoxFuture, Durability};
 use starling_types::Bucket;
 
-/// The end of a plot.
+/// The result of a plot.
 type Played = Result<(), Violation>;
 
 /// Plays a plot. The flag chooses one of its two variants.
@@ -44,7 +45,7 @@ const PLOTS: [(usize, Plot); 16] = [
     (5, |stage, is_exact| Box::pin(drops::a_bucket_is_dropped(stage, is_exact))),
 ];
 
-/// So many seeds in a row play each plot in both variants.
+/// This many consecutive seeds cover both variants of every plot.
 pub const PLOT_COUNT: u64 = 2 * PLOTS.len() as u64;
 
 pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
@@ -69,7 +70,7 @@ pub(super) fn run(seed: u64, options: &Options) -> RunOutcome {
     })
 }
 
-/// Fails with the promise unless it holds.
+/// Returns a violation with the text `promise` unless `holds` is true.
 fn ensure(holds: bool, promise: impl Into<String>) -> Played {
     holds.then_some(()).ok_or_else(|| broken(promise))
 }

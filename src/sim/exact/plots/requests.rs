@@ -141,7 +141,7 @@ pub async fn one_link_is_dead(stage: &Stage, is_member: bool) -> Played {
     stage.verdict(voters[2], "dead-link").await.map(drop)
 }
 
-/// A batch of many keys takes long on disks that make progress all the time.
+/// A large batch takes a long time on disks that are slow but never hang.
 pub async fn all_disks_are_slow(stage: &Stage) -> Played {
     stage.begin(None).await?;
     stage.put(0, "k", "x").await?;
@@ -158,7 +158,8 @@ pub async fn all_disks_are_slow(stage: &Stage) -> Played {
     ensure(appended == 1, format!("one batch was appended {appended} times"))
 }
 
-/// All nodes are up, and no voter reaches another one. The status has to say that, and to let no other node stop.
+/// All nodes are up, but the voters can't reach each other. The status must report that, and must not mark any node as
+/// safe to stop.
 pub async fn the_voters_lose_their_links(stage: &Stage) -> Played {
     stage.begin(None).await?;
     let voters = stage.voters().await?;

@@ -1,4 +1,4 @@
-//! Plots in which disks are put back from snapshots.
+//! Plots in which disks are restored from snapshots.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ impl Stage {
         self.power_on(node);
     }
 
-    /// Reads changes until it has caught up. Returns whether there was a reset, and the position.
+    /// Reads the change feed to its end. Returns whether there was a reset, and the final position.
     async fn follow(&self, since: Since) -> Result<(bool, Since), Violation> {
         let following = self.through(0, async |node, bucket| {
             let (terms, prefix, timeout) =
@@ -63,9 +63,11 @@ impl Stage {
     }
 }
 
-/// A member is restored while the only one that knows better is away, and takes a write with the third. If the original
-/// was restarted after the snapshot, both sides may even have the same term. If the one that knows better retires, its
-/// writes are only in a remnant.
+/// One member is restored from a snapshot while `knowing`, the only member with the newer writes, is cut off. The
+/// restored member then commits a write with the third member.
+///
+/// With `is_restarted`, the first member also restarts after the snapshot, so both histories may have the same term.
+/// With `retires`, `knowing` gives up its member id, so its writes survive only in a remnant.
 pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) -> Played {
     stage.begin(None).await?;
     let [restored, knowing, lagging] = stage.voters().await?[..] else { unreachable!("n is 3") };
@@ -89,7 +91,7 @@ pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) ->
     }
     stage.heal();
     wait_s(5).await;
-    // A node that hears that it is behind starts again.
+    // A real node restarts itself when it learns that its data is outdated.
     stage.restart(restored, None);
     stage.verdict(lagging, "exact-copies-differ").await?;
     wait_s(2).await;
@@ -109,7 +111,8 @@ pub async fn members_differ(stage: &Stage, is_restarted: bool, retires: bool) ->
     stage.expect(restored, "k", Some(value)).await
 }
 
-/// All disks are put back to one moment, and perhaps the clocks too. Nothing from after that moment counts any longer.
+/// All disks, and optionally the clocks, are restored to one moment. ETags and feed positions from after that moment
+/// must become invalid.
 pub async fn all_disks_go_back(stage: &Stage, is_clock_back: bool) -> Played {
     stage.begin(None).await?;
     let stages = [stage.clone(), stage.ordinary()];

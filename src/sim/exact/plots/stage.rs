@@ -17,14 +17,14 @@ use starling_node::view::VerdictView;
 use starling_protocol::causality::{Content, Shown, Value};
 use starling_types::{Bucket, Level, Lifespan};
 
-/// Begins each value: the observer of ordinary buckets expects a number.
+/// The prefix of each value. The observer of ordinary buckets expects values to begin with a number.
 const NUMBER: &str = "v0 ";
 
 pub async fn wait_s(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
-/// Waits for a moment that may last only milliseconds.
+/// Polls a condition that may hold for only a few milliseconds.
 pub async fn until(what: &str, is_so: impl Fn() -> bool) -> Played {
     let end = Instant::now() + SETTLES_WITHIN;
     while !is_so() {
@@ -69,7 +69,7 @@ impl Stage {
         self.through(node, async |node, _| node.write(write).await).await.ok_or_else(not_served)?
     }
 
-    /// Writes until it succeeds.
+    /// Retries a write until it succeeds.
     pub async fn put(&self, node: usize, key: &str, value: &str) -> Result<WriteAnswer, Violation> {
         let end = Instant::now() + SETTLES_WITHIN;
         loop {
@@ -122,7 +122,7 @@ impl Stage {
         self.world.machines[node].end(Ending::ProcessDied, &self.world.common);
     }
 
-    /// Cuts all links between two groups of nodes.
+    /// Cuts all links between two sets of nodes.
     pub fn split(&self, some: &[usize], others: &[usize]) {
         for (one, other) in
             some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)))
