@@ -1,4 +1,4 @@
-//! The node's part in a backup: it holds, and tells which of its replicas are complete.
+//! The node's part in a backup: it suspends removals (a *hold*), and reports which of its replicas are complete.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,7 @@ use starling_types::{BackupId, Bucket, GroupId, ReplicationFactor, VnodeId};
 /// A node's part in an exact bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExactMembership {
-    /// Which bucket.
     pub bucket: Bucket,
-    /// Its group.
     pub group: GroupId,
     /// `None` unless the node is a member with a complete copy.
     pub member: Option<MemberId>,
@@ -34,7 +32,7 @@ impl Node {
         synced.map_err(|error| OperationError::NotReady(format!("its disk fails: {error}")))
     }
 
-    /// A hold that has lasted since it began. `None` if it has ended, or if the cluster state has changed.
+    /// Describes a hold that is still intact. `None` if it has ended, or if the cluster state has changed.
     pub fn hold(&self, id: BackupId) -> Option<HoldView> {
         let layout = self.layout.serving().ok()?;
         Some(HoldView {
@@ -55,7 +53,7 @@ impl Node {
         self.replica.holds.end(id);
     }
 
-    /// For each table of the ring, the partitions of which this node has a replica that lacks nothing.
+    /// For each table of the ring, the partitions for which this node has a complete replica.
     ///
     /// # Errors
     /// The node does not serve.

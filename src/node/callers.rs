@@ -1,19 +1,19 @@
-//! Who may ask what of this node, by what a connection proves of its other end.
+//! Authorizes peer requests by the identity in the connection's certificate.
 
 use crate::layout::CurrentLayout;
 use starling_peer::Caller;
 use starling_peer::messages::{Asker, Envelope, Refusal, Request, only_joins};
 
-/// Whether a connection proves that its other end is no node of this cluster.
+/// Whether the caller's certificate names a node outside this cluster.
 pub(super) fn is_stranger(layout: &CurrentLayout, caller: &Caller) -> bool {
     match (caller, layout.get()) {
         (Caller::Proven(id), Some(layout)) => !layout.state.all_nodes().any(|node| node.id == *id),
-        // Without a state, this node has to learn one from somebody.
+        // A node without a cluster state has to accept one from any peer.
         (Caller::Proven(_), None) | (Caller::Unproven, _) => false,
     }
 }
 
-/// Refuses a sender that is not the node which its certificate names, and strangers what is for members.
+/// Rejects a sender that does not match its certificate, and members-only requests from other nodes.
 ///
 /// # Errors
 /// [`Refusal::Stranger`].
@@ -24,9 +24,9 @@ pub(super) fn check_caller(
 ) -> Result<(), Refusal> {
     let Caller::Proven(id) = caller else { return Ok(()) };
     let may_ask = match &envelope.request {
-        // It brings the sender into the cluster, and does nothing else.
+        // Allowed only if the request does nothing except add the sender to the cluster.
         Request::Apply(change) => only_joins(change, id),
-        // Who is a member is found out with the state, or asked the others.
+        // Membership is checked later for these requests: against the cluster state, or by asking the other nodes.
         request if request.asker() == Asker::Member => true,
         Request::Learn(_) => true,
         request => request.asker() == Asker::AnyNode || !is_stranger(layout, caller),
@@ -35,6 +35,6 @@ pub(super) fn check_caller(
         return Ok(());
     }
     let request = envelope.request.kind().0;
-    tracing::warn!(%id, from = %envelope.from, request, "refused a peer for its certificate");
+    tracing::warn!(%id, from = %envelope.from, request, "rejected a request that the peer's certificate does not allow");
     Err(Refusal::Stranger)
 }

@@ -1,4 +1,4 @@
-//! Finds all buckets that hold keys, and counts those. One replica of each partition counts it.
+//! Finds all buckets that hold keys, and counts the keys. Each partition is counted by one of its replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,10 +26,10 @@ const GROUPS_AT_ONCE: usize = 32;
 
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 256 << 10 };
 
-/// When a node has counted this much of a bucket, it only looks which other vnodes have the bucket, and estimates.
+/// The sample size per bucket. Beyond it, a node only checks which other vnodes contain the bucket, and extrapolates.
 const ENOUGH: BucketCount = BucketCount { keys: 20_000, bytes: 32 << 20, is_estimated: false };
 
-/// What a node has seen of one bucket so far.
+/// A node's running count for one bucket.
 #[derive(Debug, Default)]
 struct BucketSample {
     count: BucketCount,

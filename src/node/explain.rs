@@ -1,5 +1,4 @@
-//! Views for operators: where a key lies and what its replicas hold, the ring, the buckets, repair,
-//! readiness.
+//! Views for operators: a key's replicas and their contents, the ring, the buckets, repair and readiness.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ use starling_types::{Bucket, KeyPath, Limit, ReplicationFactor, VnodeId};
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// Where a key lies and what each replica holds. Triggers no read repair.
+    /// Reports a key's replicas and their contents. Triggers no read repair.
     pub(super) async fn explain(
         self: &Arc<Self>,
         path: KeyPath,
@@ -77,7 +76,7 @@ impl Node {
         }
     }
 
-    /// What this node holds of a key, for operators.
+    /// This node's copy of a key, for operators.
     pub(super) async fn held(&self, path: KeyPath) -> Result<Held, Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let set = layout.replica_set(&path);
@@ -118,8 +117,8 @@ impl Node {
         })
     }
 
-    /// Has this node compare all that it shares with others, now. If asked to, also has every node
-    /// that is up give up its damaged records and hints; returns how many there were.
+    /// Starts a comparison of all vnodes that this node shares with others. With `accept_loss`, every live node also
+    /// discards its damaged records and hints; returns their number.
     pub(super) async fn begin_repair(
         self: &Arc<Self>,
         accept_loss: bool,
@@ -222,7 +221,8 @@ impl Node {
         Ok(named.into_iter().map(view).collect())
     }
 
-    /// Why this node can't tell yet how the others are: they count as up until it had the time to hear from them.
+    /// Why this node's view of its peers is not reliable yet. Peers count as up until there has been time to hear from
+    /// them.
     pub(super) fn why_unsure(&self) -> Option<String> {
         let layout = self.layout.get()?;
         if self.cluster.upgrades.is_setting_up() {
@@ -232,8 +232,8 @@ impl Node {
         (!unheard.is_empty()).then(|| format!("It has yet to hear from {}.", unheard.join(", ")))
     }
 
-    /// The nodes that only count as up because this one has not heard of them yet. One that joins holds nothing: its
-    /// first sign of life is not waited for.
+    /// The nodes that count as up only because this node has no news of them yet. Excludes joining nodes, which hold no
+    /// data.
     fn unheard<'a>(&self, layout: &'a Layout) -> Vec<&'a str> {
         let members = layout.others().filter(|peer| layout.state.node(&peer.id).is_some());
         let unheard = members
@@ -257,7 +257,7 @@ impl Node {
                 if self.peers.is_alone_for_its_release(&layout) {
                     return Readiness::NotReady(
                         "most nodes run releases that are too far from this one's to work with it; \
-                         upgrade by the releases in between"
+                         upgrade through the releases in between"
                             .into(),
                     );
                 }

@@ -15,10 +15,9 @@ use starling_types::OperationId;
 /// How long an operation is remembered. No request may take longer.
 const REMEMBERED_FOR: Duration = Duration::from_secs(70);
 
-/// How many are remembered at most; the oldest are forgotten first.
+/// The maximum number of remembered operations. The oldest are evicted first.
 const MOST: usize = 65_536;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub(super) struct Forwarded {
     recent: Mutex<Recent>,

@@ -1,9 +1,9 @@
 //! Handles the requests of peers.
 //!
-//! The sender's cluster state and data directory are first compared with this node's (correctness,
-//! section 7, rules 1, 2 and 8). Only requests about the cluster state itself, or about joining the
-//! cluster, may come from a node with another state or none. Where a connection proves who sends a request,
-//! it has to be the node that the request names, and one that may ask it ([`Asker`]).
+//! The sender's cluster state and data directory are first checked against this node's state (correctness, section 7,
+//! rules 1, 2 and 8). Only requests about the cluster state itself, or about joining the cluster, may come from a node
+//! with another state or none. If the connection authenticates the sender, the sender must be the node that the request
+//! names, and must be allowed to send that request ([`Asker`]).
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Handler for Node {
 
     fn receive(self: Arc<Self>, caller: &Caller, message: Bytes) {
         if is_stranger(&self.layout, caller) {
-            return tracing::debug!(?caller, "a membership message of a stranger was dropped");
+            return tracing::debug!(?caller, "a membership message from a node outside the cluster was dropped");
         }
         match decode_with::<Gossip>(&message, self.runtime.release.messages) {
             Ok((gossip, aside)) => {
@@ -66,7 +66,7 @@ impl ThisNode for Node {
                 self.answer_read(&self.layout.place(path, table)?, part, &terms).await
             });
         }
-        // Like the request of a peer, it runs to its end even if the caller stops waiting.
+        // Like a peer's request, a local one runs to completion even if the caller stops waiting.
         let node = Arc::clone(&self);
         let answering = self.runtime.tasks.spawn(async move {
             node.answer_member(request, &node.runtime.settings.id, terms).await
@@ -89,13 +89,13 @@ impl ThisNode for Node {
     }
 }
 
-/// Writes an answer in the version of its request.
+/// Encodes a response in the message version of its request.
 fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) -> Bytes {
     let spoken = runtime.release.messages;
     let version = version.filter(|version| spoken.include(*version));
     let version = version.unwrap_or(spoken.newest());
     let not_serving: Reply = Err(Refusal::NotServing);
-    // Readers judge by the latest of all clocks whether a value has expired.
+    // Responses to reads carry the time, because readers check expiry against the latest of all clocks.
     let is_read = matches!(
         reply,
         Ok(Answer::Record(..)
@@ -125,7 +125,7 @@ fn written(runtime: &Runtime, reply: &Reply, mark: Mark, version: Option<u8>) ->
         .expect("every version has refusals")
 }
 
-/// Begins the span of what a peer asks for; `None` if it is not traced.
+/// Begins the span of a peer's request; `None` if it is not traced.
 fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>) -> Option<Span> {
     let (tracer, parent) = (runtime.tracer.as_ref()?, trace?);
     let mut span = tracer.begin_answer(envelope.request.kind().0, parent);
@@ -137,7 +137,7 @@ fn begin_span(runtime: &Runtime, envelope: &Envelope, trace: Option<TraceParent>
 }
 
 impl Node {
-    /// Answers a request as a part of the client's request that it belongs to, if there is one.
+    /// Handles a request, in the scope of the client's request that caused it, if any.
     async fn reply(self: &Arc<Self>, caller: &Caller, request: &[u8]) -> Reply {
         let (envelope, aside): (Envelope, Aside) =
             decode_with(request, self.runtime.release.messages)?;
@@ -162,8 +162,8 @@ impl Node {
         aside: Aside,
     ) -> Reply {
         let deadline = deadline_of(&envelope);
-        // This comes before any refusal. A sender that was refused may have gone on to another
-        // replica, and a duplicate may arrive when nothing would refuse it any more.
+        // Check for duplicates before any other rejection. A rejected sender may have moved on to another replica, and
+        // a duplicate could arrive after the reason for the rejection is gone.
         if self.is_repeated(&envelope.request) {
             return Err(Refusal::Repeated);
         }
@@ -234,7 +234,7 @@ impl Node {
         }
     }
 
-    /// Decodes the requests of a batch. A write that came before is refused.
+    /// Decodes the requests of a batch, and rejects duplicate writes.
     fn unpacked(&self, packed: &[Packed<Request>]) -> Vec<Result<Request, Refusal>> {
         let open = |packed: &Packed<Request>| {
             let request = packed.open()?;
@@ -303,8 +303,8 @@ impl Node {
         }
     }
 
-    /// Handles all requests but reads and writes. It is a function of its own to keep the futures
-    /// of those small: each is copied more than once on its way into its task.
+    /// Handles all requests except reads and writes. A separate function keeps the futures of reads and writes small:
+    /// each is copied more than once on its way into its task.
     async fn reply_to_rarer(
         self: &Arc<Self>,
         at: StateStamp,

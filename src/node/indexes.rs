@@ -27,7 +27,7 @@ use starling_types::{Bucket, INDEXES_SINCE, PartitionId};
 /// How long a node has to report its builds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a declaration waits for its builds, and how often it looks at them.
+/// How long a declaration waits for its builds, and how often it polls them.
 const BUILD_PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 
@@ -35,7 +35,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 struct ClusterBuilds {
     layout: Arc<Layout>,
     reports: Vec<BuildReport>,
-    /// A node is up and reached, and has not reported.
+    /// A live, reachable node has not reported.
     lacks_a_node: bool,
 }
 
@@ -68,7 +68,7 @@ impl ClusterBuilds {
 }
 
 impl Node {
-    /// One page of a query. A new cluster state begins the page again.
+    /// One page of a query. Restarts the page if the cluster state changes.
     pub(super) async fn find(
         &self,
         list: List,
@@ -166,8 +166,9 @@ impl Node {
         }
     }
 
-    /// Changes a bucket's properties; `None` returns all to their defaults. `is_whole`: the patch has all indexes, or none.
-    /// Waits a few seconds for the indexes that it declares. The flag says whether the change goes on.
+    /// Changes a bucket's properties; `None` resets all to their defaults. With `is_whole`, the patch's indexes, if
+    /// given, replace all existing ones. Waits a few seconds for new indexes to be built. The returned flag is true if
+    /// work continues in the background.
     pub(super) async fn edit_bucket(
         &self,
         bucket: Bucket,
@@ -225,8 +226,8 @@ impl Node {
         })
     }
 
-    /// A node's reports. One that does not serve, or is out of reach, has none: it takes no part in this node's queries.
-    /// `None` if the node is only late, or in another cluster state.
+    /// Fetches a node's build reports. Empty if the node does not serve or is unreachable, because it then takes no
+    /// part in this node's queries. `None` if the node is only late, or in another cluster state.
     async fn builds_of(
         &self,
         layout: &Layout,

@@ -1,4 +1,4 @@
-//! What a simulation looks at in a node, beyond what the API shows.
+//! Exposes a node's internals to the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use starling_storage::schema::{parse_noted_key, parse_record_key, parse_tree_key
 use starling_types::{Bucket, KeyPath, NodeId, VnodeId};
 
 impl Node {
-    /// Where a key lies, and who holds it.
+    /// A key's vnode and replicas.
     pub fn place_of(&self, path: &KeyPath) -> Option<(VnodeId, Vec<NodeId>)> {
         let set = self.layout.get()?.replica_set(path);
         Some((set.vnode, set.peers.iter().map(|peer| peer.id.clone()).collect()))
@@ -34,12 +34,11 @@ impl Node {
         })
     }
 
-    /// The cluster state that it works with.
     pub fn cluster_state(&self) -> Option<ClusterState> {
         self.layout.get().map(|layout| layout.state.clone())
     }
 
-    /// Its vnodes that may lack acknowledged data, each with its replicas.
+    /// This node's vnodes that may lack acknowledged data, each with its replicas.
     pub fn incomplete_vnodes(&self) -> Vec<(VnodeId, Vec<NodeId>)> {
         let Some(layout) = self.layout.get() else { return Vec::new() };
         let replicas = |vnode| {
@@ -49,7 +48,7 @@ impl Node {
         self.replica.vnodes.incomplete().into_iter().map(replicas).collect()
     }
 
-    /// What is unfinished in its part in the groups of exact buckets.
+    /// The Raft groups in which this node's membership is not settled, with the reason.
     pub fn exact_troubles(&self) -> Vec<(Bucket, ExactTrouble)> {
         self.layout.get().map_or_else(Vec::new, |layout| self.exact.troubles(&layout))
     }
@@ -60,7 +59,7 @@ impl Node {
         layout.others().filter(|peer| !peer.is_up()).map(|peer| peer.id.clone()).collect()
     }
 
-    /// Has the rows of all indexes swept, as a scrub does.
+    /// Schedules a sweep of all index rows, as a scrub does.
     pub fn sweep_indexes(&self) {
         self.replica.indexes.sweep_soon();
     }
@@ -139,7 +138,7 @@ impl Node {
             deleted.keys().map(|key| format!("{:?} is noted as deleted", parse_noted_key(key))),
         );
         let own = self.layout.get().map(|layout| layout.own_vnodes()).unwrap_or_default();
-        // Check vnodes too that are being received or have yet to be dropped.
+        // Also check vnodes that are being received, or have yet to be dropped.
         let known = self.replica.trees.known().into_iter().chain(own);
         for vnode in known.collect::<BTreeSet<VnodeId>>() {
             let expected = trees.get(&vnode).map_or(0, Tree::root);

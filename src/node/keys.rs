@@ -1,7 +1,8 @@
-//! Answers what coordinators ask about keys: reads, turns, merges and forwarded writes.
+//! Handles coordinators' requests about keys: reads, turns, merges and forwarded writes.
 //!
-//! The requests of a batch are done together: one pass over the disk, and one commit. None of them waits for a turn or
-//! for memory, because the others would wait too. The answer says so, and the coordinator asks again for that key alone.
+//! The requests of a batch are handled together: one pass over the disk, and one commit. None of them waits for a turn
+//! or for memory, because that would block the others. Instead the response tells the coordinator to retry that key
+//! alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +24,10 @@ use starling_protocol::causality::{DecodeError, Record, Summary};
 use starling_protocol::document::WriteKind;
 use starling_types::{KeyPath, Lifespan, NodeId, RequestId};
 
-/// The most bytes of records in the answer to a batch, about.
+/// The approximate limit for the records in the response to a batch.
 const MOST_RECORD_BYTES: usize = 1 << 20;
 
-/// How long a write with a turn waits for what this node holds: its disk may be silent.
+/// The timeout of the local read that accompanies a turn, in case the disk hangs.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Requests of one kind, each with its position in the batch.
@@ -57,7 +58,7 @@ struct SortedBatch {
 }
 
 impl Node {
-    /// Answers each request of a batch. Those that are refused already stay so.
+    /// Handles each request of a batch. Requests that were already rejected keep their error.
     pub(super) async fn answer_batch(
         self: &Arc<Self>,
         requests: impl Iterator<Item = Result<Request, Refusal>>,
@@ -124,7 +125,7 @@ impl Node {
         Ok(())
     }
 
-    /// Tells what this node's replica holds of a key.
+    /// Reads a key from this node's replica.
     pub(super) async fn answer_read(&self, place: &Place, part: Part, terms: &CallTerms) -> Reply {
         let at = &terms.at;
         match part {
@@ -192,7 +193,7 @@ impl Node {
         read.into_iter().zip(numbers).map(reply).collect()
     }
 
-    /// Waits for the turn of a client's write, and tells what this node holds by then; or ends that turn.
+    /// Waits for a write's turn, and then returns the local heads. With `is_over`, ends the turn instead.
     pub(super) async fn answer_turn(
         &self,
         place: &Place,
@@ -215,7 +216,7 @@ impl Node {
         Ok(Answer::Turn(Some(read.map(|(summary, _)| heads_of(&summary)))))
     }
 
-    /// Gives the turns that are free.
+    /// Grants the turns that are free.
     async fn answer_turns(&self, mut places: Vec<Place>, terms: &CallTerms) -> Vec<Reply> {
         let Some(writer) = &terms.request_id else { return Vec::new() };
         let mut given = Vec::with_capacity(places.len());
@@ -311,7 +312,7 @@ fn summary(stored: Bytes) -> Result<Summary, DecodeError> {
     Summary::from_stored_bytes(&stored)
 }
 
-/// A stored record as it is, unless it is damaged.
+/// Returns a stored record unchanged, after checking it for damage.
 fn checked(stored: Bytes) -> Result<Option<Bytes>, DecodeError> {
     Summary::from_stored_bytes(&stored).map(|_| Some(stored))
 }

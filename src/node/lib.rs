@@ -1,10 +1,10 @@
 //! The running node: it coordinates requests, holds replicas, watches its peers.
 //!
-//! Written against few seams only ([`Seams`]: `Store`, `Transport`, tokio's time with [`Clock`] for wall
-//! time, [`Randomness`], a file for a token), so that the very same code runs in production and in a simulation.
-//! The life of a node is in `start.rs`.
+//! The node reaches the outside world only through a few interfaces ([`Seams`]: `Store`, `Transport`, tokio's time with
+//! [`Clock`] for wall time, [`Randomness`], a file for a token). So the same code runs in production and in a
+//! simulation. A node's lifecycle is in `start.rs`.
 //!
-//! A node is made of parts that own what they hold. Each uses those below it, and none above:
+//! A node consists of components that each own their state. A component uses only the ones below it:
 //!
 //! ```text
 //!    sites         overview
@@ -117,7 +117,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Where the node is in its life, now and from now on.
+    /// A watch on the node's lifecycle phase.
     pub fn phase(&self) -> Watched<Phase> {
         self.runtime.phase()
     }
@@ -127,7 +127,7 @@ impl Node {
         self.doubts.are_settled()
     }
 
-    /// A client's request was answered. `operation` and `outcome` are as in the metrics.
+    /// Counts a finished client request. `operation` and `outcome` are as in the metrics.
     pub fn request_finished(&self, operation: &str, outcome: &str, took: Duration) {
         self.runtime.tally.count(operation, outcome, took);
     }

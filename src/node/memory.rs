@@ -1,18 +1,17 @@
 //! Bounds the bytes that requests hold at once.
 //!
-//! The number of requests is bounded, and so is what they hold in memory. Small values are not
-//! counted: the number of requests bounds them, and they cost nothing here. A larger value needs a
-//! share of one of three rooms for as long as its bytes are held:
+//! Both the number of requests and their memory are bounded. Small values are not counted, because the number of
+//! requests already bounds them. While a larger value is in memory, it needs a reservation (a *share*) from one of
+//! three budgets (*rooms*):
 //!
 //! - `clients`: values on their way from or to a client, whether it is fast or slow;
-//! - `writes`: what a replica holds for a write: the record, its batch, a message for each other
-//!   replica;
-//! - `peers`: answers on their way to other nodes.
+//! - `writes`: a replica's buffers for a write: the record, its batch, and a message for each other replica;
+//! - `peers`: responses on their way to other nodes.
 //!
-//! This can't deadlock. A request that waits for a share of a room holds none of it; only a batch
-//! does, whose reads give up after [`PATIENCE`]. A share of `writes` depends on disks and peers
-//! alone, and one of `peers` on sockets that other nodes always read. So slow clients delay only
-//! other clients with large values.
+//! This can't deadlock. A request holds no share of a room while it waits for that room. The exception is a batch,
+//! whose reads give up after [`PATIENCE`]. Releasing a share of `writes` depends only on disks and peers. Releasing a
+//! share of `peers` depends only on sockets that other nodes always read. So slow clients delay only other clients with
+//! large values.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,19 +30,19 @@ pub const PATIENCE: Duration = Duration::from_secs(1);
 /// The unit of shares: a semaphore gives out at most 2^32 - 1 permits at once.
 const UNIT_BYTES: usize = 1 << 10;
 
-/// The rooms of a node.
+/// The memory budgets of a node.
 #[derive(Debug)]
 pub struct Memory {
-    /// For what clients send and receive.
+    /// For the values that clients send and receive.
     pub clients: Arc<Room>,
-    /// For writes while replicas take them.
+    /// For writes that are being replicated.
     pub writes: Arc<Room>,
-    /// For answers to other nodes.
+    /// For responses to other nodes.
     pub peers: Arc<Room>,
 }
 
 impl Memory {
-    /// Divides so many bytes: half for clients, three eighths for writes, the rest for peers.
+    /// Divides `bytes`: half for clients, three eighths for writes, the rest for peers.
     pub fn new(bytes: usize) -> Self {
         let eighths = |count| Arc::new(Room::new(bytes / 8 * count));
         Self { clients: eighths(4), writes: eighths(3), peers: eighths(1) }
@@ -61,8 +60,7 @@ impl Memory {
     }
 }
 
-/// A number of bytes that requests share. Shares are given out in the order in which they were
-/// asked for, so that large ones get their turn.
+/// A memory budget that requests share. Shares are granted in FIFO order, so that large requests don't starve.
 #[derive(Debug)]
 pub struct Room {
     units: u32,
@@ -88,14 +86,14 @@ impl Room {
         Share { room: Arc::clone(self), units }
     }
 
-    /// A share of so many bytes, if they are free now.
+    /// Reserves `bytes`, if they are free now.
     pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<Share> {
         let units = self.units_of(bytes);
         self.free.try_acquire_many(units).ok()?.forget();
         Some(self.share(units))
     }
 
-    /// Waits for a share of so many bytes; `None` if they are not free by `until`.
+    /// Waits to reserve `bytes`; `None` if they are not free by `until`.
     pub async fn take(self: &Arc<Self>, bytes: usize, until: Instant) -> Option<Share> {
         if let Some(share) = self.try_take(bytes) {
             return Some(share);
@@ -158,7 +156,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// A part of a room; given back when it is dropped.
+/// A reservation in a room, released when dropped.
 #[derive(Debug)]
 pub struct Share {
     room: Arc<Room>,
@@ -166,14 +164,14 @@ pub struct Share {
 }
 
 impl Share {
-    /// Gives back all but so many bytes.
+    /// Shrinks the reservation to `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         let kept = self.room.units_of(bytes).min(self.units);
         self.room.give_back(self.units - kept);
         self.units = kept;
     }
 
-    /// Grows to so many bytes, if they are free now.
+    /// Grows the reservation to `bytes`, if the memory is free now.
     pub fn try_grow_to(&mut self, bytes: usize) -> bool {
         let more = self.room.units_of(bytes).saturating_sub(self.units);
         let Ok(taken) = self.room.free.try_acquire_many(more) else { return false };
@@ -205,8 +203,8 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-/// The share of an operation that learns only by reading how much it needs. If there is not enough,
-/// the operation drops what it has read, waits without holding a share, and reads again.
+/// A reservation for an operation that only learns its size by reading. If memory runs out, the operation drops its
+/// data, waits without holding a share, and reads again.
 #[derive(Debug, Default)]
 pub(super) struct Growing {
     share: Option<Share>,
@@ -215,12 +213,12 @@ pub(super) struct Growing {
 }
 
 impl Growing {
-    /// Starts the operation over: what it had read is dropped, its share is kept.
+    /// Resets the used bytes for a new attempt, but keeps the share.
     pub(super) fn begin(&mut self) {
         (self.used_bytes, self.lacking_bytes) = (0, None);
     }
 
-    /// Reserves more bytes. False if they are not free: what was read has to be dropped then.
+    /// Reserves more bytes. False if they are not free; the caller must then drop the data that it has read.
     pub(super) fn has_room(&mut self, room: &Arc<Room>, more_bytes: usize) -> bool {
         if more_bytes <= SMALL_BYTES {
             return true;
@@ -239,12 +237,12 @@ impl Growing {
         is_there
     }
 
-    /// Whether memory was lacking.
+    /// Whether a reservation has failed in this attempt.
     pub(super) fn is_lacking(&self) -> bool {
         self.lacking_bytes.is_some()
     }
 
-    /// Gives back the share and waits for what was lacking. False if that is not free by `until`.
+    /// Releases the share, and waits for the amount that was needed. False if that is not free by `until`.
     pub(super) async fn wait(&mut self, room: &Arc<Room>, until: Instant) -> bool {
         self.share = None;
         let Some(bytes) = self.lacking_bytes.take() else { return true };
@@ -252,7 +250,7 @@ impl Growing {
         self.share.is_some()
     }
 
-    /// The share, for the code that goes on with what was read.
+    /// Takes the share, so that it can stay with the data that was read.
     pub(super) fn take_share(&mut self) -> Option<Share> {
         self.share.take()
     }

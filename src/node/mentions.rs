@@ -1,12 +1,12 @@
-//! What the log says of settings that have no effect in the cluster of the data directory.
+//! Logs settings that have no effect in the cluster that the data directory belongs to.
 
 use starling_config::Settings;
 use starling_protocol::cluster::ClusterState;
 use starling_types::{ReplicationFactor, STARTS_SINCE, Weight, Zone};
 
-/// Logs it if the settings name nodes, but none that is in the cluster of the data directory:
-/// if this node was meant to join them, it would wait in vain. This is no error, as those nodes
-/// may have been replaced since, or go by another name.
+/// Logs a message if the settings name peers, but none of them is in the data directory's cluster. The operator may
+/// expect this node to join them, which it won't. This is not an error, because those nodes may have been replaced
+/// since, or have other names.
 pub fn another_cluster(settings: &Settings, state: &ClusterState) {
     let named = settings.named_peers();
     let members: Vec<&str> = state.nodes.iter().map(|node| &*node.peer).collect();
@@ -23,13 +23,13 @@ pub fn another_cluster(settings: &Settings, state: &ClusterState) {
     }
 }
 
-/// Warns of settings that only count when a node comes into a cluster, where the cluster has something else by now.
+/// Warns about settings that only apply when a node joins, if the cluster now has different values.
 pub fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
     let Some(node) = state.node(&settings.id) else { return };
     if settings.zone != Zone::default() && settings.zone != node.zone {
         tracing::warn!(
             setting = %settings.zone, cluster = %node.zone,
-            "`zone` in the settings has no effect any more: the cluster has this node in another one. Correct the setting, \
+            "`zone` in the settings has no effect any more: the cluster has this node in another zone. Correct the setting, \
              or move the node with `starling cluster apply --zone`"
         );
     }
@@ -37,7 +37,7 @@ pub fn settled_by_the_cluster(settings: &Settings, state: &ClusterState) {
         tracing::warn!(
             setting = settings.weight.as_f64(),
             cluster = node.weight.as_f64(),
-            "`weight` in the settings has no effect any more: the cluster has another one for this node. Correct the \
+            "`weight` in the settings has no effect any more: the cluster has another weight for this node. Correct the \
              setting, or change the weight with `starling cluster apply --weight`"
         );
     }

@@ -1,5 +1,5 @@
-//! What a client asks of a node, and what the node answers: the border between the HTTP API and the
-//! coordinator. Everything here is parsed; no status codes yet.
+//! Client requests and the node's responses: the interface between the HTTP API and the coordinator. Everything here is
+//! already parsed, and has no status codes yet.
 
 mod access;
 mod changes;
@@ -61,21 +61,21 @@ use starling_types::{
     RequestId, Serial, SiteName, TokenId, Ttl,
 };
 
-/// The released name of [`RequestOptions`].
+/// The name of [`RequestOptions`] in earlier releases.
 pub type Terms = RequestOptions;
 
 /// The options of an operation on a key.
 #[derive(Clone, Debug)]
 pub struct RequestOptions {
-    /// R or W; `None`: the bucket's.
+    /// R or W. `None` uses the bucket's setting.
     pub level: Option<Level>,
-    /// May fallbacks stand in for replicas? `None`: the bucket's.
+    /// Whether fallbacks may stand in for replicas. `None` uses the bucket's setting.
     pub sloppy: Option<bool>,
     /// When the client stops waiting.
     pub deadline: Instant,
-    /// For logs; also on the replicas.
+    /// Appears in the logs of the coordinator and the replicas.
     pub request_id: RequestId,
-    /// The guarantees beside the level.
+    /// Guarantees in addition to the level.
     pub freshness: Freshness,
 }
 
@@ -84,7 +84,7 @@ pub struct RequestOptions {
 pub struct Freshness {
     /// Set if the client has a session, and so gets a token.
     pub session: Option<Arc<Session>>,
-    /// `max_staleness` of a read. It takes the place of the level.
+    /// `max_staleness` of a read. It overrides the level.
     pub max_staleness_ms: Option<NonZeroU32>,
 }
 
@@ -94,7 +94,8 @@ impl Freshness {
         self.session.is_none() && self.max_staleness_ms.is_none()
     }
 
-    /// Such a list has neither guarantee. It ignores the token of an exact bucket that had the name before a drop.
+    /// Whether a list in an ordinary bucket, which offers neither guarantee, accepts these options. It ignores the
+    /// token of a dropped exact bucket with the same name.
     pub(crate) fn fits_ordinary_list(&self) -> bool {
         self.max_staleness_ms.is_none()
             && matches!(self.session.as_deref(), None | Some(Session::OfBucket(..)))
@@ -128,10 +129,10 @@ impl RequestOptions {
 /// Why a context token can't be opened.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TokenFailure {
-    /// This node can't tell now.
+    /// This node can't check the token now.
     #[error(transparent)]
     NotServing(#[from] OperationError),
-    /// It is none of this key's; the sentence says so.
+    /// The token is not valid for this key. Holds the error message.
     #[error("{0}")]
     Invalid(String),
 }
@@ -139,30 +140,26 @@ pub enum TokenFailure {
 /// A read of one key.
 #[derive(Clone, Debug)]
 pub struct Get {
-    /// Which key.
     pub path: KeyPath,
     /// Only this version (`?version=`), by its public name.
     pub version: Option<String>,
-    /// Whether the values' bodies are wanted. HEAD does without them.
+    /// Whether to return the values' bodies. False for HEAD.
     pub with_bodies: bool,
-    /// Level, deadline, request id.
     pub terms: RequestOptions,
 }
 
 /// A write of one key.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// What is to change.
     pub mutation: Mutation,
     /// Says whether the mutation's value is a whole value or an edit.
     pub kind: WriteKind,
-    /// What it was sent as, if it had an `Idempotency-Key`.
+    /// Identifies the request, if it had an `Idempotency-Key`.
     pub intent: Option<Intent>,
-    /// Its `Starling-Sender`. Only document buckets use it.
+    /// The `Starling-Sender` header. Only document buckets use it.
     pub sender: Option<Sender>,
     /// How long the value lives.
     pub lifespan: Lifespan,
-    /// Level, deadline, request id.
     pub terms: RequestOptions,
 }
 
@@ -173,7 +170,7 @@ impl Write {
         Self { mutation, kind, intent: None, sender: None, lifespan, terms }
     }
 
-    /// From when on the value counts as deleted, in ms since 1970; 0: never. `replaced` are the versions that it replaces.
+    /// The value's expiry, in ms since 1970; 0 means never. `replaced` are the versions that it replaces.
     pub(super) fn expires_ms(
         &self,
         now_ms: u64,
@@ -187,14 +184,14 @@ impl Write {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct GetAnswer {
-    /// What to show of it, under the bucket's policy.
+    /// The versions to show, under the bucket's policy.
     pub shown: Shown,
     /// The length of the body in bytes, if a single value is shown without it.
     pub left_out_bytes: Option<u64>,
-    /// From when on what is shown reads as deleted, in ms since 1970; `None`: never, or it is deleted.
+    /// When the shown value expires, in ms since 1970. `None` if it never does, or is deleted.
     pub expires_ms: Option<u64>,
     /// When the key was changed last; `None` if nothing is known of it.
     pub modified: Option<Modified>,
@@ -206,7 +203,7 @@ pub struct GetAnswer {
     pub context: String,
     /// Which replicas answered.
     pub reached: Reached,
-    /// The epoch it was answered in.
+    /// The epoch in which the read was served.
     pub epoch: Epoch,
     /// The memory reserved for the values while they are held; `None` if they are small.
     pub share: Option<Arc<Share>>,
@@ -216,10 +213,10 @@ pub struct GetAnswer {
     pub freshness: ReadFreshness,
 }
 
-/// Why a change of the layout was not begun.
+/// Why an update of the cluster state failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TopologyError {
-    /// Another one runs.
+    /// Another transition or drop is running.
     #[error("{0}")]
     Running(String),
     /// The feature level can't rise yet.
@@ -228,37 +225,37 @@ pub enum TopologyError {
     /// The feature level is too low.
     #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]
     LevelTooLow(String),
-    /// The bucket holds something.
+    /// The bucket is not empty.
     #[error("{0}")]
     NotEmpty(String),
-    /// A node whose word is needed does not answer. Nothing was changed.
+    /// A node that has to confirm does not respond. Nothing was changed.
     #[error("{0}")]
     Silent(String),
-    /// There is none to abort.
+    /// There is no transition to abort.
     #[error("no transition is running")]
     NoTransition,
     /// The cluster state has changed meanwhile.
-    #[error("the cluster state has changed meanwhile; look at it and ask again if it still fits")]
+    #[error("the cluster state has changed meanwhile; check it, and retry if the request still applies")]
     EpochChanged,
-    /// A node that was called dead, or a majority that was called lost, answers.
+    /// A node that was declared dead, or a majority that was declared lost, responds.
     #[error("{0}")]
     Alive(String),
-    /// It can't be done with this cluster.
+    /// The request is invalid for this cluster.
     #[error("{0}")]
     Wrong(String),
-    /// It can't be decided now.
+    /// The voters can't decide now.
     #[error("{0}")]
     NoMajority(String),
-    /// Tokens can't be changed so.
+    /// An edit of the tokens is invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// A node can't be invited, or an invitation not be used.
+    /// An invitation can't be created or redeemed.
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     /// A request about sites was refused.
     #[error(transparent)]
     Site(#[from] SiteError),
-    /// It was decided, but these nodes may still judge by the state before.
+    /// The update was decided, but these nodes may still use the previous state.
     #[error("it was decided, but {} has not confirmed it; ask again to be sure", names(.0))]
     Unconfirmed(Vec<NodeId>),
     /// This node can't serve now.
@@ -270,21 +267,20 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// The calls that the HTTP API makes on a node. [`crate::Node`] is the one implementation that serves
-/// clients; the API's own tests bring a scripted one, so that every error can be provoked.
+/// The calls that the HTTP API makes on a node. [`crate::Node`] is the only production implementation. The API's tests
+/// use a scripted one, so that they can provoke every error.
 pub trait Service: Send + Sync + 'static {
-    /// Reads a key.
     fn get(&self, get: Get) -> BoxFuture<'_, Result<GetAnswer, OperationError>>;
 
     /// Writes or deletes a key. Once begun it runs to its end, even if the future is dropped.
     fn write(&self, write: Write) -> BoxFuture<'_, Result<WriteAnswer, OperationError>>;
 
-    /// Reads keys for one request, with one request id and one deadline. The answers have the order of the reads.
+    /// Reads keys for one request, with one request id and one deadline. The results are in the order of `gets`.
     fn get_all(&self, gets: Vec<Get>) -> BoxFuture<'_, Vec<Result<GetAnswer, OperationError>>> {
         Box::pin(join_all(gets.into_iter().map(|get| self.get(get))))
     }
 
-    /// The same for writes and deletions, no key twice.
+    /// Like `get_all`, for writes and deletions of distinct keys.
     fn write_all(
         &self,
         writes: Vec<Write>,
@@ -292,12 +288,13 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(join_all(writes.into_iter().map(|write| self.write(write))))
     }
 
-    /// Does operations in an exact bucket at one moment, or none of them.
+    /// Applies operations atomically in an exact bucket.
     fn atomic(&self, atomic: Atomic) -> BoxFuture<'_, Result<AtomicAnswer, OperationError>> {
         Box::pin(std::future::ready(Err(ExactFailure::NotExact(atomic.bucket).into())))
     }
 
-    /// The members of an exact bucket's group, as they say. `None` for another bucket, or if no member responds.
+    /// The members of an exact bucket's group, by their own reports. `None` for another bucket, or if no member
+    /// responds.
     fn exact_group<'a>(&'a self, _: &'a Bucket) -> BoxFuture<'a, Option<GroupView>> {
         Box::pin(std::future::ready(None))
     }
@@ -352,12 +349,11 @@ pub trait Service: Send + Sync + 'static {
         Err(OperationError::LevelTooLow("a request can have a session".into()).into())
     }
 
-    /// Whether any bucket has limits. Every request asks.
+    /// Whether any bucket has limits. Called for every request.
     fn has_limited_buckets(&self) -> bool {
         false
     }
 
-    /// A bucket's limits.
     fn limits_of(&self, _: &Bucket) -> Limits {
         Limits::default()
     }
@@ -367,7 +363,7 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Where a key lies and what each replica holds; repairs nothing.
+    /// Reports a key's replicas and their contents. Repairs nothing.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -383,7 +379,7 @@ pub trait Service: Send + Sync + 'static {
     /// [`OperationError::NotReady`].
     fn cluster(&self) -> Result<ClusterView, OperationError>;
 
-    /// The same with what all nodes say of themselves, and what that means. Asks them.
+    /// Like `cluster`, but also fetches the status of all nodes, and adds a verdict.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -404,7 +400,7 @@ pub trait Service: Send + Sync + 'static {
     /// [`OperationError::NotReady`].
     fn repair(&self) -> Result<RepairView, OperationError>;
 
-    /// The same with what all other nodes say of theirs. Asks them.
+    /// Like `repair`, but also fetches the figures of all other nodes.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -415,7 +411,7 @@ pub trait Service: Send + Sync + 'static {
     /// The recurring work of this node, and its progress.
     fn tasks(&self) -> TasksView;
 
-    /// The same of another node, as it says when asked; `Ok(None)`: it says nothing.
+    /// Fetches the tasks of another node; `Ok(None)` if it does not respond.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -438,8 +434,8 @@ pub trait Service: Send + Sync + 'static {
     /// [`OperationError::NotReady`]; [`OperationError::Internal`] where not all nodes have done it.
     fn begin_repair(&self, accept_loss: bool) -> BoxFuture<'_, Result<u64, OperationError>>;
 
-    /// Has an exact bucket that waits for an operator go on from one node's copy. Writes that only other copies have
-    /// are lost.
+    /// Recovers an exact bucket from the copy on the node that an operator has chosen. Writes that only other copies
+    /// have are lost.
     fn choose_copy(&self, bucket: Bucket, _: NodeId) -> BoxFuture<'_, Result<(), TopologyError>> {
         let wrong = TopologyError::Wrong(format!("bucket {bucket} is not exact"));
         Box::pin(std::future::ready(Err(wrong)))
@@ -465,32 +461,31 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(BTreeMap::new())))
     }
 
-    /// What a change of the layout would move; changes nothing.
+    /// Reports the data that a transition would move. Changes nothing.
     ///
     /// # Errors
     /// [`TopologyError`].
     fn plan(&self, request: ChangeRequest) -> BoxFuture<'_, Result<PlanView, TopologyError>>;
 
-    /// Begins a change of the layout.
+    /// Begins a transition.
     ///
     /// # Errors
     /// [`TopologyError`].
     fn apply(&self, request: ChangeRequest) -> BoxFuture<'_, Result<PlanView, TopologyError>>;
 
-    /// Aborts the running change of the layout.
+    /// Aborts the running transition.
     ///
     /// # Errors
     /// [`TopologyError`].
     fn abort(&self) -> BoxFuture<'_, Result<(), TopologyError>>;
 
-    /// Goes on without a majority that is lost for good.
+    /// Forces a recovery after a majority was permanently lost.
     ///
     /// # Errors
     /// [`TopologyError`].
     fn recover(&self, request: RecoverRequest) -> BoxFuture<'_, Result<(), TopologyError>>;
 
-    /// Raises the feature level to what all nodes support, though some could still go back to the release
-    /// before. Returns the level.
+    /// Raises the feature level to the highest that all nodes support, which rules out a downgrade. Returns the level.
     ///
     /// # Errors
     /// [`TopologyError`].
@@ -499,8 +494,8 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(no_upgrade)))
     }
 
-    /// Gives a bucket these properties, or the defaults again. Returns the properties that it then
-    /// has, and whether the change goes on: data has to move, or an index is being built.
+    /// Sets a bucket's properties, or resets them to the defaults. Returns the new properties, and whether work
+    /// continues: data has to move, or an index is being built.
     ///
     /// # Errors
     /// [`TopologyError`].
@@ -510,7 +505,7 @@ pub trait Service: Send + Sync + 'static {
         change: Option<BucketChange>,
     ) -> BoxFuture<'_, Result<(BucketView, bool), TopologyError>>;
 
-    /// Changes some of a bucket's properties. Returns what [`Service::change_bucket`] does.
+    /// Changes some of a bucket's properties. Returns the same as [`Service::change_bucket`].
     ///
     /// # Errors
     /// [`TopologyError`].
@@ -544,7 +539,7 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(SiteError::Unknown(name).into())))
     }
 
-    /// Answers another site's question about a bucket.
+    /// Handles another site's request about a bucket.
     fn answer_site(
         &self,
         _: Bucket,
@@ -567,7 +562,7 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(TopologyError::LevelTooLow("backups are noted".into()))))
     }
 
-    /// Invites a node whose invitation has this public key. Returns until when it can be redeemed, in ms since 1970.
+    /// Invites a node whose invitation has this public key. Returns the invitation's expiry, in ms since 1970.
     fn invite(
         &self,
         id: InvitationId,
@@ -575,7 +570,7 @@ pub trait Service: Send + Sync + 'static {
         key: [u8; 32],
     ) -> BoxFuture<'_, Result<u64, TopologyError>>;
 
-    /// What this node knows of an invitation.
+    /// Looks up an invitation in this node's cluster state.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -591,20 +586,20 @@ pub trait Service: Send + Sync + 'static {
         Ok(BTreeMap::new())
     }
 
-    /// Has all nodes refuse a certificate, until the end of its authority if that is known. Returns once every node
-    /// that is up does.
+    /// Revokes a certificate until its certificate authority expires, if that time is known. Returns once every live
+    /// node rejects the certificate.
     fn revoke(
         &self,
         serial: Serial,
         until_ms: Option<u64>,
     ) -> BoxFuture<'_, Result<(), TopologyError>>;
 
-    /// Whether callers have to be known.
+    /// Whether callers have to authenticate.
     fn auth(&self) -> AuthMode {
         AuthMode::Off
     }
 
-    /// Finds out who calls.
+    /// Authenticates a caller.
     ///
     /// # Errors
     /// [`CallerError`].
@@ -612,7 +607,7 @@ pub trait Service: Send + Sync + 'static {
         Err(CallerError::Nobody)
     }
 
-    /// What is kept of all tokens, in the order of their ids.
+    /// The stored entries of all tokens, sorted by id.
     fn tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
         Vec::new()
     }
@@ -642,7 +637,7 @@ pub trait Service: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(TokenError::Unknown(id).into())))
     }
 
-    /// What requests may hold in memory.
+    /// The memory budgets for requests.
     fn memory(&self) -> &Memory;
 
     /// Whether the node can serve.
@@ -651,12 +646,12 @@ pub trait Service: Send + Sync + 'static {
     /// The epoch of the cluster state here.
     fn epoch(&self) -> Epoch;
 
-    /// What traces requests; `None`: nothing does.
+    /// `None` if tracing is off.
     fn tracer(&self) -> Option<&Tracer> {
         None
     }
 
-    /// A new request id, for a request that brought none.
+    /// Generates an id for a request that has none.
     fn new_request_id(&self) -> RequestId;
 
     /// Wall time in milliseconds since 1970, for `Date`-like headers.

@@ -1,4 +1,4 @@
-//! The parts that coordinator, handoff, repair, transfer and cluster stand on.
+//! The components shared by coordinator, handoff, repair, transfer and cluster.
 
 use std::sync::Arc;
 
@@ -8,7 +8,6 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::runtime::Runtime;
 
-/// See the module's head.
 #[derive(Clone)]
 pub struct CoreParts {
     pub runtime: Arc<Runtime>,

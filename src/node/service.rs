@@ -61,8 +61,8 @@ fn only_in_exact_lists(bucket: &Bucket) -> OperationError {
 }
 
 impl Node {
-    /// Drops the outcome of a request that has learnt on its way that its bucket is exact. It has found no record, and
-    /// written none, whatever the bucket holds.
+    /// Replaces the outcome with an error if the bucket became exact during the request. Such a request has read and
+    /// written no record, regardless of the bucket's content.
     fn unless_exact<T>(
         &self,
         bucket: &Bucket,
@@ -84,7 +84,7 @@ impl Node {
         })
     }
 
-    /// Drops the outcome of a read if its bucket is closed by now.
+    /// Replaces a read's outcome with an error if the bucket has been closed meanwhile.
     fn unless_closed<T>(
         &self,
         bucket: &Bucket,

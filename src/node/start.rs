@@ -1,4 +1,4 @@
-//! The life of a node.
+//! A node's lifecycle.
 //!
 //! ```text
 //! open      whose directory is it, and which start is this
@@ -14,7 +14,7 @@
 //!   ▼
 //! trees     build the hash trees from the digests on disk; check by them what was in damaged files
 //!   ▼
-//! greet     register this start with the peers; hear what they knew: an older copy? truly clean?
+//! greet     register this start with the peers; they tell whether this is an older copy, or stopped cleanly
 //!   ▼
 //! retire    unless the last stop was provably clean: a new era of actors
 //!   ▼
@@ -78,46 +78,43 @@ use starling_types::{NodeId, Release};
 /// How long a stop waits for work that was begun.
 const DRAIN: Duration = Duration::from_secs(4);
 
-/// How long a peer has to tell a start its cluster state.
+/// The timeout for fetching a peer's cluster state at startup.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// How long the store has to close.
 const CLOSE: Duration = Duration::from_secs(1);
 
-/// What a node is built on.
+/// A node's dependencies on the outside world.
 pub struct Seams {
-    /// Where it keeps its data.
     pub store: Arc<dyn Store>,
-    /// How it reaches its peers.
     pub transport: Arc<dyn Transport>,
-    /// How it reaches other sites; `None`: it can't.
+    /// `None` if the node can't call other sites.
     pub sites: Option<Arc<dyn SiteTransport>>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// The source of all its random numbers.
     pub random: Randomness,
-    /// Its metrics.
     pub metrics: Arc<Metrics>,
-    /// What traces requests; `None`: nothing does.
+    /// `None` if tracing is off.
     pub tracer: Option<Tracer>,
-    /// Where it keeps its own token with all rights; `None`: it has none.
+    /// Stores the node's own admin token, if it has one.
     pub admin: Option<Arc<dyn AdminFile>>,
-    /// What its tasks run in.
+    /// The environment in which the node's tasks run.
     pub process: Process,
-    /// What it speaks and supports.
+    /// The supported message versions and feature level.
     pub release: Release,
-    /// What a simulation puts into it.
+    /// Hooks for the simulation.
     pub instruments: Instruments,
-    /// The store could not recover all that was once synced: every vnode may lack acknowledged
-    /// data.
+    /// The store could not recover all synced data, so every vnode may lack acknowledged writes.
     pub has_lost_data: bool,
-    /// Places where the store has replaced damaged files: data there may be missing or old.
+    /// Key ranges in which the store has replaced damaged files. Data there may be missing or outdated.
     pub doubts: Vec<Doubtful>,
     /// The directory was emptied, and is to be filled from the peers.
     pub rebuild: bool,
 }
 
-/// Adopts what was decided while this node was away, before it serves: a token may have been revoked.
+/// Adopts the states that were decided while this node was down. This precedes serving, because a token may have been
+/// revoked.
 async fn catch_up(epochs: &Arc<Epochs>, greeted: &Greeted) {
     for address in greeted.ahead() {
         Arc::clone(epochs).learn_from(address.clone(), Instant::now() + CATCH_UP).await;
@@ -133,8 +130,8 @@ impl Node {
         Directory::new(store).owner().await
     }
 
-    /// Cuts a data directory off from its cluster, so that the next start begins a new one with it. Does nothing more
-    /// if that was done for this name before.
+    /// Detaches a data directory from its cluster, so that the next start forms a new cluster from it. Idempotent for
+    /// the same cluster name.
     ///
     /// # Errors
     /// [`DirectoryError`].
@@ -147,8 +144,8 @@ impl Node {
         Directory::new(store).renew(node, asked, random).await
     }
 
-    /// Resolves when the node has to be stopped because of what a peer knows of its data directory. After
-    /// some errors it is to be opened and started again: see [`StartError::starts_again`].
+    /// Resolves when a peer's knowledge of the data directory forces the node to stop. After some errors the caller
+    /// should reopen and restart it: see [`StartError::starts_again`].
     pub async fn must_end(&self) -> StartError {
         self.cluster.greetings.past.must_end().await
     }
@@ -225,8 +222,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Brings the node to service. The transport must already hand incoming messages to it.
-    /// Returns once it serves, or refuses to for a reason that only an operator can change.
+    /// Starts the node. The transport must already deliver incoming messages to it. Returns once the node serves, or is
+    /// blocked by a problem that only an operator can fix.
     ///
     /// # Errors
     /// [`StartError`]: the process has to end.
@@ -320,14 +317,13 @@ impl Node {
     /// The directory may be a snapshot of the last second before a crash (correctness, section 11, rule 5).
     fn distrust_until_compared(&self) {
         if self.peers.starts.is_enforced() {
-            let layout = self.layout.get().expect("a node greets in a layout");
+            let layout = self.layout.get().expect("the layout is set before greetings begin");
             let fetcher: Weak<Repair> = Arc::downgrade(&self.repair);
             self.replica.uncompared.begin(&layout, fetcher);
         }
     }
 
-    /// The first state of an empty directory: formed with others, or that of a cluster which takes
-    /// this node in.
+    /// Obtains the first state of an empty directory, by forming a cluster or joining one.
     pub(super) async fn first_state(self: &Arc<Self>) -> Result<ClusterState, StartError> {
         if self.rebuilds {
             return match self.runtime.settings.named_peers().is_empty() {
@@ -361,7 +357,7 @@ impl Node {
         match self.cluster.first_state.form().await {
             // The node's disk was lost: it asks to replace itself.
             Err(StartError::Formation(error @ FormationError::FormedWithout(_))) => {
-                tracing::error!(%error, "this node has to be replaced by itself");
+                tracing::error!(%error, "this node has lost its disk, and has to be rebuilt");
                 self.cluster.first_state.wait_to_be_applied(self.runtime.settings.auto_join).await
             }
             // The node was away while its cluster formed and moved on.
@@ -373,7 +369,7 @@ impl Node {
         }
     }
 
-    /// Works with a state from now on. False if this node may not serve in it.
+    /// Installs the initial state. False if this node may not serve in it.
     pub(super) async fn enter(&self, state: ClusterState) -> Result<bool, StartError> {
         let identity = &self.runtime.opened.identity;
         match Layout::new(state, &identity.node, identity.incarnation, None) {
@@ -402,10 +398,10 @@ impl Node {
         if previous.is_none() {
             return Ok(true);
         }
-        let others = self.layout.get().expect("a node greets in a layout").others().count();
+        let others = self.layout.get().expect("the layout is set before greetings begin").others().count();
         let is_whole = !self.has_lost_data && self.doubts.are_none();
         if *is_clean && greeted.is_confirmed(others) && is_whole {
-            tracing::info!(boot = %boot.this.number, "the last stop was clean: actors go on");
+            tracing::info!(boot = %boot.this.number, "the last stop was clean: actors are kept");
             return Ok(true);
         }
         if self.runtime.instruments.has(PlantedBug::ActorKeptAfterUncleanStop) {
@@ -423,13 +419,13 @@ impl Node {
         Ok(false)
     }
 
-    /// Acknowledged writes may be lost, because they were not synced or were cut off. Marks as
-    /// incomplete every vnode with other replicas to receive them from.
+    /// If acknowledged writes may be lost, because they were not synced or the log was truncated, marks every vnode
+    /// that has other replicas as incomplete.
     async fn mark_what_may_lack_writes(&self) -> Result<(), StartError> {
         if !self.runtime.opened.boot.may_lack_writes && !self.has_lost_data {
             return Ok(());
         }
-        let layout = self.layout.get().expect("a node greets in a layout");
+        let layout = self.layout.get().expect("the layout is set before greetings begin");
         let own = layout.own_vnodes().into_iter();
         let own = own.chain(layout.next_vnodes());
         // In a new cluster, even a sole replica waits for what other folders push.
@@ -441,8 +437,8 @@ impl Node {
         Ok(())
     }
 
-    /// Stops the node: refuses new work, waits for the old, puts everything on disk. Leaves the
-    /// marker of a clean stop if no batch has failed.
+    /// Stops the node: rejects new work, drains running work, and syncs the store. Writes the clean-stop marker if no
+    /// batch has failed.
     pub async fn stop(self: &Arc<Self>) {
         let was_serving = *self.runtime.phase.borrow() == Phase::Serving;
         self.runtime.advance(Phase::Stopping);

@@ -1,4 +1,4 @@
-//! What a node shows of itself and of the cluster: the types of the API, filled in by its parts.
+//! The API types that describe a node and the cluster, and helpers that build them.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -26,13 +26,12 @@ use starling_types::{Bucket, Level};
 /// Whether a node can serve, for `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// It can.
     Ready,
-    /// It can't, and this is why.
+    /// Holds the reason.
     NotReady(String),
 }
 
-/// A bucket with an N, its features, and all settings that are its own or the cluster's.
+/// Builds a bucket's view from its N, its effective settings and its features.
 pub(super) fn view_of(
     n: u8,
     settings: BucketSettings,
@@ -78,7 +77,7 @@ pub(super) fn view_of(
     }
 }
 
-/// A moment in RFC 3339, to the millisecond.
+/// Formats a timestamp in RFC 3339, to the millisecond.
 pub(super) fn rfc3339(wall_ms: u64) -> String {
     let nanos = i128::from(wall_ms) * 1_000_000;
     OffsetDateTime::from_unix_timestamp_nanos(nanos)

@@ -1,4 +1,4 @@
-//! How a reader begins: it takes the stamps of all nodes, and then may copy all keys, page by page.
+//! Starts a reader: fetches the stamps of all nodes, and then optionally copies all keys, page by page.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl Asking<'_> {
         ))
     }
 
-    /// Like [`Self::copy`], for another site. An expiry changes no record, so marks don't matter.
+    /// Like [`Self::copy`], for another site. An expiry does not modify a record, so expiry marks are ignored.
     pub async fn copy_digests(
         &self,
         limit: usize,

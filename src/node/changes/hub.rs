@@ -1,7 +1,7 @@
-//! Makes the rounds of one bucket for all its readers on this node, and tells them when there is something new.
+//! Runs the rounds of one bucket for all its readers on this node, and wakes the readers when there are new changes.
 //!
-//! A reader only gets a round that began after it had asked. An earlier read could be older than what the reader has seen
-//! through another node.
+//! A reader only gets a round that began after its request. An earlier round could return older data than the reader
+//! has seen through another node.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use starling_protocol::changes::{ChangeStamp, DiskId, Holders, Stamps};
 use starling_protocol::cluster::StateStamp;
 use starling_types::{Bucket, PartitionId};
 
-/// The least time from one round to the next.
+/// The minimum interval between rounds.
 const APART: Duration = Duration::from_millis(25);
 
 /// How long the next round waits for each reader of the last one to come back. Readers that miss a round need its keys
@@ -39,13 +39,13 @@ const LONGEST_DELAY: Duration = Duration::from_millis(400);
 /// How many keys a round reads at most.
 pub(super) const MOST_KEYS: usize = 1_000;
 
-/// Readers share a round if their stamps differ by so many changes at most.
+/// Readers share a round if their stamps differ by at most this many changes.
 const NEAR: u64 = 400;
 
-/// After this time without a change, an open call is answered and made again.
+/// The long-poll timeout. After this time without a change, the call returns and is repeated.
 const LONGEST_CALL: Duration = Duration::from_secs(30);
 
-/// How soon a node is called again that is down or has refused.
+/// The retry delay for a node that is down or has rejected the call.
 const CALL_AGAIN: Duration = Duration::from_millis(250);
 
 /// How long the other replicas get to commit a write that the first one has reported.
@@ -54,7 +54,7 @@ const SETTLE: Duration = Duration::from_millis(5);
 /// How long a hub stays without readers. Readers of pages come back with their next request.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// What one reader needs of the next round.
+/// One reader's request for the next round.
 pub(super) struct RoundAsk {
     pub stamps: Stamps,
     pub prefix: Bytes,
@@ -63,7 +63,7 @@ pub(super) struct RoundAsk {
     pub deadline: Instant,
 }
 
-/// What the readers of a round get.
+/// The result of a round, shared by its readers.
 #[derive(Clone)]
 pub(super) enum SharedRound {
     Lists(Arc<FinishedRound>),
@@ -74,11 +74,10 @@ type RoundOutcome = Result<SharedRound, FollowError>;
 
 type Waiting = (RoundAsk, oneshot::Sender<RoundOutcome>);
 
-/// See the module's head.
 pub(super) struct Hub {
     bucket: Bucket,
     waiting: Watched<Vec<Waiting>>,
-    /// Counts the signs that a round would find something new.
+    /// Incremented whenever a round might find new changes.
     pub news: Watched<u64>,
     partitions: Mutex<Option<(StateStamp, Arc<[Holders]>)>>,
     /// The last round, for a planted bug.
@@ -116,7 +115,7 @@ impl Hub {
         receiver.await.ok()
     }
 
-    /// The calls about this bucket in a layout.
+    /// Prepares calls about this bucket in the given layout.
     pub fn asking<'a>(
         &'a self,
         changes: &'a Changes,
@@ -140,7 +139,7 @@ impl Hub {
             if timeout(LINGER, self.waiting.wait_for(|waiting| !waiting.is_empty())).await.is_err()
             {
                 let mut hubs = changes.hubs();
-                // The table of hubs and this task.
+                // The two references are the table of hubs and this task, so no reader is left.
                 if Arc::strong_count(self) == 2 {
                     hubs.remove(&self.bucket);
                     return;
@@ -167,7 +166,7 @@ impl Hub {
         }
     }
 
-    /// Takes the waiting readers, in groups that can share a round.
+    /// Takes the waiting readers, split into cohorts that can each share a round.
     fn take_cohorts(&self, changes: &Changes) -> Vec<Vec<Waiting>> {
         let mut all = Vec::new();
         self.waiting.change(|waiting| {
@@ -231,7 +230,7 @@ impl Hub {
         });
     }
 
-    /// Keeps a call open at each node. A new epoch ends all calls, and is news itself. Never returns.
+    /// Long-polls every node. A new epoch cancels all calls and wakes the readers. Never returns.
     async fn listen(&self, changes: &Changes) {
         loop {
             let layout = changes.layout.get().expect("only a serving node has readers");
@@ -281,7 +280,7 @@ impl Hub {
                 Some(Answer::Changes(answer)) if let ChangesAnswer::Reached(stamp) = *answer => {
                     stamp
                 }
-                // Rounds may miss this node's entries meanwhile, so its next response is news in any case.
+                // Rounds may miss this node's entries meanwhile, so its next response must always wake the readers.
                 _ => ChangeStamp::default(),
             };
             if std::mem::replace(&mut heard, reached) != reached {

@@ -1,4 +1,4 @@
-//! Waits for one key, with a call open at each of its live replicas.
+//! Waits for one key to change, by long-polling each of its live replicas.
 //!
 //! A call names the versions that its replica had, so a change between the read and the call is not missed.
 //! In an exact bucket, the wait follows the bucket's changes instead, and so shares the rounds of its readers.
@@ -27,24 +27,23 @@ use starling_protocol::changes::DiskId;
 use starling_protocol::quorum::{Places, ReplicaIndex};
 use starling_types::KeyPath;
 
-/// How soon a replica is called again that is down or has refused.
+/// The retry delay for a replica that is down or has rejected the call.
 const CALL_AGAIN: Duration = Duration::from_millis(500);
 
-/// How long the read may take that includes a certain replica.
+/// The timeout of a read that must include a specific replica.
 const READ_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How long a round in an exact bucket may take. The key is read again after one that has failed.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See the module's head.
 pub(super) struct KeyWait {
     changes: Arc<Changes>,
     path: KeyPath,
-    /// The versions that replicas have reported. The others are expected to have what the last read has shown.
+    /// The versions that replicas have reported. Other replicas are assumed to match the last read.
     reported: BTreeMap<DiskId, u128>,
     /// The replica whose report has caused the last read.
     reporter: Option<DiskId>,
-    /// In an exact bucket: it has begun before the last read.
+    /// Set in an exact bucket. The reader was started before the last read.
     reader: Option<FeedReader>,
 }
 
@@ -136,7 +135,7 @@ impl KeyWait {
         Ok(reader)
     }
 
-    /// Resolves when a replica has other versions than it had.
+    /// Resolves when a replica's versions change.
     async fn listen_to(
         &self,
         layout: &Layout,
@@ -167,8 +166,8 @@ impl KeyWait {
         }
     }
 
-    /// Reads the key with a replica that the last read may have lacked. Afterwards a majority has its record. If this
-    /// fails, the other replicas report the record once they get it.
+    /// Reads the key, including a replica that the last read may have missed. Afterwards a majority has that replica's
+    /// record. If this fails, the other replicas report the record once they get it.
     async fn read_with(&self, layout: &Layout, set: &ReplicaSet, disk: DiskId) {
         let mut included = Places::default();
         let is_it = |replica: &ReplicaIndex| DiskId::from(set.peer(*replica).incarnation) == disk;

@@ -1,4 +1,4 @@
-//! Asks all nodes about one bucket, and waits for as many responses as are worth waiting for.
+//! Queries all nodes about one bucket, and decides how long to wait for slow nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use starling_protocol::changes::{Coverage, DiskId, Holders, ListedChanges, Round
 use starling_protocol::quorum::majority;
 use starling_types::{Bucket, Key, KeyPath};
 
-/// How long silent nodes are waited for, if the others are a majority in each partition.
+/// How long to wait for silent nodes if a majority of each partition has responded.
 const SILENCE: Duration = Duration::from_millis(250);
 
-/// The replicas of a set, as rounds name them.
+/// Converts a replica set to the form that rounds use.
 pub(super) fn holders_of(set: &ReplicaSet) -> Holders {
     let place = |replica| (set.peer(replica).incarnation.into(), set.vnode_at(replica));
     Holders {
@@ -28,7 +28,7 @@ pub(super) fn holders_of(set: &ReplicaSet) -> Holders {
     }
 }
 
-/// The calls about one bucket in one cluster state.
+/// The context for peer calls about one bucket in one cluster state.
 pub(super) struct Asking<'a> {
     pub changes: &'a Changes,
     pub layout: &'a Layout,
@@ -43,7 +43,7 @@ impl Asking<'_> {
         KeyPath { bucket: self.bucket.clone(), key: key.clone() }
     }
 
-    /// A key of which nothing is known yet.
+    /// The initial state of a key, before any replica has reported on it.
     pub fn round_key(&self, key: &Key) -> RoundKey {
         RoundKey::new(holders_of(&self.layout.replica_set(&self.path(key))))
     }
@@ -54,7 +54,7 @@ impl Asking<'_> {
         up.map(|peer| (peer.incarnation.into(), peer))
     }
 
-    /// The lists of the nodes that answer.
+    /// Fetches the change lists of all nodes that respond.
     pub async fn lists(
         &self,
         ask: impl Fn(DiskId) -> ChangesAsk,
@@ -74,7 +74,7 @@ impl Asking<'_> {
         }
     }
 
-    /// Asks those replicas of these keys for which `is_asked` holds what they have.
+    /// Fetches the state of these keys from each replica that `is_asked` selects.
     pub async fn look(
         &self,
         keys: &mut BTreeMap<Key, RoundKey>,

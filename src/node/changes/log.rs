@@ -14,17 +14,17 @@ use starling_protocol::causality::Shown;
 use starling_protocol::changes::FeedOrigin;
 use starling_types::{Level, Order, RequestId};
 
-/// A round in an exact bucket that has ended.
+/// A finished round in an exact bucket.
 pub(super) struct LogRound {
     pub origin: FeedOrigin,
-    /// The count of the hub's news before the round began.
+    /// The hub's `news` counter before the round began.
     pub news: u64,
-    /// Each with its revision, in their order.
+    /// The changes with their revisions, sorted by revision.
     changes: Vec<(u64, Arc<KeyChange>)>,
     read_to: u64,
     has_more: bool,
     complete_after: u64,
-    /// It holds the memory of the values.
+    /// The memory reserved for the values.
     _share: Option<Share>,
 }
 
@@ -72,7 +72,7 @@ impl Asking<'_> {
         let list = self.list_of(plan.common_prefix(), plan.most_keys, plan.with_values, None);
         let ExactChanges { keys, has_more, read_to, complete_after, share, .. } =
             self.changes.exact.changes(&list, plan.after.revision()).await?;
-        // The group that has answered may be a later one than the layout names.
+        // The Raft group that responded may be newer than the one in the layout.
         let origin = FeedOrigin::of(&self.changes.layout.serving()?.state, self.bucket);
         self.changes.runtime.metrics.changed_keys_read(keys.len() as u64);
         let mut changes: Vec<_> = keys.into_iter().map(change_of).collect();

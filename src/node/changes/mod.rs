@@ -38,7 +38,6 @@ use starling_api::replication::DigestsPage;
 use starling_protocol::changes::FeedOrigin;
 use starling_types::{Bucket, CHANGES_SINCE, KeyPath, RequestId};
 
-/// See the module's head.
 pub struct Changes {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,

@@ -1,4 +1,4 @@
-//! The planted bugs that spoil a round. None of this is in a build for users.
+//! Planted bugs that corrupt a round. Production builds contain none of this.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ impl Asking<'_> {
         self.changes.runtime.instruments.has(bug)
     }
 
-    /// The round of these lists, as a planted bug sees it.
+    /// Builds a round from these lists, applying any planted bug.
     pub fn round_of(&self, mut lists: BTreeMap<DiskId, ListedChanges>) -> FeedRound {
         let mut partitions = self.partitions.clone();
         if self.has(PlantedBug::OneReplicaFollowed) {
@@ -30,7 +30,7 @@ impl Asking<'_> {
         FeedRound::new(partitions, lists)
     }
 
-    /// Changes what the replicas have said of keys, as a planted bug does.
+    /// Applies any planted bug to the replicas' reports about the keys.
     pub fn spoil(&self, keys: &mut BTreeMap<Key, RoundKey>) {
         if self.has(PlantedBug::OneReplicaLeavesOut) {
             keys.values_mut().for_each(|key| key.holders.majority = 1);

@@ -1,4 +1,4 @@
-//! One reader of a bucket: where it stands, and when it gets a page.
+//! One reader of a bucket's changes: tracks the position, and decides when to return a page.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::operation::{
 use starling_api::replication::{Base64Key, DigestsPage, HexDigest, KeyDigest};
 use starling_protocol::changes::{DiskId, FeedOrigin, FeedPhase, FeedPosition, Stamps, Witnesses};
 
-/// How soon a round is made again that could not read all lists.
+/// The retry delay after a round that could not read all lists.
 const TRY_AGAIN: Duration = Duration::from_millis(250);
 
 /// How long after its deadline a round may report why it has failed.
 const REPORT_MARGIN: Duration = Duration::from_millis(100);
 
-/// Where a reader stands.
+/// A reader's place in the change feed.
 enum Standpoint {
     Now,
     /// A copy begins, with a reset.
@@ -35,13 +35,13 @@ enum Standpoint {
 #[derive(Clone, Copy)]
 enum Resume {
     AtOnce,
-    /// Once the hub's news have another count than this.
+    /// When the hub's `news` counter differs from this value.
     OnNews(u64),
-    /// The same, or after a moment.
+    /// Like `OnNews`, but after a short delay at the latest.
     Soon(u64),
 }
 
-/// What one step has brought.
+/// The result of one step.
 struct Stride {
     position: FeedPosition,
     changes: Vec<Arc<KeyChange>>,
@@ -75,7 +75,6 @@ enum Audience {
     Site,
 }
 
-/// See the module's head.
 pub(super) struct FeedReader {
     changes: Arc<Changes>,
     hub: Arc<Hub>,
@@ -157,7 +156,7 @@ impl FeedReader {
         })
     }
 
-    /// Takes steps until one is worth a page, or the reader's patience ends.
+    /// Takes steps until one yields a page, or the reader's wait time is over.
     async fn next_stride(&mut self, patience: &Patience) -> Result<Stride, FollowError> {
         loop {
             if let (false, Standpoint::At(position)) = (self.wait(patience).await, &self.standpoint)
@@ -174,7 +173,7 @@ impl FeedReader {
         }
     }
 
-    /// Waits until the next step is worth taking. False if the reader's patience ends first.
+    /// Waits until the next step is worth taking. False if the reader's wait time is over first.
     async fn wait(&self, patience: &Patience) -> bool {
         let (Resume::OnNews(seen) | Resume::Soon(seen)) = self.resume else { return true };
         tokio::select! {
@@ -185,7 +184,7 @@ impl FeedReader {
         }
     }
 
-    /// Takes one step. It starts over if the epoch passes, or if the position turns out to be lost.
+    /// Takes one step. Starts over if the epoch changes, or if the position turns out to be lost.
     async fn step(&mut self) -> Result<Stride, FollowError> {
         let deadline = Instant::now() + self.follow.timeout;
         loop {
@@ -329,7 +328,7 @@ impl FeedReader {
     }
 }
 
-/// Whether a step has brought nothing, because too few nodes have answered.
+/// Whether a step found nothing because too few nodes responded.
 fn is_blocked(Stride { position, changes, resume, .. }: &Stride) -> bool {
     changes.is_empty() && position.phase == FeedPhase::Behind && matches!(resume, Resume::Soon(_))
 }

@@ -1,5 +1,5 @@
-//! One round: lists the changes after a position, asks the replicas what they hold of those keys, and reads the keys that
-//! are news.
+//! One round: lists the changes after a position, fetches the replicas' state of those keys, and reads the keys that
+//! are new to a reader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,26 +21,25 @@ use starling_protocol::changes::{
 use starling_protocol::quorum::{Places, ReplicaIndex};
 use starling_types::Key;
 
-/// A round reads no more keys once their records have so many bytes.
+/// A round stops reading keys once their records total this many bytes.
 const VALUE_BYTES: usize = 2 << 20;
 
-/// How long a second read may take that includes a replica which the first one lacked.
+/// The timeout of a second read, which includes a replica that the first read missed.
 const SECOND_READ: Duration = Duration::from_millis(400);
 
-/// What the readers of a round need.
+/// The combined requests of a round's readers.
 pub(super) struct RoundPlan {
-    /// For each node, the earliest of their stamps.
+    /// For each node, the earliest stamp of any reader.
     pub after: Stamps,
-    /// The prefixes that they follow.
+    /// The prefixes that the readers follow.
     pub prefixes: BTreeSet<Bytes>,
     /// How many keys are read at most.
     pub most_keys: usize,
-    /// Whether one of them wants the values' bodies.
+    /// Whether any reader needs the values' bodies.
     pub with_values: bool,
 }
 
 impl RoundPlan {
-    /// What all prefixes begin with.
     pub fn common_prefix(&self) -> Bytes {
         let (Some(first), Some(last)) = (self.prefixes.first(), self.prefixes.last()) else {
             return Bytes::new();
@@ -53,17 +52,16 @@ impl RoundPlan {
     }
 }
 
-/// A round that has ended.
 pub(super) struct FinishedRound {
     pub origin: FeedOrigin,
     pub round: FeedRound,
-    /// For each key that was read.
+    /// The result for each key that was read.
     pub reads: BTreeMap<Key, Result<Arc<KeyChange>, OperationError>>,
-    /// The count of the hub's news before the round began.
+    /// The hub's `news` counter before the round began.
     pub news: u64,
     /// Whether every node that is up has sent its list.
     pub has_all_lists: bool,
-    /// They hold the memory of the values.
+    /// Keeps the memory for the values reserved.
     _records: Vec<ChangedRecord>,
 }
 
@@ -142,8 +140,8 @@ impl Asking<'_> {
     }
 }
 
-/// The keys that are news for some reader, each with the replicas that have listed it. The first such key of each list is
-/// always among them, so that every list gets further.
+/// The keys that are new to some reader, each with the replicas that have listed it. Always includes the first such key
+/// of each list, so that every list makes progress.
 fn to_read(round: &FeedRound, plan: &RoundPlan) -> BTreeMap<Key, Places> {
     let (mut chosen, mut served, mut bytes) = (BTreeMap::<Key, Places>::new(), BTreeSet::new(), 0);
     for (disk, entry) in round.entries(&plan.after) {
@@ -166,7 +164,8 @@ fn to_read(round: &FeedRound, plan: &RoundPlan) -> BTreeMap<Key, Places> {
     chosen
 }
 
-/// Notes a key's read, which has asked the replicas `included`. Returns the replicas whose records it lacks.
+/// Records a read of a key that queried the replicas in `included`. Returns the replicas whose records the result does
+/// not cover.
 fn note_read(
     key: &mut RoundKey,
     read: &Result<ChangedRecord, OperationError>,
@@ -195,7 +194,7 @@ fn note_read(
     lacked
 }
 
-/// Whether a record has seen all that a replica holds.
+/// Whether a record covers everything that a replica holds.
 fn covers(record: &Summary, held: &HeldKey) -> bool {
     let Some(heads) = &held.heads else { return true };
     decode_summary(heads).is_ok_and(|theirs| !record.clone().merge(&theirs).changed)

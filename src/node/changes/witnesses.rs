@@ -1,5 +1,5 @@
-//! Notices a position that comes from a lost future: all disks were put back to before it (correctness, section 13, rule
-//! 21).
+//! Detects a reader's position that is ahead of the data, because all disks were restored to an earlier time
+//! (correctness, section 13, rule 21).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use starling_types::WITNESSES_SINCE;
 const ASK_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Changes {
-    /// This node's present witness; `None` if its disk lacks what an earlier witness has seen.
+    /// Returns this node's current witness, or `None` if its disk was rolled back to before `seen`.
     pub fn answer_witness(&self, seen: Witness) -> Option<Witness> {
         let (opened, own) = (&self.runtime.opened, self.peers.starts.own_mark().to_witness());
         let mut ends = opened.lineage.ends.iter().map(|end| end.to_witness());
@@ -49,7 +49,8 @@ impl Asking<'_> {
         mark.map(Mark::to_witness)
     }
 
-    /// Has each node that has started since confirm its witness, and takes its new one. False if a disk has gone back.
+    /// Asks each restarted node to confirm the reader's witness, and stores the node's new one. False if a disk was
+    /// rolled back.
     pub async fn confirm(&self, witnesses: &mut Witnesses) -> bool {
         let has_started = |peer: &&Arc<Peer>| {
             let seen = witnesses.get(&peer.incarnation.into());
@@ -85,7 +86,7 @@ impl Asking<'_> {
         true
     }
 
-    /// Moves the witnesses past all that was read until now. One that its node has not confirmed yet stays.
+    /// Advances the witnesses past everything read so far, except those that their nodes have not confirmed yet.
     pub fn renew(&self, witnesses: &mut Witnesses) {
         if self.layout.state.features.level() < WITNESSES_SINCE {
             return;

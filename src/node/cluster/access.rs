@@ -1,7 +1,7 @@
-//! Changes of who may do what: the features of the cluster state that nodes judge callers by.
+//! Updates access control: the parts of the cluster state that nodes use to authorize callers.
 //!
-//! Such a change is done once every node that is up works with it, so that what was revoked is refused everywhere. A node
-//! that is down learns the state when it greets the others, before it serves (`greeting.rs`).
+//! An update is complete once every live node has adopted it, so that revoked credentials are rejected everywhere. A
+//! node that is down learns the state when it greets the others, before it serves (`greeting.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,19 +25,18 @@ use starling_protocol::cluster::{
 };
 use starling_types::{ACCESS_SINCE, LIMITS_SINCE, NodeId, Right, SITES_SINCE, TokenId};
 
-/// How long a node that is up may take to adopt a change. One that died is known to be down by then.
+/// How long a live node may take to adopt an update. A crashed node is known to be down by then.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long one attempt to tell it may take.
+/// The timeout of one attempt to send the state to a node.
 const TELL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How soon it is told again.
+/// The delay between attempts to send the state.
 const TELL_AGAIN: Duration = Duration::from_millis(100);
 
-/// How soon this node's own token is tried to be added again.
+/// The delay between attempts to add this node's own token.
 const ADD_AGAIN: Duration = Duration::from_secs(2);
 
-/// See the module's head.
 pub struct Access {
     pub(super) runtime: Arc<Runtime>,
     pub(super) layout: Arc<CurrentLayout>,
@@ -45,9 +44,9 @@ pub struct Access {
     register: Arc<Register>,
 }
 
-/// Nodes that seem to be up, and did not confirm a change in time. It was decided all the same.
+/// Nodes that seem to be up, but did not confirm an update in time. The update was still decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "these nodes may still judge by the state before"]
+#[must_use = "these nodes may still authorize callers with the previous state"]
 pub struct Unconfirmed(Vec<NodeId>);
 
 impl Unconfirmed {
@@ -63,9 +62,8 @@ impl Access {
         Self { runtime, layout, peers, register: Arc::clone(register) }
     }
 
-    /// Has the voters decide other features. Returns once every node that is up works with them. An edit that finds its
-    /// work done already is no error. `what` begins the sentence that refuses it before the upgrade of the cluster is
-    /// finished, as in "tokens can be made".
+    /// Proposes an edit of the features, and returns once every live node has adopted it. An edit that changes nothing
+    /// succeeds. `what` begins the error message if the cluster's upgrade is not finished, as in "tokens can be made".
     pub async fn decide(
         self: &Arc<Self>,
         what: &str,
@@ -84,7 +82,7 @@ impl Access {
         }
     }
 
-    /// Waits until every other node that is up works with a state, or with a later one.
+    /// Waits until every other live node has adopted `state` or a later one.
     pub(super) async fn confirm(self: &Arc<Self>, state: &ClusterState) -> Unconfirmed {
         let Some(layout) = self.layout.get() else { return Unconfirmed(Vec::new()) };
         let deadline = Instant::now() + CONFIRM_WITHIN;
@@ -95,7 +93,7 @@ impl Access {
         Unconfirmed(join_all(told).await.into_iter().flatten().collect())
     }
 
-    /// Tells a node a state until it has adopted it, or is known to be down.
+    /// Resends a state to a node until the node has adopted it, or is known to be down.
     async fn tell(&self, peer: &Peer, state: &ClusterState, deadline: Instant) -> bool {
         loop {
             let now = Instant::now();
@@ -142,7 +140,7 @@ impl Access {
                 }
             })
         });
-        // Where it does not work yet, it will in a moment. Without the secret it would be lost.
+        // Don't fail: the caller would lose the secret, and the other nodes will soon learn the token.
         if let Err(error) = added.await?.refuse() {
             tracing::warn!(%error, "a new token does not work on all nodes yet");
         }
@@ -150,7 +148,7 @@ impl Access {
         Ok(MadeToken { token, entry })
     }
 
-    /// Changes the limits of all tokens with a token's name.
+    /// Changes the limits of this token and of all tokens with the same name.
     pub async fn limit_token(
         self: &Arc<Self>,
         id: TokenId,
@@ -180,7 +178,7 @@ impl Access {
         }
     }
 
-    /// Revokes a token: every node that is up refuses it from then on. A node whose own token it was makes a new one.
+    /// Revokes a token on every live node. If it is a node's own token, that node creates a new one.
     pub async fn revoke_token(self: &Arc<Self>, id: TokenId) -> Result<(), TopologyError> {
         let now_ms = self.runtime.clock.wall_ms();
         let is_there = self.layout.serving()?.state.features.tokens().get(id).is_some();
@@ -194,17 +192,17 @@ impl Access {
         if is_there { Ok(()) } else { Err(ChangeError::from(TokenError::Unknown(id)).into()) }
     }
 
-    /// The callers that the cluster knows; `None` before there is a state that can have any.
+    /// The cluster's tokens. `None` until there is a cluster state that supports tokens.
     pub fn tokens(&self) -> Option<Arc<Tokens>> {
         let layout = self.layout.get();
         let present = layout.as_ref().map(|layout| &layout.state);
-        // Until it serves, a node goes by what it knew when it stopped.
+        // Until it serves, a node uses the state that it had stored when it stopped.
         let state = present.or(self.runtime.opened.state.as_ref())?;
         let features = &state.features;
         (features.level() >= ACCESS_SINCE).then(|| Arc::clone(features.tokens()))
     }
 
-    /// Looks after this node's own token until the node stops.
+    /// Keeps this node's own token registered until the node stops.
     pub fn start(self: &Arc<Self>) {
         if self.runtime.admin.is_some() {
             let access = Arc::clone(self);
@@ -213,13 +211,13 @@ impl Access {
     }
 }
 
-/// Adds this node's own token to the cluster state if it is missing there: its file was lost, or somebody revoked it. Else
-/// it comes with the change that lists the node.
+/// Adds this node's own token to the cluster state if it is missing, because its file was lost or it was revoked.
+/// Normally the token is added together with the node.
 struct OwnToken {
     access: Arc<Access>,
-    /// The state in which it was there.
+    /// The last cluster state in which the token was found.
     looked_at: Option<StateStamp>,
-    /// The last token that was there.
+    /// The last token that was found in the cluster state.
     known: Option<AdminToken>,
 }
 
@@ -235,7 +233,7 @@ impl Recurring for OwnToken {
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let layout = self.access.layout.get().expect("only a serving node goes on");
+        let layout = self.access.layout.get().expect("a serving node has a layout");
         self.looked_at = Some(layout.stamp);
         if layout.state.features.level() < ACCESS_SINCE {
             return Stand::Waiting("the end of the upgrade".into());
@@ -254,13 +252,13 @@ impl Recurring for OwnToken {
 impl OwnToken {
     async fn add_unless(&mut self, present: Option<AdminToken>) -> Result<(), String> {
         let runtime = &self.access.runtime;
-        let file = runtime.admin.as_ref().expect("looked for at the start");
+        let file = runtime.admin.as_ref().expect("checked before this task was started");
         let mut token = file.token();
         if present == Some(token) {
             self.known = present;
             return Ok(());
         }
-        // One that was revoked must not come back.
+        // A revoked token must not be added again.
         if !file.is_new() || self.known == Some(token) {
             token = file.renew().await.map_err(|error| error.to_string())?;
             tracing::warn!(id = %token.id, "this node has a new admin-token");

@@ -1,5 +1,5 @@
-//! Brings a data directory back that is *behind*: an older copy of the one that the peers knew (correctness, section
-//! 11, rule 4).
+//! Recovers a data directory that is *behind*: an older copy of the one that the peers knew (correctness, section 11,
+//! rule 4).
 //!
 //! ```text
 //! found    a peer has seen more; the node starts again, under a greater number and with new actors
@@ -43,9 +43,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How soon the peers are asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Whether the voters that are not known to be behind are no majority.
+/// Whether so many voters are known to be behind that the rest are not a majority.
 pub(super) fn are_too_many_behind(greetings: &Greetings) -> bool {
-    let layout = greetings.layout.get().expect("a node greets in a layout");
+    let layout = greetings.layout.get().expect("the layout is set before greetings begin");
     let is_behind = |peer: &&Arc<Peer>| match Arc::ptr_eq(peer, layout.this()) {
         true => greetings.past.behind().is_some(),
         false => greetings.peers.starts.is_behind(peer),
@@ -55,14 +55,14 @@ pub(super) fn are_too_many_behind(greetings: &Greetings) -> bool {
     behind > 0 && voters - behind <= voters / 2
 }
 
-/// The voters that may live. This node may be one.
+/// The voters that may still be running, possibly including this node.
 fn voting_peers(layout: &Layout) -> impl Iterator<Item = &Arc<Peer>> {
     layout.state.voters().filter_map(|voter| {
         layout.peer(&voter.id).filter(|peer| peer.incarnation == voter.incarnation)
     })
 }
 
-/// Whether a node may have promised or accepted something in this state that its directory no longer knows.
+/// Whether a node must not vote in this state, because its directory may have lost a promise or an accepted value.
 pub(super) fn abstains(behind: Option<Behind>, state: &StateStamp) -> bool {
     match behind {
         None => false,
@@ -78,7 +78,7 @@ struct ToldPurges<'a> {
 }
 
 impl ToldPurges<'_> {
-    /// The purge number and the promised one of each other replica; `None` for one that has not answered.
+    /// Each other replica's current and promised purge number; `None` for a replica that has not responded.
     fn of(&self, vnode: VnodeId) -> Vec<Option<(PurgeNumber, PurgeNumber)>> {
         let numbers = |peer: &Arc<Peer>| {
             let vnodes = &self.by_node.get(&peer.id)?.vnodes;
@@ -99,7 +99,6 @@ impl ToldPurges<'_> {
     }
 }
 
-/// See the module's head.
 pub struct Restoration {
     parts: CoreParts,
     greetings: Arc<Greetings>,
@@ -118,7 +117,7 @@ impl Restoration {
         Self { parts: parts.clone(), greetings, epochs, register: Arc::clone(register) }
     }
 
-    /// Waits until this node may serve: enough nodes are not behind, and its own data is sorted.
+    /// Waits until this node may serve: enough nodes are not behind, and this node's unsafe data is dropped.
     ///
     /// # Errors
     /// [`StartError`].
@@ -139,7 +138,7 @@ impl Restoration {
         Ok(())
     }
 
-    /// Tells a peer that is behind the purge numbers of this node.
+    /// Reports this node's purge numbers to a peer that is behind.
     pub fn answer_purge_numbers(&self) -> Reply {
         self.greetings.refuse_if_ended()?;
         let stamp = self.parts.layout.get().ok_or(Refusal::NotServing)?.stamp;
@@ -150,9 +149,9 @@ impl Restoration {
         Ok(Answer::PurgeNumbers(Box::new(PurgeNumbers { stamp, is_behind, vnodes })))
     }
 
-    /// Sorts the data if enough nodes answer. Returns whether that is done.
+    /// Runs `sort` if enough nodes respond. Returns whether it has finished.
     async fn try_to_sort(&self) -> Result<bool, StartError> {
-        let layout = self.parts.layout.get().expect("a node greets in a layout");
+        let layout = self.parts.layout.get().expect("the layout is set before greetings begin");
         let told = self.ask_all(&layout).await;
         let is_sound =
             |peer: &&Arc<Peer>| told.by_node.get(&peer.id).is_some_and(|told| !told.is_behind);
@@ -206,8 +205,8 @@ impl Restoration {
         ToldPurges { layout, by_node }
     }
 
-    /// Drops what could bring purged keys back, and marks all vnodes as incomplete. False, with nothing changed, if
-    /// that depends on a replica that has not answered.
+    /// Drops data that could resurrect purged keys, and marks all vnodes as incomplete. Returns false and changes
+    /// nothing if the decision depends on a replica that has not responded.
     async fn sort(&self, told: &ToldPurges<'_>) -> Result<bool, RolesError> {
         let CoreParts { runtime, disk, replica, .. } = &self.parts;
         let (layout, vnodes) = (told.layout, &replica.vnodes);
@@ -227,7 +226,7 @@ impl Restoration {
         for (target, vnode) in hints.iter().filter(|(_, vnode)| overtaken.contains(vnode)) {
             batch.delete_prefix(Space::Hints, hints_for_vnode(target.as_ref(), *vnode).start);
         }
-        // The new replicas have passed over the present data, so what this node held before is of no use to them.
+        // The new replicas have already received the current data, so they don't need this node's former vnodes.
         let former = former_of_this(layout).into_iter().map(|(vnode, _)| vnode);
         let mut dropped: BTreeSet<VnodeId> = former.filter(|vnode| !held.contains(vnode)).collect();
         dropped.extend(overtaken.intersection(&held));
@@ -273,7 +272,7 @@ async fn hinted_vnodes(store: &dyn Store) -> Result<Vec<(Option<NodeId>, VnodeId
     }
 }
 
-/// Has the others decide the epoch from which on this node votes again.
+/// Gets the other nodes to decide the next epoch, in which this node may vote again.
 struct NextEpoch(Arc<Restoration>);
 
 impl Recurring for NextEpoch {

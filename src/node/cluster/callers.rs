@@ -1,4 +1,4 @@
-//! Finds out who calls.
+//! Authenticates clients.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use starling_protocol::cluster::{Grant, Holder, TokenEntry};
 use starling_types::{ACCESS_SINCE, CallerName, ClientCertificate, TokenId};
 
 impl Access {
-    /// Who has sent a request that brings this proof.
+    /// Identifies the caller of a request from its credentials.
     ///
     /// # Errors
     /// [`CallerError`].
@@ -57,7 +57,7 @@ impl Access {
         }
     }
 
-    /// Whoever has this node's own token.
+    /// The admin caller, if `token` is this node's own token.
     fn own_admin(&self, token: &BearerToken) -> Option<Caller> {
         let own = self.runtime.admin.as_ref()?.token();
         if own.id != token.id() || !own.hash.is_of(token) {
@@ -74,7 +74,7 @@ impl Access {
         Some(Caller { id: own.id, entry: Arc::new(entry), by_certificate: false })
     }
 
-    /// What is kept of all tokens, by their ids.
+    /// The stored entries of all tokens, with their ids.
     pub fn all_tokens(&self) -> Vec<(TokenId, Arc<TokenEntry>)> {
         let tokens = self.tokens().unwrap_or_default();
         tokens.iter().map(|(id, entry)| (id, Arc::clone(entry))).collect()

@@ -1,8 +1,8 @@
-//! A node that is in no layout yet. It shows itself to the nodes that it knows, and waits until an
-//! operator applies it, or applies for itself (correctness, section 7, rule 8 and "Transitions").
+//! A *candidate* is a node that is not in a layout yet. It announces itself to the nodes that it knows. Then it waits
+//! until an operator adds it, or requests that itself (correctness, section 7, rule 8 and "Transitions").
 //!
-//! A node with an empty data directory is a candidate too if the cluster lists it with another one:
-//! it asks to replace itself.
+//! A node with an empty data directory is also a candidate if the cluster lists it with a different directory. It then
+//! asks to replace itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use starling_storage::{KeyRange, ScanLimit, Space};
 /// Why a candidate does not serve.
 const TO_BE_APPLIED: &str = "waiting to be applied: see `starling cluster plan` and `apply`";
 
-/// How often a candidate shows itself.
+/// How often a candidate announces itself.
 const SHOW_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a node has to answer it.
+/// The timeout of an announcement.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node has to begin the change that a candidate applies for.
+/// How long a node may take to begin the transition that a candidate requests.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl FirstState {
@@ -90,7 +90,7 @@ impl FirstState {
         }
     }
 
-    /// What an operator has to do for a node that does not apply for itself.
+    /// Instructions for the operator, if the node does not request to be added itself.
     fn why_not_applied(&self, state: &ClusterState, addresses: &BTreeSet<PeerAddress>) -> String {
         let settings = &self.runtime.settings;
         if state.node(&settings.id).is_none() {
@@ -109,7 +109,7 @@ impl FirstState {
         )
     }
 
-    /// Shows this node to others. Returns the states that they answer with.
+    /// Announces this node to others. Returns the cluster states in their responses.
     async fn show_to(self: &Arc<Self>, addresses: &BTreeSet<PeerAddress>) -> Vec<ClusterState> {
         let candidate = self.candidate().await;
         let shown = addresses.iter().map(|address| {
@@ -125,7 +125,7 @@ impl FirstState {
         states.collect()
     }
 
-    /// Asks one node after the other to begin the change that adds this one.
+    /// Asks the nodes in turn to begin the transition that adds this node.
     async fn apply_for_itself(
         self: &Arc<Self>,
         state: &ClusterState,
@@ -147,12 +147,12 @@ impl FirstState {
                 Err(failure) => unheard = failure.to_string(),
             }
         }
-        // What a node gives as its reason says more than that another one is down.
+        // A node's reason for rejecting is more useful than the error of an unreachable node.
         Err(refused.unwrap_or(unheard))
     }
 
-    /// The state to begin with. If the stored one has given this node up, others may know a later one that has it in
-    /// the cluster: the change was aborted meanwhile.
+    /// Chooses the cluster state to start with. If the stored state has removed this node, the transition may have been
+    /// aborted since, so peers may know a later state that lists it.
     ///
     /// # Errors
     /// [`StartError`] if that state can't be stored.

@@ -1,4 +1,4 @@
-//! Invitations and revoked certificates, as the cluster state has them.
+//! Stores invitations and revoked certificates in the cluster state.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use crate::operation::TopologyError;
 use starling_protocol::cluster::{INVITED_FOR_MS, Invited};
 use starling_types::{InvitationId, NodeId, Serial};
 
-/// How long a certificate is remembered whose authority is not known, in ms: ten years.
+/// How long a revocation is kept if the certificate authority is unknown, in ms: ten years.
 const LONG_MS: u64 = 10 * 365 * 24 * 3_600_000;
 
 impl Access {
-    /// Invites a node. Returns until when the invitation can be redeemed, in ms since 1970.
+    /// Invites a node. Returns the invitation's expiry, in ms since 1970.
     pub async fn invite(
         self: &Arc<Self>,
         id: InvitationId,
@@ -23,7 +23,7 @@ impl Access {
         let decided = self
             .decide("nodes can be invited", |features| features.invite(id, &invited, now_ms))
             .await?;
-        // A node that does not know it yet will in a moment. Without the text it would be lost.
+        // Don't fail: the caller would lose the invitation's text, and the other nodes will soon learn of it.
         if let Err(error) = decided.refuse() {
             tracing::warn!(%error, "a new invitation is not known to all nodes yet");
         }
@@ -39,7 +39,7 @@ impl Access {
     ) -> Result<(), TopologyError> {
         let decided =
             self.decide("invitations can be redeemed", |features| features.redeem(id, key, now_ms));
-        // That it is spent was decided by a majority: it does not matter which nodes know it yet.
+        // A majority has decided that the invitation is spent, so unconfirmed nodes don't matter.
         decided.await.map(drop)
     }
 

@@ -1,4 +1,4 @@
-//! The cluster as operators see it: its nodes, a running change, what a planned one would move.
+//! The cluster as operators see it: its nodes, a running transition, and the data that a planned one would move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,8 +73,8 @@ impl Topology {
         }
     }
 
-    /// The nodes that are down and not given up. A change waits for those that hold or receive what
-    /// it moves.
+    /// Warnings about nodes that are down but not declared dead. A transition waits for them if they hold or receive
+    /// data that it moves.
     fn waited_for(&self, layout: &Layout, dead: &BTreeSet<NodeId>) -> Vec<String> {
         let is_down = |id: &NodeId| {
             let peer = layout.peer(id).filter(|peer| !Arc::ptr_eq(peer, layout.this()));
@@ -210,7 +210,7 @@ impl Topology {
     fn transition_view(&self, state: &ClusterState) -> Option<TransitionView> {
         let progress = self.transitions.progress();
         let said: Vec<&Progress> = progress.values().flatten().collect();
-        // Once only the new sets count, only nodes that still drop former data are waited for.
+        // After the switch to the new replica sets, wait only for nodes that still have former data to drop.
         let is_waited_for = |id: &NodeId| {
             state.transition.is_some()
                 || state.former.iter().any(|former| former.node == *id)
@@ -225,8 +225,8 @@ impl Topology {
         let is_finishing = !state.former.is_empty() || state.nodes.iter().any(is_leaving);
         let (phase, to) = match &state.transition {
             Some(transition) => (transition.phase.into(), state.layout_version.get() + 1),
-            // Only the new sets count. Former holders are dropping their data.
-            // A node that held nothing leaves once it says that it keeps no hints.
+            // The new replica sets are in effect, and former holders are dropping their data. A node that held nothing
+            // leaves once it reports that it has no hints.
             None if is_finishing => (PhaseView::Finish, state.layout_version.get()),
             None => return None,
         };
@@ -248,7 +248,7 @@ impl Topology {
     }
 }
 
-/// How long a transition still takes, if the vnodes to come are like those so far. `None` if that is unknown of any node.
+/// Estimates a transition's remaining time from the vnodes moved so far. `None` if any node has no estimate.
 fn seconds_to_go(all: &[&Progress]) -> Option<u64> {
     let mut longest = None;
     for progress in all.iter().filter(|progress| progress.vnodes_total > 0) {
@@ -306,7 +306,7 @@ fn holdings(
     held
 }
 
-/// Warnings about what a planned layout lacks.
+/// Warnings about the weaknesses of a planned layout.
 fn violations(tables: &[Table], members: &[Member], state: &ClusterState) -> Vec<String> {
     let mut found = Vec::new();
     let n = usize::from(state.replication_factor.get());
@@ -318,7 +318,7 @@ fn violations(tables: &[Table], members: &[Member], state: &ClusterState) -> Vec
     }
     if members.len() > 1 && members.len().is_multiple_of(2) {
         found.push(format!(
-            "{} nodes vote: an even number tolerates no more losses than one less",
+            "{} nodes vote: an even number tolerates no more failures than one node fewer",
             members.len()
         ));
     }
@@ -338,7 +338,7 @@ fn violations(tables: &[Table], members: &[Member], state: &ClusterState) -> Vec
 mod tests {
     use super::*;
 
-    /// A node that has received so many of 100 vnodes, of 1,000 bytes each.
+    /// A node that has received `vnodes_done` of 100 vnodes, of 1,000 bytes each.
     fn receiver(vnodes_done: u32, bytes_per_second: u64) -> Progress {
         Progress {
             has_bulk: vnodes_done == 100,
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remaining_time_is_that_of_the_slowest_receiver_and_unknown_if_one_stands_still() {
+    fn the_slowest_receiver_sets_the_remaining_time_and_a_stalled_one_makes_it_unknown() {
         let (done, quick, slow) = (receiver(100, 0), receiver(50, 10_000), receiver(10, 1_000));
         assert_eq!(seconds_to_go(&[&done, &quick, &slow]), Some(92));
         assert_eq!(seconds_to_go(&[&done, &receiver(10, 0)]), None);

@@ -1,7 +1,8 @@
 //! Drops buckets (correctness, section 14; `protocol/cluster/drops.rs` has the states).
 //!
-//! While a drop runs, each node has two tasks. One empties this node, and then confirms. The other asks all nodes for
-//! their confirmations, and proposes the next state. So a drop ends even if the node dies that began it, or a link is dead.
+//! While a drop runs, each node has two tasks. One removes the bucket from this node, and then confirms. The other
+//! collects the confirmations of all nodes, and proposes the next state. So a drop finishes even if its initiator dies
+//! or a link fails.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,7 +33,7 @@ use starling_types::{Bucket, NodeId};
 /// How long a request waits for the end of a drop.
 const REQUEST_WAITS: Duration = Duration::from_secs(5);
 
-/// How long a node has to respond, and how long it waits for its own confirmation before it does.
+/// The timeout of a request for confirmation, and how long the receiver may delay its response until it can confirm.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWER_WAITS: Duration = Duration::from_millis(500);
 
@@ -43,10 +44,10 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How long other nodes leave the next state to the first voter, so that proposals seldom collide.
 const FIRST_VOTERS_TURN: Duration = Duration::from_secs(2);
 
-/// More writes than the log of an exact bucket can hold without having applied them.
+/// An upper bound on the unapplied writes in the log of an exact bucket.
 const UNAPPLIED_WRITES: u64 = 1 << 24;
 
-/// This node holds nothing of the bucket that is being dropped in a state.
+/// Confirms that this node holds no data of the bucket that is being dropped in state `at`.
 #[derive(Clone, Copy)]
 struct Confirmation {
     at: StateStamp,
@@ -54,7 +55,6 @@ struct Confirmation {
     revision: u64,
 }
 
-/// See the module's head.
 pub struct BucketDrops {
     parts: CoreParts,
     register: Arc<Register>,
@@ -214,7 +214,7 @@ impl BucketDrops {
         if has(PlantedBug::HintsDeletedAside) {
             HintStore::new(replica).remove_all_of(bucket).await?;
         }
-        // A write that is still being sent may leave hints. So this comes before the look at the hints.
+        // A write that is still being sent may leave hints, so check for such writes before checking the hints.
         if replica.sending.has_key_of(bucket) && !has(PlantedBug::SendsNotAwaited) {
             return Ok(Stand::Waiting(format!("writes of bucket {bucket} to end")));
         }
@@ -224,7 +224,7 @@ impl BucketDrops {
             return Ok(Stand::Waiting(format!("the removal of the hints of bucket {bucket}")));
         }
         let applied = self.exact.last_revision(layout, bucket).await?;
-        // An era that is not applied yet has its revisions from a clock, in µs.
+        // An era that is not applied yet takes its revisions from a clock, in µs.
         let revision = applied.map_or(0, |applied| {
             applied.max(runtime.shared_ms().saturating_mul(1_000)).saturating_add(UNAPPLIED_WRITES)
         });
@@ -280,8 +280,8 @@ impl BucketDrops {
         }
     }
 
-    /// Carries out the finished drops that the directory lacks, and then calls `serve`. No state is adopted between the
-    /// last look and that call.
+    /// Applies the finished drops that the directory has missed, and then calls `serve`. No state is adopted between
+    /// the last check and that call.
     ///
     /// # Errors
     /// [`StartError::ForgottenDrops`], or the disk fails.
@@ -314,7 +314,8 @@ impl BucketDrops {
         Ok(())
     }
 
-    /// Whether the directory has no record, hint or damaged key. A new one lacks all drops, and has nothing to remove.
+    /// Whether the directory has no record, hint or damaged key. A new directory has missed all drops, but has nothing
+    /// to remove.
     async fn is_empty(&self) -> bool {
         for space in [Space::Records, Space::Hints, Space::Quarantine] {
             let first = self.parts.disk.store.scan(space, KeyRange::all(), ScanLimit::ONE).await;
@@ -331,7 +332,7 @@ fn number_of(layout: &Layout) -> u64 {
     layout.state.features.drops().finished() + 1
 }
 
-/// Empties this node, once for each state in which a drop runs.
+/// Removes the dropped bucket from this node, once for each state in which a drop runs.
 struct Emptying {
     drops: Arc<BucketDrops>,
     pause: Duration,
@@ -365,7 +366,7 @@ impl Recurring for Emptying {
     }
 }
 
-/// Brings the running drop to its end.
+/// Drives the running drop to completion.
 struct DropRounds {
     drops: Arc<BucketDrops>,
     /// The last state in which all nodes had confirmed, and since when this node has known that.

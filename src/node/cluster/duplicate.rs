@@ -1,20 +1,20 @@
-//! Finds another process on a copy of this data directory. Each would take writes that the other
-//! lacks, so the one that starts later must end.
+//! Detects another process that runs on a copy of this data directory. Each process would accept writes that the other
+//! lacks, so the one that starts later must exit.
 //!
-//! A starting node asks for another start of its directory before it writes anything and before any
-//! node hears of it. It asks the addresses where it is or was listed, and all peers. Those look at
-//! the addresses where they reach this node:
+//! A starting node searches for such a process before it writes anything, and before any peer registers its start. It
+//! probes its own current and former addresses, and asks all peers. The peers probe the addresses at which they reach
+//! this node:
 //!
 //! ```text
-//! starting node ──▶ its own places                 who answers there, with which start?
-//!               ──▶ a peer ──▶ this node's places  the same, as the peer reaches them
+//! starting node ──▶ its own addresses                 which process responds, and which start is it?
+//!               ──▶ a peer ──▶ this node's addresses  the same, as the peer reaches them
 //! ```
 //!
-//! The question is a greeting with a reserved directory id (`NO_DIRECTORY`), so that no peer stores it. It also carries the
-//! id of the directory in question. A process with that directory answers for itself, and says whether it is still asking
-//! too. If two processes are asking, the later one ends as soon as it sees the earlier one, and the earlier one waits for
-//! that. A peer passes on the answer that it gets. An older release does not know this question and answers for itself. That
-//! answer is ignored.
+//! The probe is a greeting with a reserved directory id (`NO_DIRECTORY`), so that no peer stores it. It also carries
+//! the id of the directory being searched for. A process with that directory describes itself, and reports whether it
+//! is still probing too. If both are probing, the later process exits as soon as it sees the earlier one, which waits
+//! for that. A peer forwards the response that it gets. An older release does not know the probe and describes itself;
+//! that response is ignored.
 //!
 //! A process that can't answer, because it is suspended or cut off from all nodes, is not found.
 
@@ -43,7 +43,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How long to wait before asking a later start again.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The data directory that such a question speaks for: none has this name.
+/// The sender's directory id in a probe. No real directory has this id.
 const NO_DIRECTORY: DataIncarnation = DataIncarnation::new(0);
 
 /// Whether this start of the directory is the only one.
@@ -52,11 +52,11 @@ pub(crate) struct Claim(Watched<Standing>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// Others are being asked.
+    /// The search for a duplicate is running.
     Open,
     /// No other start was found. This one is about to be stored.
     Alone,
-    /// This start is stored: others may hear of it.
+    /// This start is stored, and may be announced to peers.
     Kept,
     /// Another process runs, or this start could not be stored.
     Lost,
@@ -65,11 +65,10 @@ enum Standing {
 /// Another process on a copy of this node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Duplicate {
-    /// The node's name.
     pub node: NodeId,
-    /// Where peers reach it, where that is known.
+    /// The process's peer address, if known.
     pub peer: Option<PeerAddress>,
-    /// Where clients reach it.
+    /// The process's client address.
     pub http: String,
 }
 
@@ -83,14 +82,14 @@ impl fmt::Display for Duplicate {
     }
 }
 
-/// Who answered.
+/// The process that responded to a probe.
 enum Found {
     Other(Duplicate),
     /// This very process.
     This,
-    /// A later start, which still asks.
+    /// A process that started later and is still probing.
     Later,
-    /// Nobody with this directory.
+    /// No process with this directory.
     Nobody,
 }
 
@@ -99,7 +98,7 @@ impl Claim {
         Self(Watched::new(Standing::Open))
     }
 
-    /// Whether others may hear of this start.
+    /// Whether this start may be announced to peers.
     pub(crate) fn is_kept(&self) -> bool {
         *self.0.borrow() == Standing::Kept
     }
@@ -111,7 +110,7 @@ impl Claim {
         });
     }
 
-    /// Whether this start is still asking. Refused if it ends.
+    /// Whether this start is still probing. Fails if it has lost its claim.
     fn is_open(&self) -> Result<bool, Refusal> {
         match *self.0.borrow() {
             Standing::Open => Ok(true),
@@ -149,8 +148,8 @@ impl Greetings {
         if is_decided && self.claim.is_kept() { Ok(()) } else { Err(Refusal::NotServing) }
     }
 
-    /// Asks everywhere at once. Once a peer has reached this process, does not wait for an answer
-    /// from this node's own address: some networks never bring one.
+    /// Probes all addresses concurrently. Once a peer has reached this process, stops waiting for this node's own
+    /// address: in some networks a node can't reach itself.
     async fn find_duplicate(&self) -> Option<Duplicate> {
         let own = &self.runtime.settings.advertise_peer;
         let places = self.places_to_ask().await;
@@ -185,7 +184,7 @@ impl Greetings {
         stored.chain(named).filter(|place| !is_here(place)).collect()
     }
 
-    /// Asks the process at an address. Asks again as long as a later start answers that it is still asking.
+    /// Probes one address. Repeats while a later start responds that it is still probing.
     async fn ask_for_duplicate(&self, place: &PeerAddress) -> Found {
         let hello = self.peers.hello();
         let question =
@@ -231,19 +230,19 @@ impl Greetings {
         let nodes = || self.runtime.opened.state.iter().flat_map(|state| state.all_nodes());
         let is_there = |node| self.peers.starts.address_of(node).as_ref() == Some(asked);
         let is_of_peer = nodes().any(|node| node.id != answer.node && is_there(node));
-        // The peer passed the answer on, from where it reaches this node.
+        // If a peer forwarded the response, the duplicate is at this node's listed address.
         let listed = || nodes().find(|node| node.id == answer.node)?.peer.parse().ok();
         let peer = if is_of_peer { listed() } else { Some(asked.clone()) };
         Found::Other(Duplicate { peer, http: answer.hello.http, node: answer.node })
     }
 
-    /// Whether a greeting asks for another start of a directory.
+    /// Whether a greeting is a probe for a duplicate.
     pub fn is_question(envelope: &Envelope) -> bool {
         envelope.incarnation == NO_DIRECTORY && matches!(envelope.request, Request::Hello(_))
     }
 
-    /// Answers for itself, or passes on the answer from where this node reaches the directory in
-    /// question. Changes nothing.
+    /// Handles a probe: describes this process, or forwards the response from the directory's known address. Changes
+    /// nothing.
     pub async fn answer_question(&self, envelope: &Envelope, hello: &Hello) -> Reply {
         self.refuse_if_ended()?;
         let mut own = self.hello_answer(&envelope.from);
@@ -262,8 +261,7 @@ impl Greetings {
         Ok(Answer::Hello(Box::new(own)))
     }
 
-    /// Asks which process runs where this node reaches a directory. Prefers a process other than
-    /// the asker.
+    /// Probes the known addresses of a directory. Prefers a process other than the asker.
     async fn look_for(
         &self,
         directory: DataIncarnation,

@@ -13,18 +13,16 @@
 //!          ─▶ switch to the new layout ─▶ open the gate
 //! ```
 //!
-//! While nodes adopt a state one after the other, requests that need two of them wait. While the
-//! gate is closed, all writes through this node wait too. So the proposer has all nodes store a
-//! decided state before the first one adopts it (`register.rs`), and each node knows in memory what
-//! it has to drop.
+//! While nodes adopt a state one after the other, requests that involve nodes in different epochs wait. While the gate
+//! is closed, all writes through this node wait too. To keep that short, all nodes store a decided state before the
+//! first one adopts it (`register.rs`), and each node tracks in memory which vnodes it has to drop.
 //!
-//! Records are only in vnodes that the previous layout assigned to this node, and a former holder
-//! is taken off the list once it has dropped its data. Other records may be there after a disk went
-//! back in time or holders were given up as dead. The trees and the counts of deleted keys show
-//! them. A start looks through the disk.
+//! Normally only the vnodes that the previous layout assigned to this node have records, and a former holder stays
+//! listed until it has dropped its data. Other vnodes may have records after a disk was rolled back or holders were
+//! declared dead. The hash trees and the counts of deleted keys reveal those. At startup, the node scans the disk.
 //!
-//! A change of a record is admitted with its epoch while its key's lock, and so the gate, is held.
-//! So no epoch can begin between the check and the commit.
+//! An update of a record checks its epoch while it holds the key's lock, which includes the gate. So no epoch can begin
+//! between the check and the commit.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -52,7 +50,6 @@ use starling_protocol::cluster::{ClusterState, Standing, StateStamp};
 use starling_storage::BoxFuture;
 use starling_storage::CommitError;
 
-/// See the module's head.
 pub struct Epochs {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -63,7 +60,7 @@ pub struct Epochs {
     past: Arc<OwnPast>,
     /// Lets one state be stored at a time. Holds the last one that is on disk.
     pub kept: tokio::sync::Mutex<Option<StateStamp>>,
-    /// The newest state that was told to this node while it is in no layout.
+    /// The newest state that this node has received while it has no layout.
     offered: Mutex<Option<ClusterState>>,
     /// Notified when such a state arrives.
     pub is_offered: Notify,
@@ -75,7 +72,7 @@ pub struct Epochs {
 pub enum AdoptError {
     #[error("another state is known for the same epoch")]
     Forked,
-    #[error("it is of another cluster")]
+    #[error("it belongs to another cluster")]
     Foreign,
     #[error("a forced recovery is kept here, and not confirmed yet")]
     Overruled,
@@ -85,7 +82,7 @@ pub enum AdoptError {
     Write(#[from] CommitError),
     #[error("{0}")]
     Roles(#[from] RolesError),
-    #[error("the work on it was cut off; see the log")]
+    #[error("its adoption was interrupted; see the log")]
     CutOff,
 }
 
@@ -108,15 +105,15 @@ impl Epochs {
         }
     }
 
-    /// Takes the newest state that was told to this node while it is in no layout.
+    /// Takes the newest state that this node has received while it has no layout.
     pub fn take_offered(&self) -> Option<ClusterState> {
         self.offered.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Whether nobody may go by the present state because of a forced recovery: not all survivors have stored it yet,
-    /// or a later one has given this node up.
+    /// Whether a forced recovery makes the current state unusable: not all survivors have stored it yet, or a later
+    /// recovery has removed this node.
     pub fn is_between_recoveries(&self, present: &StateStamp) -> bool {
-        // What is locked is being changed, and then this node is asked again.
+        // A held lock means that an update is running. The peer will ask again in that case.
         let is_pending = self.recoveries.try_lock().is_ok_and(|known| known.is_pending(present));
         let kept = self.kept.try_lock().ok().and_then(|kept| *kept);
         is_pending || kept.is_some_and(|kept| kept.recovery > present.recovery)
@@ -133,9 +130,8 @@ impl Epochs {
 }
 
 impl Epochs {
-    /// Adopts a state, if it is later than the present one. It has to be the decided one of its
-    /// epoch. Runs to its end even if nobody waits for it: what is dropped on disk must be
-    /// forgotten.
+    /// Adopts a state if it is later than the current one. It must be the decided state of its epoch. Runs to
+    /// completion even if the caller is cancelled, so that memory never refers to data dropped on disk.
     pub(super) async fn adopt(self: &Arc<Self>, state: ClusterState) -> Result<(), AdoptError> {
         let epochs = Arc::clone(self);
         let adopted = self.runtime.tasks.spawn(async move { epochs.go_on_to(state).await });
@@ -144,7 +140,7 @@ impl Epochs {
 
     async fn go_on_to(self: &Arc<Self>, state: ClusterState) -> Result<(), AdoptError> {
         let mut kept = self.kept.lock().await;
-        let present = self.layout.get().expect("only a node in a layout goes on to the next");
+        let present = self.layout.get().expect("the layout is set before a later state is adopted");
         let stamp = state.stamp();
         match present.stamp.standing_of(&stamp) {
             Standing::Ahead => {}
@@ -194,7 +190,7 @@ impl Epochs {
         tracing::info!(
             epoch = %stamp.epoch,
             transition = layout.state.transition.as_ref().map(|t| t.phase.name()),
-            "went on to the next cluster state"
+            "adopted the next cluster state"
         );
         self.runtime.due.hand_off();
         self.runtime.due.mend();
@@ -220,8 +216,7 @@ impl Epochs {
         Ok(())
     }
 
-    /// Puts a decided state on disk, but goes on with the present one. After a crash, this node
-    /// begins with the later one.
+    /// Stores a decided state without adopting it. After a crash, this node starts with the stored state.
     pub async fn answer_keep(self: &Arc<Self>, state: &ClusterState) -> Reply {
         let mut kept = self.kept.lock().await;
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
@@ -254,8 +249,8 @@ impl Epochs {
         }
     }
 
-    /// A node brings a later state that is none of the cluster as far as this one knows, but may be a new one.
-    /// Nothing is taken from it: the known nodes are asked for their state.
+    /// Handles a later state from an unknown node, which may be a new member. The sender is not trusted, so this
+    /// fetches the state from the known nodes instead.
     pub async fn ask_members(self: &Arc<Self>, told: &StateStamp, deadline: Instant) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         for peer in layout.others().filter(|peer| peer.is_up()) {
@@ -271,7 +266,7 @@ impl Epochs {
         }
     }
 
-    /// A peer gossips that there is a later state: asks it for that state.
+    /// Fetches the state from a peer whose gossip announces a later one.
     pub fn hear_of(self: &Arc<Self>, stamp: &StateStamp, address: &str) {
         let Some(layout) = self.layout.get() else { return };
         match layout.stamp.standing_of(stamp) {

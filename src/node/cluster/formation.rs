@@ -28,8 +28,8 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl FirstState {
-    /// Agrees on epoch 1 with the other founding nodes, and persists it. Waits for ever for those
-    /// that do not answer: nobody serves before all have confirmed.
+    /// Agrees on epoch 1 with the other founding nodes, and persists it. Waits indefinitely for silent founders: no
+    /// node serves before all have confirmed.
     pub async fn form(self: &Arc<Self>) -> Result<ClusterState, StartError> {
         let settings = &self.runtime.settings;
         let terms =
@@ -43,7 +43,7 @@ impl FirstState {
         }
     }
 
-    /// Offers these terms from now on. A promise stays.
+    /// Offers these terms from now on. An earlier promise is kept.
     pub(super) fn begin_formation(&self, terms: FoundingTerms, folders: Folders) {
         let opened = &self.runtime.opened;
         let promised = self.offer().and_then(|offer| offer.promised).or(opened.promised);
@@ -57,7 +57,7 @@ impl FirstState {
             Some(formation.with_folders(folders));
     }
 
-    /// What this node offers, once it has begun a formation.
+    /// This node's offer, once it has begun a formation.
     pub(super) fn offer(&self) -> Option<Offer> {
         self.formation.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Formation::offer)
     }
@@ -78,7 +78,7 @@ impl FirstState {
                     .is_none_or(|promised| promised == state.cluster)
             {
                 directory.adopt(&state).await?;
-                tracing::info!(cluster = %state.cluster, epoch = %state.epoch, "told the cluster state");
+                tracing::info!(cluster = %state.cluster, epoch = %state.epoch, "received the cluster state");
                 return Ok(Some(state));
             }
             match self.with_formation(|formation| formation.next()) {
@@ -175,7 +175,7 @@ impl FirstState {
             .collect();
         let mut offers: Vec<_> =
             futures_util::future::join_all(asks).await.into_iter().flatten().collect();
-        // Offers of formed nodes come first: they tell what the others' offers mean.
+        // Process the offers of formed nodes first: they determine how the other offers are interpreted.
         offers.sort_by_key(|(_, offer)| !offer.is_formed);
         for (asked, offer) in offers {
             if offer.from != asked {

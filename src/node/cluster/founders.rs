@@ -27,7 +27,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// How long one of them has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many addresses of callers are remembered.
+/// The maximum number of caller addresses to remember.
 const MOST_CALLERS: usize = 256;
 
 /// The nodes that were found, this one among them.
@@ -45,7 +45,7 @@ impl FirstState {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Listens for a cluster that lists a node of this name. Its nodes call those that are down once a second.
+    /// Listens for a cluster that lists this node's name. The members of a cluster call each down node once a second.
     pub async fn is_called_by_a_cluster(&self) -> bool {
         self.runtime
             .say("the data directory is empty; listening for a cluster that knows this node");
@@ -61,7 +61,7 @@ impl FirstState {
         })
     }
 
-    /// Tells a node that looks for others what this one is.
+    /// Describes this node to a peer that is searching for founders.
     pub fn answer_survey(&self, caller: &PeerAddress) -> Reply {
         self.hear_call(caller.as_str());
         Ok(Answer::Newcomer(Box::new(self.newcomer())))
@@ -84,7 +84,7 @@ impl FirstState {
         }
     }
 
-    /// Asks the places from the settings, and all nodes that have called this one or those.
+    /// Queries the configured addresses, and all nodes that have called this node or one of those addresses.
     async fn survey(&self) -> Newcomers {
         if self.runtime.phase.borrow().is_over() {
             // The process is ending. Returning would look as if a cluster had formed.
@@ -109,7 +109,7 @@ impl FirstState {
         found
     }
 
-    /// Forms a cluster of so many empty nodes. `None` if a cluster exists already.
+    /// Forms a cluster of `expected` empty nodes. `None` if a cluster exists already.
     ///
     /// # Errors
     /// [`StartError`] if the data directory can't be written.
@@ -145,8 +145,8 @@ impl FirstState {
         }
     }
 
-    /// The nodes with the least names. If one of them has promised a formation already, no other one with that node
-    /// can succeed, so its founders are taken instead.
+    /// Chooses the nodes whose names sort first. If one of them has already promised a formation, chooses that
+    /// formation's founders instead: no other formation with that node can succeed.
     fn choose(&self, found: &Newcomers, expected: usize) -> Vec<Founder> {
         let least = || found.values().take(expected);
         let offers = [&found[&self.runtime.settings.id]].into_iter().chain(least());
@@ -194,7 +194,8 @@ impl FirstState {
         }
     }
 
-    /// One attempt to form a cluster. Nodes find one another at different times, so other terms are no error yet.
+    /// One attempt to form a cluster. Nodes find one another at different times, so differing terms are not an error
+    /// yet.
     async fn try_terms(
         self: &Arc<Self>,
         terms: FoundingTerms,
@@ -221,7 +222,7 @@ impl FirstState {
         }
     }
 
-    /// Waits until no node of a new cluster lacks anything that the copied folders hold.
+    /// Waits until the nodes of a new cluster have merged all data from the copied folders.
     ///
     /// # Errors
     /// [`StartError::Write`].

@@ -1,5 +1,5 @@
-//! Decides the founders of the groups of exact buckets: of a new group, and of one that has lost its majority for good
-//! (`protocol/exact/survey.rs`).
+//! Chooses the founding members of an exact bucket's Raft group, when the group is new or has permanently lost its
+//! majority (`protocol/exact/survey.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,6 @@ use starling_types::{Bucket, NodeId};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module's head.
 pub struct GroupFounder {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -42,7 +41,7 @@ impl Recurring for FoundingRounds {
 
     async fn round(&mut self, _report: &Report) -> Stand {
         let founder = &self.0;
-        let layout = founder.layout.get().expect("only a serving node goes on");
+        let layout = founder.layout.get().expect("a serving node has a layout");
         let mut troubles = founder.exact.troubles(&layout);
         troubles.retain(|(_, it)| matches!(it, ExactTrouble::NoLeader | ExactTrouble::Lost));
         join_all(troubles.iter().map(|(bucket, _)| founder.found(bucket, false))).await;
@@ -61,7 +60,7 @@ impl GroupFounder {
         self.runtime.run(FoundingRounds(Arc::clone(self)));
     }
 
-    /// Founds all groups again that wait for an operator to accept a loss. Returns how many there were.
+    /// Refounds all groups that are waiting for an operator to accept data loss. Returns their number.
     pub async fn accept_loss(&self) -> u64 {
         let Some(layout) = self.layout.get() else { return 0 };
         let mut count = 0;
@@ -71,7 +70,7 @@ impl GroupFounder {
         count
     }
 
-    /// Founds a group that waits for an operator again, from one node's copy.
+    /// Refounds a group from the copy on the node that an operator has chosen.
     ///
     /// # Errors
     /// [`TopologyError`]; nothing is changed then, unless the error says that it may be.
@@ -111,7 +110,7 @@ impl GroupFounder {
                 (None, GroupHealth::LostWithWrites) if accepts_loss => survey.group.ended(),
                 (None, _) => break,
             };
-            // The survey speaks of this state alone.
+            // The survey is valid only for this state.
             let proposed = self.register.propose(|state| match state.stamp() == layout.stamp {
                 true => Ok(with_group(state, bucket, next.clone())),
                 false => Err(ChangeError::EpochChanged),

@@ -1,8 +1,8 @@
 //! One greeting: two nodes register each other's start (correctness, section 11).
 //!
-//! A start reports its number and nonce, those of the starts before it, and where these ended. The peer compares that
-//! with what it has seen, stores the start, and answers with its opinion and its own report. A greeting that was sent
-//! to a new address, and answered with the right proof, moves the peer there.
+//! A node reports the number and nonce of this start and of earlier starts, and where the earlier ones ended. The peer
+//! compares that with its notes, stores the start, and responds with its opinion and its own report. If a greeting to a
+//! new address gets a response with the right proof, the peer's address is updated.
 //!
 //! A clean stop counts only if a majority of the other nodes confirms exactly that start as the last one. Any later
 //! start with the same actors was told to one of them. So one peer that was away can't vouch for an earlier copy.
@@ -40,7 +40,7 @@ use starling_types::{ClusterId, DataIncarnation, NodeId, STARTS_SINCE};
 /// How long a peer has to answer a greeting.
 pub const GREET_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells peers of this start, and hears what they know of earlier ones.
+/// Announces this start to peers, and collects their knowledge of earlier starts.
 pub struct Greetings {
     pub(super) runtime: Arc<Runtime>,
     pub(super) layout: Arc<CurrentLayout>,
@@ -51,9 +51,9 @@ pub struct Greetings {
     pub past: Arc<OwnPast>,
     /// The first round of greetings is over.
     pub(super) has_begun: AtomicBool,
-    /// The nodes that have stored this start, each with its own start that was given the key.
+    /// The peers that have stored this start. The value identifies the peer's own start that received our key.
     greeted: Mutex<BTreeMap<NodeId, Option<PastBoot>>>,
-    /// The notes on peers that are on disk. Locked while others are stored, so that they arrive in order.
+    /// The notes on peers, as stored on disk. Locked during a write, so that writes reach the disk in order.
     kept: tokio::sync::Mutex<Vec<PeerNote>>,
 }
 
@@ -114,7 +114,7 @@ impl Greetings {
             answer.opinion = starts.opinion_of(&peer);
             let is_for_this = envelope.to == Some(self.runtime.opened.identity.incarnation);
             if is_for_this {
-                // Whoever could replace the key would need no proof.
+                // Never replace a key: a sender that could do so could forge the proof.
                 starts.change_note(&peer, |note| note.key = note.key.or(greeting.key));
             }
             answer.is_kept = self.keep_notes().await.is_ok();
@@ -192,7 +192,7 @@ impl Greetings {
     /// Stores what is known of the peers, fsynced, unless that is on disk already.
     pub(super) async fn keep_notes(&self) -> Result<(), CommitError> {
         let mut kept = self.kept.lock().await;
-        let layout = self.layout.get().expect("peers are those of a layout");
+        let layout = self.layout.get().expect("the layout is set before peers are noted");
         let notes = self.peers.starts.notes(&layout);
         if notes == *kept {
             return Ok(());
@@ -212,7 +212,7 @@ impl Greetings {
         Ok(())
     }
 
-    /// Greets whichever node is at a place. `expected` is the peer to which requests for that place are sent.
+    /// Greets whichever node is at an address. `expected` is the peer that is believed to be there.
     pub(super) async fn greet(
         &self,
         place: &PeerAddress,
@@ -222,7 +222,7 @@ impl Greetings {
         let Some(greeted) = self.exchange(place, expected, challenge).await else {
             return Ok(GreetingEnd::Silent);
         };
-        let layout = self.layout.get().expect("a node greets in a layout");
+        let layout = self.layout.get().expect("the layout is set before greetings begin");
         let answer = &greeted.answer;
         let Some(theirs) = answer.stamp else { return Ok(GreetingEnd::Silent) };
         if theirs.cluster != layout.state.cluster {
@@ -243,7 +243,7 @@ impl Greetings {
         };
         self.register(&peer, &answer.hello, &greeted.report);
         self.follow_address(&peer, place, &greeted, challenge);
-        // A failed write is made up for by the next round of positions.
+        // If the write fails, `PositionRounds` repeats it.
         drop(self.keep_notes().await);
         self.hear(&peer, greeted.opinion).await;
         self.past.check()?;
@@ -261,7 +261,7 @@ impl Greetings {
         Ok(GreetingEnd::Answered { node, confirms, is_ahead })
     }
 
-    /// Sends a greeting in the form that the place understands.
+    /// Sends a greeting in the format that the receiver understands.
     async fn exchange(
         &self,
         place: &PeerAddress,
@@ -293,7 +293,8 @@ impl Greetings {
         Some(GreetingAnswer { answer: *answer, report, opinion: None, is_kept: true, proof: 0 })
     }
 
-    /// Moves a peer to the place where its greatest start has just answered, if it reports that place and proves it.
+    /// Updates a peer's address to `place`, if the peer's latest start has just responded there, reports that address,
+    /// and proves it.
     fn follow_address(
         &self,
         peer: &Peer,
@@ -312,7 +313,7 @@ impl Greetings {
             note.key.is_none_or(|key| greeted.proof == address_proof(key, challenge, place));
         let (node, from) = (&peer.id, peer.address());
         if *place == from {
-            // A copy from before the directory had its secret has drawn another one, and sends a new key.
+            // A copy made before the directory had a secret has generated a different secret, and sends a new key.
             starts.change_note(peer, |note| note.key = note.key.filter(|_| is_proven));
         } else if !is_proven {
             tracing::debug!(%node, %place, "a process could not prove that it has the data directory of a peer");

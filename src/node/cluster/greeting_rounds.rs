@@ -1,5 +1,5 @@
-//! Whom a node greets, and when: all peers at its start, and later those that are down, have moved, have started
-//! again, or refuse its messages. It also stores its peers' positions once a second.
+//! Schedules greetings. A node greets all peers at startup, and later the peers that are down, have moved, have
+//! restarted, or reject its messages. It also stores its peers' positions once a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// The shortest pause between two rounds, however many messages are refused.
 const LEAST_PAUSE: Duration = Duration::from_millis(20);
 
-/// Places to greet, each with the peer to which requests for that place are sent.
+/// Addresses to greet, each with the peer that is believed to be there.
 type GreetingTargets = BTreeMap<PeerAddress, Option<Arc<Peer>>>;
 
 /// The result of the greetings at a start.
@@ -62,7 +62,7 @@ impl Greeted {
 impl Greetings {
     /// Greets all other nodes. Waits, for 5 s at most, while a clean stop could still be confirmed.
     pub async fn greet_all(&self) -> Result<Greeted, StartError> {
-        let layout = self.layout.get().expect("a node greets in a layout");
+        let layout = self.layout.get().expect("the layout is set before greetings begin");
         let others = layout.others().count();
         let deadline = Instant::now() + CONFIRM_WITHIN;
         let (mut greeted, mut foreign) = (Greeted::default(), None);
@@ -100,7 +100,7 @@ impl Greetings {
         self.runtime.run(PositionRounds(Arc::clone(self)));
     }
 
-    /// The addresses of the wanted peers, and all other places where a peer says that it is.
+    /// The addresses of the selected peers, and any new addresses that peers have announced.
     fn targets(&self, layout: &Layout, is_wanted: impl Fn(&Peer) -> bool) -> GreetingTargets {
         let starts = &self.peers.starts;
         let mut targets = GreetingTargets::new();
@@ -118,7 +118,7 @@ impl Greetings {
         targets
     }
 
-    /// Adds the places from the settings at which no peer is expected: a peer may have moved there.
+    /// Adds the configured addresses at which no peer is expected: a peer may have moved there.
     async fn add_named(&self, layout: &Layout, targets: &mut GreetingTargets) {
         for place in self.peers.named_places().await {
             if layout.others().all(|peer| peer.address() != place) {
@@ -138,7 +138,7 @@ impl Greetings {
         join_all(greetings).await
     }
 
-    /// Whether a node of this cluster should be at a place. `join` may well name a cluster that this node never joined.
+    /// Whether a node of this cluster is expected at an address. `join` may name a cluster that this node never joined.
     fn is_meant_for_a_peer(&self, place: &PeerAddress, targets: &GreetingTargets) -> bool {
         let mut initial = self.runtime.settings.initial_nodes.iter();
         targets[place].is_some() || initial.any(|node| node.peer == *place)
@@ -157,13 +157,13 @@ impl Greetings {
             self.runtime.metrics.alarm("foreign-node");
             return Ok(());
         }
-        let mine = self.layout.get().expect("a node greets in a layout").state.cluster;
+        let mine = self.layout.get().expect("the layout is set before greetings begin").state.cluster;
         Err(StartError::OtherCluster { mine, node, theirs })
     }
 
-    /// One round of a node that has started.
+    /// One round of greetings after startup.
     async fn greet_where_needed(&self) {
-        let layout = self.layout.get().expect("a node greets in a layout");
+        let layout = self.layout.get().expect("the layout is set before greetings begin");
         self.peers.starts.follow(&layout);
         let is_behind = self.past.behind().is_some();
         let mut targets = self.targets(&layout, |peer| {
@@ -173,7 +173,8 @@ impl Greetings {
                 || !self.is_acquainted(peer)
         });
         for peer in layout.others().filter(|peer| !peer.is_up()) {
-            // A node with an empty directory listens for only two seconds, which is one long pause between connects.
+            // Reset the reconnect backoff. A node with an empty directory listens for only two seconds, which one
+            // backoff could use up.
             self.peers.transport.heard_from(&peer.address());
         }
         if layout.others().any(|peer| !peer.is_up() || !self.has_greeted(&peer.id)) {

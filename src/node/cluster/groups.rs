@@ -23,17 +23,16 @@ use starling_protocol::cluster::sites::refuse_other_kind;
 use starling_protocol::cluster::{ChangeError, StateStamp};
 use starling_types::{Bucket, EXACT_SINCE, FeatureLevel, NodeId, RequestId, Separator};
 
-/// How long a node has to say what it holds.
+/// The timeout for a node to report whether it holds data of the bucket.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For how long a change makes way for others, and how long it rests at least before it tries again.
+/// How long an update keeps yielding to concurrent updates, and the minimum delay before it retries.
 const MAKE_WAY: Duration = Duration::from_secs(20);
 const MAKE_WAY_MS: u64 = 20;
 
-/// How often closed buckets are looked for. One that is closed at two looks was forgotten.
+/// How often to check for closed buckets. A bucket that is closed at two checks in a row was abandoned.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
-/// See the module's head.
 pub struct Groups {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -43,10 +42,10 @@ pub struct Groups {
     founder: Arc<GroupFounder>,
 }
 
-/// Opens buckets again that a node has closed which died before the end of the change.
+/// Reopens buckets that were left closed because a node died during the update.
 struct GroupRounds {
     groups: Arc<Groups>,
-    /// The state in which buckets were closed at the last look.
+    /// The cluster state at the last check, if it had closed buckets.
     closed_at: Option<StateStamp>,
 }
 
@@ -59,7 +58,7 @@ impl Recurring for GroupRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let layout = self.groups.layout.get().expect("only a serving node goes on");
+        let layout = self.groups.layout.get().expect("a serving node has a layout");
         let shut: Vec<Bucket> = layout.state.features.closed().cloned().collect();
         if shut.is_empty() {
             self.closed_at = None;
@@ -92,12 +91,13 @@ impl Groups {
         }
     }
 
-    /// Looks after closed buckets until the node stops.
+    /// Reopens abandoned buckets until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(GroupRounds { groups: Arc::clone(self), closed_at: None });
     }
 
-    /// Changes `group_by`, `exact` and `documents` of an empty bucket; `None` leaves one as it is. Other changes of the cluster only hold it up.
+    /// Changes `group_by`, `exact` and `documents` of an empty bucket; `None` keeps a property. Concurrent updates of
+    /// the cluster state only delay this one.
     pub(super) async fn change(
         self: &Arc<Self>,
         bucket: &Bucket,
@@ -145,7 +145,7 @@ impl Groups {
         sleep(Duration::from_millis(MAKE_WAY_MS + more)).await;
     }
 
-    /// Closes a bucket, has all nodes confirm that they hold nothing of it, and changes it.
+    /// Closes a bucket, has all nodes confirm that it is empty, and updates it.
     async fn change_from(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -153,10 +153,10 @@ impl Groups {
         wanted: &Arrangement,
         until: Instant,
     ) -> Result<(), TopologyError> {
-        // A bucket that holds something need not be closed to find that out.
+        // Check first, to avoid closing a bucket that is not empty.
         self.refuse_held(layout, bucket).await?;
         match self.register.propose(|state| closed(state, bucket)).await {
-            // Whoever finds it closed goes on with it: who has closed it may be gone.
+            // Continue if the bucket is already closed: the node that closed it may be gone.
             Ok(_) | Err(ProposeError::Change(ChangeError::Closed(_))) => {}
             Err(error) => return Err(error.into()),
         }
@@ -165,7 +165,7 @@ impl Groups {
         };
         let changed = loop {
             match self.regroup(bucket, wanted).await {
-                // It stays closed, so that many who change buckets at once don't hold one another up for ever.
+                // Keep the bucket closed, so that concurrent updates of buckets don't livelock.
                 Err(TopologyError::EpochChanged) if is_closed() && Instant::now() < until => {
                     self.make_way().await;
                 }
@@ -182,7 +182,7 @@ impl Groups {
         changed
     }
 
-    /// Changes the arrangement of a closed bucket if all nodes confirm that they hold nothing of it, in one and the same state.
+    /// Changes the arrangement of a closed bucket if all nodes confirm, in the same cluster state, that it is empty.
     async fn regroup(
         self: &Arc<Self>,
         bucket: &Bucket,
@@ -201,14 +201,14 @@ impl Groups {
         decided.await.map(drop).map_err(TopologyError::from)
     }
 
-    /// Has a closed bucket take writes again.
+    /// Reopens a closed bucket for writes.
     async fn open(self: &Arc<Self>, bucket: &Bucket) {
         if let Err(error) = self.register.propose(|state| opened(state, bucket)).await {
             tracing::warn!(%bucket, %error, "a bucket was not opened again yet");
         }
     }
 
-    /// Fails unless every node confirms in this state that it holds nothing of a bucket.
+    /// Fails unless every node confirms in this state that it holds no data of the bucket.
     async fn refuse_held(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -278,7 +278,7 @@ impl Groups {
         }
     }
 
-    /// Says until when a bucket is not empty.
+    /// The error message for a bucket that is not empty. It explains when the bucket will be.
     fn not_empty(&self, bucket: &Bucket, held: &Holdings) -> String {
         let grace = self.layout.grace_ms(bucket).div_ceil(60_000);
         let until = if held.has_values {
@@ -288,7 +288,7 @@ impl Groups {
                  with `starling export` and `starling import`"
             )
         } else if held.has_hints {
-            "until nodes that were away have got what was written meanwhile (see GET /v1/repair)"
+            "until its hints are delivered to the nodes that were down (see GET /v1/repair)"
                 .into()
         } else {
             let at = rfc3339(self.runtime.clock.wall_ms() + held.grace_left_ms);

@@ -1,10 +1,12 @@
 //! Which cluster this node is in, and how its state changes.
 //!
-//! `founders`, `formation` and `candidate` bring a node to its first state. `duplicate`, `greeting` and `own_past`
-//! find out whether its data directory is the right one, and `behind` brings an older copy back.
-//! `register` decides the next state, `epochs`
-//! adopts it, `transitions` brings changes to their end, `upgrades` raises the feature level, `groups` changes the groups of
-//! keys, `drops` drops buckets, and `access` changes who may do what. `recovery` does without a lost majority. `topology` serves operators.
+//! - `founders`, `formation` and `candidate` obtain a node's first state.
+//! - `duplicate`, `greeting` and `own_past` check the data directory, and `behind` recovers an older copy.
+//! - `register` decides the next state, and `epochs` adopts it.
+//! - `transitions` completes transitions of the ring, and `upgrades` raises the feature level.
+//! - `groups` updates key groups, `drops` drops buckets, and `access` updates access control.
+//! - `recovery` recovers from the loss of a majority.
+//! - `topology` serves operators.
 
 mod access;
 mod behind;
@@ -60,7 +62,7 @@ pub use self::start_error::StartError;
 pub use self::transitions::Transitions;
 pub use self::upgrades::Upgrades;
 
-/// Brings a node that has no cluster state to its first one.
+/// Obtains the first cluster state for a node that has none.
 pub struct FirstState {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -96,7 +98,7 @@ pub struct ForcedRecovery {
     epochs: Arc<Epochs>,
 }
 
-/// Carries out and answers what operators ask of the layout.
+/// Serves operators' requests about the layout.
 pub struct Topology {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -110,7 +112,6 @@ pub struct Topology {
     access: Arc<Access>,
 }
 
-/// See the module's head.
 pub struct Cluster {
     pub greetings: Arc<Greetings>,
     pub restoration: Arc<Restoration>,

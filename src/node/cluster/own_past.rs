@@ -1,4 +1,4 @@
-//! What this node makes of its peers' opinions of its data directory (correctness, section 11, rules 2, 3 and 9).
+//! Reacts to the peers' opinions of this node's data directory (correctness, section 11, rules 2, 3 and 9).
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,12 +14,12 @@ use starling_peer::messages::{Opinion, StartReport};
 use starling_storage::CommitError;
 use starling_types::{DataIncarnation, NodeId, STARTS_SINCE};
 
-/// Why this start serves no longer.
+/// Why this start no longer serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum StartEnd {
-    /// This peer has seen more of the directory than it holds.
+    /// This peer has seen a later state of the directory.
     Behind(NodeId),
-    /// A bucket was dropped without this directory.
+    /// This directory has missed the drop of a bucket.
     LacksDrop,
     /// Another process has taken the node's place.
     Replaced,
@@ -27,7 +27,6 @@ enum StartEnd {
     Forgotten,
 }
 
-/// See the module's head.
 pub struct OwnPast {
     runtime: Arc<Runtime>,
     disk: Arc<Disk>,
@@ -53,7 +52,7 @@ impl OwnPast {
         self.lineage.lock().unwrap_or_else(PoisonError::into_inner).behind
     }
 
-    /// What this start tells its peers.
+    /// The report that this start sends to its peers.
     pub fn report(&self) -> StartReport {
         let Lineage { ends, restored, .. } = &self.runtime.opened.lineage;
         StartReport {
@@ -77,7 +76,7 @@ impl OwnPast {
         let mut lineage = before.clone();
         change(&mut lineage);
         if lineage != before {
-            // A snapshot from before the level rose is still open to older releases.
+            // A snapshot taken before the feature level rose could otherwise still be opened by older releases.
             self.disk.directory().promise_level(STARTS_SINCE).await?;
             self.disk.directory().keep_lineage(&lineage).await?;
             *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) = lineage;
@@ -85,7 +84,7 @@ impl OwnPast {
         Ok(())
     }
 
-    /// Takes what a peer knows of this directory. `is_established`: this start has served as the node.
+    /// Processes a peer's opinion of this directory. `is_established`: this start has already served as the node.
     pub async fn hear(&self, from: &NodeId, opinion: Opinion, is_established: bool) {
         let (mine, known) = (self.runtime.opened.boot.this, opinion.mark);
         if known.start < mine || self.runtime.phase.borrow().is_over() {
@@ -100,7 +99,7 @@ impl OwnPast {
             let found = Some(Behind::Found(known.start.number));
             let why = StartError::Behind { node: from.clone() }.to_string();
             self.runtime.refuse(&why);
-            // If this is not stored, the next start hears the same.
+            // If the write fails, the next start gets the same opinion again.
             drop(self.change(|lineage| lineage.behind = found).await);
             self.end.change(|end| end.replace(StartEnd::Behind(from.clone())).is_none());
         } else if known.position > self.disk.store.synced_sequence() {
@@ -118,13 +117,13 @@ impl OwnPast {
         self.end.change(|end| end.replace(StartEnd::LacksDrop).is_none());
     }
 
-    /// Whether this start no longer speaks for the directory.
+    /// Whether this start may no longer act for the directory.
     pub fn has_ended(&self) -> bool {
         self.end.borrow().is_some()
     }
 
-    /// Fails if this start has to end. A replaced one stays and says why: a supervisor would start it again, and it
-    /// would take the place back whenever the other process is out of reach.
+    /// Fails if this start has to end. A replaced process keeps running and reports why. If it exited, a supervisor
+    /// would restart it, and it would take over again whenever the other process is unreachable.
     pub fn check(&self) -> Result<(), StartError> {
         match &*self.end.borrow() {
             Some(StartEnd::Behind(node)) => Err(StartError::Behind { node: node.clone() }),
@@ -134,7 +133,7 @@ impl OwnPast {
         }
     }
 
-    /// Like [`Self::check`], after a peer's opinion that is being stored has taken effect.
+    /// Like [`Self::check`], but first waits for any opinion that is being stored.
     pub async fn check_when_stored(&self) -> Result<(), StartError> {
         drop(self.storing.lock().await);
         self.check()

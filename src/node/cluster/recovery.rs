@@ -1,21 +1,20 @@
 //! Forced recovery: a majority of the voters is gone for good, and an operator names the survivors
 //! and the lost nodes (correctness, section 7, rule 9).
 //!
-//! The survivors' new state has a higher recovery number, which takes precedence over the epoch.
-//! Each survivor stores the state and stops serving. It serves again once all survivors have
-//! confirmed that they store it too. So no two of them work with states that do not know of one
-//! another. A survivor that has gone on keeps confirming this recovery until it knows of a later
-//! one: another survivor may have been away meanwhile.
+//! The survivors' new state has a higher recovery number, which takes precedence over the epoch. Each survivor stores
+//! the state and stops serving. It serves again once all survivors have confirmed that they store it too. So no two
+//! survivors serve with diverging states. A survivor that has resumed keeps confirming this recovery until it knows of
+//! a later one, because another survivor may have been down meanwhile.
 //!
-//! Survivors are asked in the order of their names, each once all before it store the state. Two
-//! operators may name different nodes as lost. Then one of them comes first at the first node that
-//! both name as a survivor, and the other's recovery stops there.
+//! Survivors are asked one at a time in name order, each after the previous one has stored the state. If two operators
+//! name different nodes as lost, the recovery that reaches their first common survivor first wins. The other recovery
+//! stops at that node.
 //!
 //! A node that is starting begins no recovery. It has work to do before it may serve, and a
 //! recovery that ended meanwhile would let it serve without that work.
 //!
-//! If another survivor is lost too before it has confirmed, an operator names it as lost in a further recovery. That one
-//! goes on from the state that waits, has the next recovery number, and takes its place on each survivor.
+//! If a survivor is lost before it has confirmed, an operator names it as lost in another recovery. The new recovery
+//! builds on the pending state, has the next recovery number, and replaces the pending one on each survivor.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,18 +32,18 @@ use starling_peer::messages::{Answer, Recovery, Refusal, Reply, Request};
 use starling_protocol::cluster::{ClusterNode, ClusterState, Role, Standing, StateStamp};
 use starling_types::NodeId;
 
-/// Why a node does not serve meanwhile.
-pub const RECOVERING: &str = "a forced recovery is under way: waiting for all survivors to keep it. If one of them is lost \
+/// The reason for not serving during a recovery.
+pub const RECOVERING: &str = "a forced recovery is under way: waiting for all survivors to store it. If one of them is lost \
                            too, run `starling cluster recover` again, and name it as lost";
 
-/// The same, if the nodes that were called lost are back.
+/// The reason for not serving if the nodes that were declared lost are back.
 const REFUTED: &str = "a forced recovery is under way, but a majority of the nodes answers, with those that were called \
                        lost. To go on with them, start this node with --rebuild; to give them up, stop them for good";
 
 /// How long a survivor has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the answer to an operator waits for this node to serve again.
+/// How long the response to an operator waits for this node to serve again.
 const SERVES_WITHIN: Duration = Duration::from_secs(10);
 
 /// How often survivors that have not confirmed are asked again.
@@ -75,7 +74,7 @@ pub enum RecoverError {
     Alive(NodeId),
     #[error("{0} knows a later cluster state than this node: ask it to recover")]
     IsAhead(NodeId),
-    #[error("{0} did not keep the new state: {1}. Ask again: survivors wait for all of them")]
+    #[error("{0} did not store the new state: {1}. Ask again: survivors wait for all of them")]
     NotKept(NodeId, String),
 }
 
@@ -88,15 +87,15 @@ pub struct Recoveries {
     confirmed: Option<StateStamp>,
 }
 
-/// What is seen of a node that is asked for its cluster state.
+/// The result of asking a node for its cluster state.
 enum Seen {
-    /// It does not answer.
+    /// The node does not respond.
     Nothing,
-    /// It starts, waits in a recovery, or was given up.
+    /// The node is starting, is waiting in a recovery, or was removed.
     NotServing,
-    /// Its release is too far away to be understood. It runs all the same.
+    /// The node is running, but its release is incompatible.
     OtherRelease,
-    /// It works with this state.
+    /// The node uses this state.
     At(Box<ClusterState>),
 }
 
@@ -117,7 +116,7 @@ impl Recoveries {
 }
 
 impl ForcedRecovery {
-    /// Has the survivors go on without the lost nodes.
+    /// Makes the survivors continue without the lost nodes.
     pub(super) async fn force_recovery(
         self: &Arc<Self>,
         survivors: &BTreeSet<NodeId>,
@@ -163,13 +162,13 @@ impl ForcedRecovery {
             };
             kept.map_err(|why| RecoverError::NotKept(id.clone(), why))?;
         }
-        // All have kept it, so that this node serves in a moment.
+        // All survivors have stored the recovery, so this node will serve in a moment.
         let serving = self.runtime.phase.wait_for(|phase| *phase == Phase::Serving);
         drop(tokio::time::timeout(SERVES_WITHIN, serving).await);
         Ok(recovery.state)
     }
 
-    /// Refuses names unless each node of the cluster is either a survivor or lost.
+    /// Checks that each node of the cluster is named either as a survivor or as lost.
     fn check_names(
         &self,
         state: &ClusterState,
@@ -199,7 +198,7 @@ impl ForcedRecovery {
         }
     }
 
-    /// Whether nodes are called lost that the recovery under way counts as survivors. They must not answer.
+    /// Whether `lost` includes survivors of the pending recovery. Fails if one of them responds.
     async fn gives_up_more(
         &self,
         state: &ClusterState,
@@ -214,8 +213,8 @@ impl ForcedRecovery {
         }
     }
 
-    /// Whether a majority of the voters answers, so that nothing has to be forced. While a recovery is under way, those
-    /// that it gives up count as they did before it, unless they know that.
+    /// Whether a majority of the voters responds, which makes a forced recovery unnecessary. The nodes that a pending
+    /// recovery removes still count, unless they know of their removal.
     async fn is_refuted(&self, state: &ClusterState, is_under_way: bool) -> bool {
         let voters: Vec<&ClusterNode> = match is_under_way {
             true => state.nodes.iter().collect(),
@@ -257,7 +256,7 @@ impl ForcedRecovery {
         let request = Request::Recover(Box::new(recovery.clone()));
         match self.ask_survivor(state, survivor, request).await? {
             Answer::Recovering(kept) => kept,
-            _ => Err("it answered what was not asked for".into()),
+            _ => Err("its response does not match the request".into()),
         }
     }
 
@@ -299,12 +298,12 @@ impl ForcedRecovery {
         match layout.stamp.standing_of(&stamp) {
             Standing::Same => return Ok(()),
             Standing::Ahead if known.pending.as_ref().is_none_or(is_earlier) => {}
-            Standing::Ahead => return Err("it keeps another recovery already".into()),
+            Standing::Ahead => return Err("it has already stored another recovery".into()),
             _ => return Err("it knows a later cluster state; ask it for that first".into()),
         }
         let is_waiting = known.pending.is_some();
         if !is_waiting && matches!(*self.runtime.phase.borrow(), Phase::Starting(_)) {
-            return Err("it is starting; ask again once it has".into());
+            return Err("it is starting; retry once it has started".into());
         }
         *on_disk = None;
         let kept = Directory::new(&*self.disk.store).keep_recovery(&recovery).await;
@@ -313,7 +312,7 @@ impl ForcedRecovery {
         known.pending = Some(recovery);
         drop((known, on_disk));
         tracing::warn!(recovery = %stamp.recovery, "a forced recovery was begun: waiting for all survivors");
-        // Who waits for the earlier one goes on with this one.
+        // If an earlier recovery was pending, its task takes over this one.
         if !is_waiting {
             self.runtime.suspend(RECOVERING);
             let this = Arc::clone(self);
@@ -326,8 +325,8 @@ impl ForcedRecovery {
         Ok(())
     }
 
-    /// Waits until all survivors have stored the recovery, and adopts its state. False if the node stops or is given
-    /// up meanwhile.
+    /// Waits until all survivors have stored the recovery, and adopts its state. False if the node stops or is removed
+    /// meanwhile.
     pub async fn complete_recovery(self: &Arc<Self>) -> bool {
         let Some(state) = self.confirm_recovery().await else { return false };
         while !self.runtime.phase.borrow().is_over() {
@@ -343,12 +342,12 @@ impl ForcedRecovery {
     /// Waits until all survivors have stored the recovery, and notes that on disk. Returns its state, or a later one.
     async fn confirm_recovery(self: &Arc<Self>) -> Option<ClusterState> {
         let (mut asked_for, mut confirmed) = (None, BTreeSet::new());
-        // One that a restart finds may be old.
+        // A recovery loaded at startup may be outdated.
         let mut has_waited = self.runtime.opened.recovery.is_some();
         while !self.runtime.phase.borrow().is_over() {
             let recovery = self.epochs.recoveries.lock().await.pending.clone()?;
             let stamp = recovery.state.stamp();
-            // Another one may have taken its place.
+            // Another recovery may have replaced the pending one.
             if asked_for.replace(stamp) != Some(stamp) {
                 confirmed = BTreeSet::from([self.runtime.settings.id.clone()]);
             }
@@ -358,8 +357,8 @@ impl ForcedRecovery {
                 {
                     return Some(later);
                 }
-                // The nodes that were called lost may be back, and take writes. They must not lose these because the
-                // last survivor is back too.
+                // The nodes that were declared lost may be back and accepting writes. The return of the last survivor
+                // must not discard those writes.
                 if self.is_refuted(&recovery.state, true).await {
                     self.runtime.say(REFUTED);
                     tokio::time::sleep(ASK_EVERY).await;
@@ -381,8 +380,8 @@ impl ForcedRecovery {
         None
     }
 
-    /// The other survivors may have gone on meanwhile: with this node, then the recovery is over, and this returns their
-    /// state; or without it, then this node learns that it was given up.
+    /// Checks whether the other survivors have moved on. If their state includes this node, the recovery is over, and
+    /// that state is returned. Otherwise this node learns that it was removed.
     async fn look_for_a_later_state(self: &Arc<Self>, recovery: &Recovery) -> Option<ClusterState> {
         let (kept, own) = (&recovery.state, &self.runtime.opened.identity);
         let is_other =
@@ -405,8 +404,8 @@ impl ForcedRecovery {
         None
     }
 
-    /// Notes on disk that all survivors have stored the recovery with this state. False if that fails, or another one
-    /// has taken its place.
+    /// Records on disk that all survivors have stored the recovery with this state. False if the write fails, or
+    /// another recovery has replaced this one.
     async fn note_end(&self, stamp: &StateStamp) -> bool {
         let mut known = self.epochs.recoveries.lock().await;
         if known.pending.as_ref().is_none_or(|pending| pending.state.stamp() != *stamp) {
@@ -418,7 +417,7 @@ impl ForcedRecovery {
                 true
             }
             Err(error) => {
-                tracing::error!(%error, "the end of a forced recovery could not be kept yet");
+                tracing::error!(%error, "the end of a forced recovery could not be stored yet");
                 false
             }
         }

@@ -21,22 +21,22 @@ use starling_protocol::cluster::register::{Acceptor, Ask, Ballot, Proposal, Prop
 use starling_protocol::cluster::{ChangeError, ClusterState, StateStamp};
 use starling_types::NodeId;
 
-/// How long one question to the voters may take.
+/// The timeout of one request to the voters.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long nodes have to put a decided state on disk before all adopt it.
 const KEEP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How often a proposal is tried in vain, while nobody else's is decided either, before it is given up.
+/// A proposal is abandoned after this many attempts in which no proposal at all was decided.
 const ATTEMPTS: u32 = 6;
 
 /// How long an outbid proposer waits before it bids again, at least and at most.
 const BACK_OFF_MS: std::ops::Range<u64> = 50..400;
 
-/// Why no state was decided by this node.
+/// Why this node's proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The present state does not allow it.
+    /// The current state does not allow the update.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// Too few voters answer.
@@ -72,7 +72,7 @@ impl Register {
         };
         let vote = acceptor.vote(ask);
         let kept = Directory::new(&*self.disk.store).keep_register(&acceptor).await;
-        // After a failed write, what is on disk counts: it is read again.
+        // After a failed write, the disk is authoritative, so the acceptor is loaded again.
         kept.map_err(|_| {
             self.disk.look();
             Refusal::StoreFailed
@@ -87,7 +87,7 @@ impl Register {
         Ok(kept.filter(|acceptor| acceptor.base == *base).unwrap_or_else(|| Acceptor::new(*base)))
     }
 
-    /// What this node has accepted for the epoch after the present one.
+    /// The state that this node has accepted for the next epoch.
     pub(super) async fn accepted(&self) -> Option<ClusterState> {
         let layout = self.layout.get()?;
         let mut slot = self.acceptor.lock().await;
@@ -97,8 +97,8 @@ impl Register {
         slot.as_ref().and_then(Acceptor::accepted).cloned()
     }
 
-    /// Has the voters decide the state that `derive` makes of the present one. If they decide
-    /// another one first, this node adopts that and derives anew.
+    /// Proposes the state that `derive` computes from the current one. If the voters decide another state first, this
+    /// node adopts it and calls `derive` again.
     pub async fn propose(
         self: &Arc<Self>,
         derive: impl Fn(&ClusterState) -> Result<ClusterState, ChangeError>,
@@ -109,7 +109,7 @@ impl Register {
         while in_vain < ATTEMPTS {
             in_vain += 1;
             let layout = self.layout.get().expect("only a node in a layout proposes");
-            // Another proposer completes what it finds accepted.
+            // Another proposer may have completed this node's accepted proposal.
             if tried.as_ref() == Some(&layout.state) {
                 return Ok(layout.state.clone());
             }
@@ -120,9 +120,9 @@ impl Register {
                     let is_mine = *decided == value;
                     let register = Arc::clone(self);
                     let spreading = async move { register.spread(&layout, *decided).await };
-                    // Runs to its end even if nobody waits for the change any more.
+                    // Spawned, so that it finishes even if the caller is cancelled.
                     if let Err(error) = self.runtime.tasks.spawn(spreading).await {
-                        tracing::error!(%error, "a decided state was not told to all");
+                        tracing::error!(%error, "a decided state was not sent to all nodes");
                     }
                     if is_mine {
                         return Ok(value);
@@ -210,8 +210,8 @@ impl Register {
         }
     }
 
-    /// Has all nodes put a decided state on disk. They can then adopt it at almost the same time.
-    /// Clients' requests that need two of them wait while they differ.
+    /// Has all nodes store a decided state, so that they can adopt it at almost the same time. Client requests wait
+    /// while the nodes that they need are in different epochs.
     async fn have_all_keep(self: &Arc<Self>, before: &Layout, decided: &ClusterState) {
         let deadline = Instant::now() + KEEP_TIMEOUT;
         let kept = self.others(before, decided).into_iter().map(|address| async move {

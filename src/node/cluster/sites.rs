@@ -1,4 +1,4 @@
-//! Changes the other sites in the cluster state.
+//! Edits the list of other sites in the cluster state.
 
 use crate::cluster::Topology;
 use crate::operation::TopologyError;
@@ -21,7 +21,7 @@ impl Topology {
         self.edit_sites(|sites| sites.remove(name)).await
     }
 
-    /// Has all keys pulled again from one site, or with `None` from all.
+    /// Starts a full pull of all keys from one site, or from all sites if `only` is `None`.
     pub async fn copy_again(&self, only: Option<&SiteName>) -> Result<(), TopologyError> {
         let layout = self.layout.serving()?;
         let sites = layout.state.features.sites();

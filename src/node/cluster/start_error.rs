@@ -18,7 +18,7 @@ pub enum StartError {
     /// A write to the data directory failed.
     #[error("the data directory can't be written: {0}")]
     Write(#[from] CommitError),
-    /// The seats in the groups of exact buckets could not be read or changed.
+    /// This node's Raft memberships for exact buckets could not be read or updated.
     #[error(transparent)]
     Exact(#[from] ExactStoreError),
     /// The data directory belongs to another cluster.
@@ -31,20 +31,20 @@ pub enum StartError {
         mine: ClusterId,
         /// The node that answered.
         node: NodeId,
-        /// Its cluster.
+        /// The responding node's cluster.
         theirs: ClusterId,
     },
     /// The data directory is older than what peers have seen.
     #[error(
         "{node} has seen this node at a later start than this data directory knows of: it was \
-         rolled back or copied. Put the right directory back, or start with --rebuild, which takes \
-         everything in from the peers"
+         rolled back or copied. Put the right directory back, or start with --rebuild, which copies \
+         all data from the peers"
     )]
     RolledBack {
         /// The peer that knows of a later start.
         node: NodeId,
     },
-    /// The data directory is older than what peers have seen. It is marked so, and the next start brings it back.
+    /// The data directory is older than peers have seen. It is marked as behind, and the next start recovers it.
     #[error(
         "{node} has seen more of this node than its data directory holds: it is an older copy. The node starts again, \
          and receives the present data from the others"
@@ -80,8 +80,8 @@ pub enum StartError {
     Duplicate(Duplicate),
     /// The store's log was damaged, and the node's identity was lost with it.
     #[error(
-        "the log of the store was damaged, and with it was lost whose data directory this is; keep a \
-         copy for analysis, then start with --rebuild, which takes everything in from the peers"
+        "the log of the store was damaged, and the data directory's identity was lost with it; keep a \
+         copy for analysis, then start with --rebuild, which copies all data from the peers"
     )]
     LostIdentity,
     /// The settings name no node from which the data could be rebuilt.

@@ -1,4 +1,4 @@
-//! Serves operators: plans and changes of the layout, and the view of the cluster.
+//! Serves operators: plans and applies transitions, and shows the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -31,11 +31,11 @@ use starling_types::{
     LIMITS_SINCE, Level, NodeId, ReplicationFactor, Ttl,
 };
 
-/// How long a candidate has to say who it is.
+/// The timeout for a candidate to describe itself.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Topology {
-    /// Tells what a change would move, without changing anything.
+    /// Reports the data that a transition would move, without changing anything.
     pub async fn plan(self: &Arc<Self>, request: ChangeRequest) -> Result<PlanView, TopologyError> {
         let layout = self.layout.serving()?;
         self.refuse_other_epoch(&layout, &request)?;
@@ -44,7 +44,7 @@ impl Topology {
         Ok(self.plan_view(&layout, &after))
     }
 
-    /// Begins a change.
+    /// Begins a transition.
     pub async fn apply(
         self: &Arc<Self>,
         request: ChangeRequest,
@@ -53,7 +53,7 @@ impl Topology {
         self.refuse_other_epoch(&layout, &request)?;
         let only_at = request.epoch.is_some().then_some(layout.state.epoch);
         let change = self.resolve(&layout, request).await?;
-        // Reports errors that the state alone shows before any node is asked.
+        // Validate against the cluster state first, before contacting any node.
         change.begin(&layout.state)?;
         self.transitions.check_change(&change).await?;
         let after = self.transitions.begin_change(&change, only_at).await?;
@@ -68,14 +68,14 @@ impl Topology {
         Ok(())
     }
 
-    /// Has the survivors go on without the lost nodes.
+    /// Makes the survivors continue without the lost nodes.
     pub async fn recover(self: &Arc<Self>, request: RecoverRequest) -> Result<(), TopologyError> {
         let RecoverRequest { survivors, lost } = request;
         self.recovery.force_recovery(&survivors, &lost).await?;
         Ok(())
     }
 
-    /// Raises the feature level without regard to a way back.
+    /// Raises the feature level now, which rules out a downgrade.
     pub async fn finish_upgrade(self: &Arc<Self>) -> Result<u8, TopologyError> {
         self.layout.serving()?;
         let finished = self.upgrades.finish().await;
@@ -83,8 +83,8 @@ impl Topology {
         Ok(self.layout.serving()?.state.features.level().get())
     }
 
-    /// Changes a bucket's properties. `None` returns all of them to their defaults. `indexes` and `sites` take the place of the
-    /// patch's own. The flag says whether data has to move.
+    /// Changes a bucket's properties. `None` resets all of them to their defaults. `indexes` and `sites` override those
+    /// fields of the patch. The returned flag is true if data has to move.
     pub async fn edit_bucket(
         self: &Arc<Self>,
         bucket: Bucket,
@@ -95,10 +95,10 @@ impl Topology {
         let layout = self.layout.serving()?;
         layout.refuse_dropping(&bucket)?;
         check_features(&layout.state, patch.as_ref(), indexes)?;
-        // Reports what is wrong with the properties before the groups change.
+        // Validate the properties before the key groups change.
         change_of(&layout.state, &bucket, patch.as_ref())?;
         has_changes_after(&layout.state.features, &bucket, patch.as_ref())?;
-        // Without properties of its own, a bucket has no groups either, and is not exact.
+        // A reset also turns off `group_by`, `exact` and `documents`.
         let group_by = patch.as_ref().map_or(Some(None), |patch| patch.group_by.clone());
         let is_exact = patch.as_ref().map_or(Some(false), BucketPatch::is_exact);
         let has_documents = patch.as_ref().map_or(Some(false), BucketPatch::has_documents);
@@ -112,7 +112,7 @@ impl Topology {
         if let Some(revision) = min_revision {
             self.raise_revisions(&bucket, revision).await?;
         }
-        // The properties follow from the state that is decided on, so that two patches at the same time both count.
+        // Derive the properties inside the proposal, so that concurrent patches don't overwrite each other.
         let derive = |state: &ClusterState| {
             if patch.as_ref() == Some(&BucketPatch { min_revision, ..BucketPatch::default() }) {
                 return Err(ChangeError::Nothing);
@@ -120,7 +120,7 @@ impl Topology {
             with_sites(state, with_patch(state, &bucket, patch.as_ref(), indexes), &bucket, sites)
         };
         let (state, is_changed) = match self.register.propose(derive).await {
-            // A transition that runs is another change's.
+            // Any running transition belongs to another request.
             Err(ProposeError::Change(ChangeError::Nothing)) => {
                 (self.layout.serving()?.state.clone(), false)
             }
@@ -175,7 +175,7 @@ impl Topology {
         .await
     }
 
-    /// Has all nodes know that the next writes of an exact bucket need greater revisions than this.
+    /// Tells all nodes that the next writes of an exact bucket need revisions above `revision`.
     async fn raise_revisions(&self, bucket: &Bucket, revision: u64) -> Result<(), TopologyError> {
         let raise =
             |orders: &mut GroupOrders| orders.least_revision = orders.least_revision.max(revision);
@@ -377,7 +377,8 @@ fn has_changes_after(
         || patch.is_some_and(|patch| is_on(patch.changes, features.feed(bucket).is_some())))
 }
 
-/// What a patch changes in a cluster state, and the bucket's `ttl` then. `None` returns all properties to their defaults.
+/// Computes a patch's update of the cluster state, and the bucket's resulting `ttl`. `None` resets all properties to
+/// their defaults.
 ///
 /// # Errors
 /// [`ChangeError::Properties`] for properties that the bucket can't have. [`ChangeError::TransitionRunning`] where data
@@ -458,7 +459,7 @@ fn check_features(
     Ok(())
 }
 
-/// `is_exact`: what the same patch makes of the bucket.
+/// `is_exact` is the value that the same patch sets, if any.
 fn check_min_revision(
     state: &ClusterState,
     bucket: &Bucket,

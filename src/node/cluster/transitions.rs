@@ -1,10 +1,9 @@
-//! Brings transitions to their end (correctness, section 7, rules 10 to 16). It begins what an
-//! operator asks for and ends each phase once all that the phase waits for is done. Then it removes
-//! former holders that have dropped their data, and nodes that have left, from the state.
+//! Drives transitions to completion (correctness, section 7, rules 10 to 16). Begins the transition that an operator
+//! requests, and ends each phase once its work is done. Finally removes from the state the former holders that have
+//! dropped their data, and the nodes that have left.
 //!
-//! While there is anything to wait for, every node asks all others for their progress once a
-//! second. Of the voters that are up, the one with the least name proposes. Should two of them
-//! propose, the register lets one win.
+//! While any work is pending, every node asks all others for their progress once a second. The live voter whose name
+//! sorts first proposes. If two voters propose, the register picks one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -44,8 +43,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a candidate is remembered after it was last heard of.
 const CANDIDATE_AGE: Duration = Duration::from_secs(5);
 
-/// How many looks an accepted, undecided state is left to its proposer: at least this many, at most
-/// three times as many.
+/// How many checks to wait before completing another proposer's accepted state. The actual wait is one to three times
+/// this number.
 const PATIENCE: u64 = 3;
 
 /// The progress of the running transition, and the nodes that want to join.
@@ -99,7 +98,7 @@ impl Transitions {
 
 struct TransitionRounds {
     transitions: Arc<Transitions>,
-    /// How many looks in a row found an accepted state that is not decided.
+    /// How many checks in a row found an accepted state that is not decided.
     undecided: u64,
 }
 
@@ -113,18 +112,18 @@ impl Recurring for TransitionRounds {
 
     async fn round(&mut self, _report: &Report) -> Stand {
         self.transitions.go_on(&mut self.undecided).await;
-        let layout = self.transitions.layout.get().expect("only a serving node goes on");
+        let layout = self.transitions.layout.get().expect("a serving node has a layout");
         match &layout.state.transition {
             Some(transition) => Stand::Waiting(format!("the end of {}", transition.phase.name())),
             None if has_to_wait(&layout.state) => {
-                Stand::Waiting("nodes to drop what they held before".into())
+                Stand::Waiting("former holders to drop their data".into())
             }
             None => Stand::Done,
         }
     }
 }
 
-/// The next change to propose.
+/// The next step to propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Switch,
@@ -133,14 +132,14 @@ enum Step {
 }
 
 impl Transitions {
-    /// Brings transitions to their ends, until the node stops.
+    /// Drives transitions to completion, until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(TransitionRounds { transitions: Arc::clone(self), undecided: 0 });
     }
 
     pub(super) async fn go_on(self: &Arc<Self>, undecided: &mut u64) {
         self.complete_undecided(undecided).await;
-        let layout = self.layout.get().expect("only a serving node goes on");
+        let layout = self.layout.get().expect("a serving node has a layout");
         if !has_to_wait(&layout.state) {
             self.set_progress(BTreeMap::new());
             return;
@@ -164,12 +163,12 @@ impl Transitions {
             }
         });
         match proposed.await {
-            Ok(state) => tracing::info!(?step, epoch = %state.epoch, "the transition went on"),
-            Err(error) => tracing::debug!(%error, ?step, "the transition did not go on"),
+            Ok(state) => tracing::info!(?step, epoch = %state.epoch, "the transition advanced"),
+            Err(error) => tracing::debug!(%error, ?step, "the transition did not advance"),
         }
     }
 
-    /// Completes a state that this node accepted, if its proposer does not seem to.
+    /// Completes a proposal that this node has accepted, if its proposer seems to have abandoned it.
     async fn complete_undecided(self: &Arc<Self>, undecided: &mut u64) {
         let Some(accepted) = self.register.accepted().await else {
             *undecided = 0;
@@ -188,7 +187,7 @@ impl Transitions {
             is_next.then(|| accepted.clone()).ok_or(ChangeError::EpochChanged)
         });
         if let Err(error) = proposed.await {
-            tracing::debug!(%error, "an accepted state could not be brought through yet");
+            tracing::debug!(%error, "an accepted state could not be decided yet");
         }
     }
 
@@ -238,7 +237,7 @@ impl Transitions {
         state.released(dropped, gone).is_ok().then_some(step)
     }
 
-    /// Begins a change for an operator, or for a node that applies for itself.
+    /// Begins a transition that an operator or a candidate has requested.
     pub(super) async fn begin_change(
         self: &Arc<Self>,
         change: &Change,
@@ -255,7 +254,7 @@ impl Transitions {
             .await
     }
 
-    /// The tokens of the machines that a change brings in. One that does not answer is added by its own node later.
+    /// Fetches the admin tokens of the joining nodes. A node that does not respond adds its token itself later.
     async fn admins_of(&self, change: &Change) -> BTreeMap<NodeId, AdminToken> {
         let level = self.layout.get().map(|layout| layout.state.features.level());
         if self.runtime.admin.is_none() || level < Some(ACCESS_SINCE) {
@@ -276,8 +275,8 @@ impl Transitions {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Begins a change that a candidate asks for, unless that would wait for a node that is down: while it runs, nobody
-    /// could replace that one.
+    /// Begins a transition that a candidate requests, unless it would wait for a node that is down. That node could not
+    /// be replaced while the transition runs.
     pub async fn answer_apply(self: &Arc<Self>, change: Change) -> Reply {
         let layout = self.layout.serving().map_err(|_| Refusal::NotServing)?;
         let holds = |peer: &&Arc<Peer>| {
@@ -286,8 +285,8 @@ impl Transitions {
                 node.is_some_and(|it| it.role == Role::Member && it.weight != Weight::ZERO);
             is_holder && !change.replace.contains_key(&peer.id)
         };
-        // After a start, peers count as up until they had the time to be heard of.
-        // Gossip needs seconds to notice that a second node has lost its disk too.
+        // Ask the peer directly. After a start, peers count as up for a grace period, and gossip needs seconds to
+        // notice that a second node has lost its disk too.
         let silent = async |peer: &Arc<Peer>| {
             let is_up = peer.is_up() && self.peers.membership.told(&peer.id).is_some();
             (!is_up || !self.responds(peer).await).then(|| peer.id.clone())
@@ -305,8 +304,8 @@ impl Transitions {
         Ok(Answer::Applied(applied.map(drop)))
     }
 
-    /// Checks what the state alone can't tell: every joiner was reached, is empty and has the named
-    /// data directory, and no node that is called dead answers.
+    /// Runs the checks that need the network: every joiner is reachable, is empty and has the named data directory, and
+    /// no node that is declared dead responds.
     pub(super) async fn check_change(self: &Arc<Self>, change: &Change) -> Result<(), Unfit> {
         let layout = self.layout.get().expect("only a serving node takes changes");
         for joiner in change.join.iter().chain(change.replace.values()) {
@@ -349,10 +348,10 @@ impl Transitions {
         }
     }
 
-    /// Refuses a change that gives nodes up while too few of the other replicas are whole. The state does not
-    /// tell which of them are being mended, perhaps from the very nodes that are given up.
+    /// Rejects a transition that declares nodes dead while too few other replicas are complete. The cluster state does
+    /// not show which replicas are being repaired, perhaps from those very nodes.
     async fn refuse_loss(&self, layout: &Layout, change: &Change) -> Result<(), Unfit> {
-        // A node that takes its own place on a new disk is needed for the mending.
+        // Allow a node to replace itself on a new disk: the repair needs that node.
         if change.dead.is_empty() || change.accept_loss {
             return Ok(());
         }
@@ -378,7 +377,7 @@ impl Transitions {
         self.refuse_loss_of_voters(layout, &dead).await
     }
 
-    /// Refuses to give up most voters of an exact bucket. They are not always the replicas that the ring names: after a
+    /// Refuses to declare most voters of an exact bucket dead. The voters are not always the ring's replicas: after a
     /// transition, the former replicas vote until the new ones have taken over.
     async fn refuse_loss_of_voters(
         &self,
@@ -422,7 +421,7 @@ impl Transitions {
     }
 }
 
-/// Why a change does not fit the nodes that it names.
+/// Why the nodes that a transition names are unsuitable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     #[error(
@@ -456,7 +455,7 @@ pub enum Unfit {
     State(#[from] ChangeError),
 }
 
-/// Whether this node is the one to propose: of the voters that are up, the first.
+/// Whether this node is the first live voter, and so should propose.
 pub(super) fn is_first_voter(layout: &Layout) -> bool {
     let me = layout.this();
     // The same name on another disk is another node: the voter itself may be gone.

@@ -1,4 +1,4 @@
-//! Raises the cluster's feature level once no node needs a way back.
+//! Raises the cluster's feature level once no node needs to be able to downgrade.
 //!
 //! ```text
 //! every node supports the level ─▶ the hold is over, or an operator ends it
@@ -6,8 +6,8 @@
 //!   ─▶ the voters decide a state with that level
 //! ```
 //!
-//! A cluster in which no older release ever ran has no way back to keep. It raises its level as soon as it
-//! has formed, before it calls itself ready.
+//! A cluster that never ran an older release needs no downgrade path. It raises its level as soon as it has formed,
+//! before it reports ready.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,29 +39,29 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// How long a node has to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a new cluster tries to raise its level before it calls itself ready all the same.
+/// How long a new cluster tries to raise its level before it reports ready anyway.
 const SET_UP_WITHIN: Duration = Duration::from_secs(10);
 
-/// How soon it tries again.
+/// The delay between a new cluster's attempts to raise its level.
 const SET_UP_EVERY: Duration = Duration::from_millis(50);
 
 /// The most epochs in which an operator's request tries to raise the level.
 const FINISH_ATTEMPTS: usize = 8;
 
-/// What a node said when it was asked what it supports.
+/// A node's response to the request for its supported level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ReportedSupport {
     Supports(Abilities),
-    /// It runs a release that does not know the question.
+    /// The node's release does not know the request.
     Old,
-    /// It did not answer.
+    /// The node did not respond.
     Nothing,
 }
 
-/// What the feature level waits for.
+/// Why the feature level can't rise yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// It may bring in nodes that do not support the level.
+    /// A running transition may add nodes that do not support the level.
     #[error("the end of the running transition")]
     Transition,
     /// These nodes do not answer.
@@ -70,13 +70,13 @@ pub enum Obstacle {
     /// These nodes run a release that does not support the level.
     #[error("release {} or later on {}", .1.release_needed().unwrap_or("of this node"), names(.0))]
     Old(Vec<NodeId>, FeatureLevel),
-    /// Nodes can still go back to the release before, for so long.
+    /// The remaining time in which nodes can downgrade to the previous release.
     #[error(
         "the time in which nodes can go back to the release before: {} min are left; end it with \
          `starling cluster upgrade --finish`", .0.as_secs().div_ceil(60)
     )]
     Hold(Duration),
-    /// All that is lacking is the decision.
+    /// Only the voters' decision is missing.
     #[error("the decision of the nodes that vote")]
     Decision,
 }
@@ -85,7 +85,6 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// See the module's head.
 pub struct Upgrades {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -127,7 +126,7 @@ impl Upgrades {
         self.runtime.run(UpgradeRounds(Arc::clone(self)));
     }
 
-    /// Tells what this node supports, after it has made the promise that is asked for.
+    /// Makes the requested promise, if any, and reports this node's abilities.
     pub async fn answer(&self, ask: UpgradeAsk) -> Reply {
         let directory = self.disk.directory();
         if let UpgradeAsk::Promise(level) = ask {
@@ -158,18 +157,18 @@ impl Upgrades {
         })))
     }
 
-    /// Whether this cluster has just formed and does not support yet what its nodes do.
+    /// Whether this cluster has just formed, and has not raised its feature level yet.
     pub fn is_setting_up(&self) -> bool {
         self.is_setting_up.load(Ordering::Relaxed)
     }
 
-    /// Has the node call itself ready only once [`Upgrades::set_up`] is done.
+    /// Keeps the node from reporting ready until [`Upgrades::set_up`] is done.
     pub fn begin_set_up(&self) {
         self.is_setting_up.store(true, Ordering::Relaxed);
     }
 
-    /// Raises the level of a cluster that has just formed. Gives up once a node is found that may need its
-    /// way back, or does not answer for long.
+    /// Raises the level of a cluster that has just formed. Gives up if a node may need to downgrade, or stays silent
+    /// for too long.
     pub async fn set_up(self: &Arc<Self>) {
         let attempts = async {
             while let Err(obstacle) = self.go_on().await
@@ -183,7 +182,7 @@ impl Upgrades {
         self.is_setting_up.store(false, Ordering::Relaxed);
     }
 
-    /// The rise of the level that is still to come, as far as this node knows.
+    /// The pending upgrade, as far as this node knows.
     pub fn view(&self, layout: &Layout) -> Option<UpgradeView> {
         if self.is_done(layout) {
             return None;
@@ -206,10 +205,10 @@ impl Upgrades {
         })
     }
 
-    /// Raises the level now, without regard to a way back.
+    /// Raises the level now, which rules out a downgrade.
     ///
     /// # Errors
-    /// What else keeps it from rising.
+    /// Any other obstacle to raising the level.
     pub async fn finish(self: &Arc<Self>) -> Result<(), Obstacle> {
         let present = || self.layout.get().expect("only a serving node takes requests");
         for _ in 0..FINISH_ATTEMPTS {
@@ -242,7 +241,7 @@ impl Upgrades {
 
     /// Raises the level if it may rise and it is this node's turn.
     async fn go_on(self: &Arc<Self>) -> Result<(), Obstacle> {
-        let layout = self.layout.get().expect("only a serving node goes on");
+        let layout = self.layout.get().expect("a serving node has a layout");
         if self.is_done(&layout) {
             return Ok(());
         }
@@ -255,7 +254,7 @@ impl Upgrades {
         }
     }
 
-    /// The level that all nodes support; if none is above the present one, the one of this node.
+    /// The level that all nodes support, or this node's level if the common one is not above the current one.
     fn next_level(&self, reported: &BTreeMap<NodeId, ReportedSupport>) -> FeatureLevel {
         let supported = reported.values().map(|reported| match reported {
             ReportedSupport::Supports(abilities) => abilities.level,
@@ -301,7 +300,7 @@ impl Upgrades {
         (!left.is_zero()).then_some(Obstacle::Hold(left))
     }
 
-    /// How long nodes can still go back. Nothing is left to wait for once one of them has promised.
+    /// The remaining time in which nodes can downgrade. The hold is over once any node has promised the level.
     fn hold_left(
         &self,
         level: FeatureLevel,
@@ -358,7 +357,7 @@ impl Upgrades {
         }
     }
 
-    /// Whether a peer runs a release that can't be asked.
+    /// Whether a peer's release predates the upgrade request.
     fn is_old(&self, peer: &Peer) -> bool {
         let needed = FeatureLevel::new(1).message_version();
         self.peers.transport.version(&peer.address()) < needed
@@ -387,7 +386,7 @@ impl Upgrades {
         let admins: BTreeMap<NodeId, AdminToken> = reported.iter().filter_map(admin).collect();
         let (at, now_ms) = (layout.stamp, self.runtime.clock.wall_ms());
         let proposed = self.register.propose(|state| {
-            // Another node may have come in since they were asked.
+            // Another node may have joined since the promises were collected.
             if state.stamp() != at {
                 return Err(ChangeError::EpochChanged);
             }

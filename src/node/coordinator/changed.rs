@@ -42,7 +42,7 @@ impl Coordinator {
                 (members.count() > 0)
                     .then(|| Quorum { members: *members, required: members.count() }),
             );
-            // Whatever `read_repair` says: a later read must not show a reader less.
+            // Ignore `read_repair`: a later read must not show a reader older data.
             let mut repair = RepairMode::Blocking;
             if self.runtime.instruments.has(PlantedBug::ListersRecordTold) {
                 quorums.drain(..quorums.len() - 1);
@@ -63,7 +63,7 @@ impl Coordinator {
         prepared.into_iter().map(outcome).collect()
     }
 
-    /// What a reader is shown of a changed record.
+    /// Converts a changed record to the form that a reader sees.
     pub fn change_of(&self, layout: &Layout, path: KeyPath, read: &ChangedRecord) -> KeyChange {
         let policy = self.layout.read_policy(layout, &path.bucket);
         let view = RecordView::of(&read.record, policy, read.time_ms);

@@ -1,4 +1,4 @@
-//! What a read asks its replicas for: records, records without their bodies, or the heads of their versions.
+//! The kinds of data that a read fetches: records, records without their bodies, or the heads of their versions.
 
 use bytes::Bytes;
 
@@ -11,29 +11,28 @@ use starling_protocol::causality::{
 use starling_protocol::quorum::{Mergeable, Want};
 use starling_types::{KeyPath, PurgeNumber, VnodeId};
 
-/// What a read fetches from each replica, and merges.
+/// Data that a read fetches from each replica, and merges.
 pub(super) trait Fetched: Mergeable + Default + Send {
-    /// What the read is about.
+    /// The key or range that is read.
     type Subject: Sync;
     /// Whether all replicas except the first are asked for digests only.
     const DIGESTS: bool = true;
     /// Whether [`Self::repair`] has something to send.
     const REPAIRS: bool = false;
-    /// Whether a replica is raced once it takes longer than usual.
+    /// Whether a hedged request is sent once a replica takes longer than usual.
     const IS_HEDGED: bool = true;
 
     /// The request for one replica. With `hinted`, a fallback is asked for the hints that it keeps.
     fn request(subject: &Self::Subject, vnode: VnodeId, want: Want, hinted: bool) -> Request;
 
-    /// Reads a replica's answer.
     fn parse(subject: &Self::Subject, answer: Answer) -> Result<Self, PeerFailure>;
 
-    /// What a stale replica is sent; `None` if this type can't repair.
+    /// The record to send to a stale replica; `None` if this type can't repair.
     fn repair(&self, _subject: &Self::Subject) -> Option<(KeyPath, Carried)> {
         None
     }
 
-    /// How many bytes of values it holds.
+    /// The total size of the values.
     fn value_bytes(&self) -> usize {
         0
     }
@@ -64,7 +63,7 @@ pub(super) struct ReadRecord {
 
 impl Mergeable for ReadRecord {
     fn merge_in(&mut self, other: &Self) {
-        // Replicas count two values under one dot when they store them.
+        // Ignore two values under one dot here: replicas count such conflicts when they store them.
         let _ = self.record.merge(&other.record);
         self.purge = self.purge.min(other.purge);
     }
@@ -184,7 +183,7 @@ pub(crate) fn heads_of(summary: &Summary) -> Option<Bytes> {
     (!summary.is_absent()).then(|| encode_summary(summary))
 }
 
-/// Reads what [`heads_of`] has written.
+/// Decodes the output of [`heads_of`].
 pub(super) fn summary_of(heads: Option<Bytes>) -> Option<Summary> {
     heads.map_or(Some(Summary::absent()), |bytes| decode_summary(&bytes).ok())
 }

@@ -1,7 +1,7 @@
 //! Sessions and bounded staleness in ordinary buckets (correctness, section 17).
 //!
-//! Both give a read a *demand*: dots that its result has to cover. A session brings them in its token. With `max_staleness`,
-//! they are the result of an earlier quorum read.
+//! Both give a read a *demand*: dots that its result has to cover. A session carries the dots in its token. With
+//! `max_staleness`, they come from a *proof*: the cached result of an earlier quorum read.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use starling_types::{Bucket, KeyPath, Level};
 /// A key with more versions gets no proof, so that proofs stay small.
 const MOST_PROVEN_VERSIONS: usize = 16;
 
-/// The pauses between the attempts of a session double, up to the longest one.
+/// The exponential backoff between a session's attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
@@ -30,7 +30,7 @@ pub(super) struct Demand {
     pub may_be_purged: bool,
 }
 
-/// The way a GET keeps its `max_staleness`.
+/// How a GET satisfies its `max_staleness`.
 pub(super) enum StalenessPlan {
     Unbounded,
     /// One replica serves, if it has the result of an earlier quorum read.
@@ -56,7 +56,7 @@ impl Coordinator {
         }
     }
 
-    /// The level that takes the place of the request's.
+    /// The consistency level that overrides the request's, if any.
     pub(super) fn level_within_bound(&self, plan: &StalenessPlan) -> Option<Level> {
         match plan {
             StalenessPlan::Unbounded => None,
@@ -98,7 +98,8 @@ impl Coordinator {
             self.runtime.shared_ms().saturating_sub(session.newest_ms),
             self.layout.grace_ms(bucket),
         );
-        // During a long cut, an old write may still be on its way from another site. Half the grace allows for wrong clocks.
+        // During a long network partition, an old write may still be on its way from another site. Half the grace
+        // allows for clock skew.
         let has_arrived =
             |layout: &Layout| self.links.has_pulled_until(layout, bucket, age_ms - grace_ms / 2);
         let is_old = age_ms >= grace_ms && self.layout.get().as_deref().is_some_and(has_arrived);
@@ -122,7 +123,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends a GET that has read a record at a time, in ms since 1970. Keeps its proof, and makes its token.
+    /// Finishes a GET: caches its proof, and makes its session token. The time of the read is in ms since 1970.
     pub(super) fn conclude(
         &self,
         layout: &Layout,
@@ -189,7 +190,7 @@ impl SessionRetries {
     }
 }
 
-/// Clients choose the keys, so the hash is one for which nobody can find a collision.
+/// Clients choose the keys, so the hash must be collision-resistant.
 fn hash_of(path: &KeyPath) -> u128 {
     let hash = blake3::hash(&path.to_bytes());
     u128::from_be_bytes(*hash.as_bytes().first_chunk().expect("the hash has 32 bytes"))

@@ -1,4 +1,4 @@
-//! GET, of one key or many: reads at the level, and answers with the merged record.
+//! GET of one key or many: reads at the consistency level, and returns the merged record.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use starling_protocol::quorum::{Places, RepairMode};
 use starling_protocol::view::RecordView;
 use starling_types::{KeyPath, Level};
 
-/// A GET, and the way it keeps its `max_staleness`.
+/// A GET, and its plan for `max_staleness`.
 struct PlannedGet<'a> {
     get: &'a Get,
     staleness: StalenessPlan,
@@ -35,7 +35,7 @@ impl PlannedGet<'_> {
         matches!(self.staleness, StalenessPlan::Proven { .. })
     }
 
-    /// A read by a proof leaves half of the time to the quorum read that may have to follow.
+    /// A read that relies on a proof gets half of the time, in case a quorum read has to follow.
     fn call_terms(&self, layout: &Layout) -> CallTerms {
         let mut terms = self.get.terms.of_calls(layout.stamp);
         if self.is_proven() {
@@ -52,7 +52,7 @@ impl Coordinator {
         self.get_with(self.plan(get), Growing::default()).await
     }
 
-    /// Reads keys for one request of a client. The answers have the order of the reads.
+    /// Reads keys for one client request. The results are in the order of `gets`.
     pub async fn get_all(&self, gets: &[Get]) -> Vec<Result<GetAnswer, OperationError>> {
         let plans: Vec<PlannedGet<'_>> = gets.iter().map(|get| self.plan(get)).collect();
         let shortest = plans.iter().find(|it| it.is_proven()).or(plans.first());
@@ -100,7 +100,7 @@ impl Coordinator {
             answers.push(answer);
         }
         if small_bytes > SMALL_BYTES {
-            // Small values need no share of their own, but together they may be large.
+            // Small values reserve no memory individually, but together they may be large.
             let share = Arc::new(self.runtime.memory.clients.take_anyway(small_bytes));
             for answer in answers.iter_mut().flatten() {
                 answer.share.get_or_insert_with(|| Arc::clone(&share));
@@ -114,7 +114,7 @@ impl Coordinator {
         PlannedGet { get, staleness: self.plan_staleness(get) }
     }
 
-    /// Reads a key again as long as memory is lacking, the epoch passes, or the session is ahead.
+    /// Reads a key. Retries if memory is short, the epoch changes, or the session is ahead of the replicas.
     async fn get_with(
         &self,
         mut planned: PlannedGet<'_>,
@@ -246,7 +246,7 @@ impl Coordinator {
         Ok(answer)
     }
 
-    /// What the client is shown of a record, as it reads at this time, in ms since 1970.
+    /// Builds the client's view of a record at the given time, in ms since 1970.
     fn show(
         &self,
         layout: &Layout,
@@ -304,7 +304,7 @@ impl Coordinator {
     }
 }
 
-/// How many bytes a value takes in the headers of the answer.
+/// The size of a value's metadata in the response headers.
 fn header_bytes(shown: &Shown) -> usize {
     match shown {
         Shown::One(version) => version.value().map_or(0, Value::header_bytes),

@@ -1,7 +1,7 @@
 //! Reads and writes keys over their replicas. `read` and `write` are the two drivers, each for one key or many.
 //!
-//! The cores (`protocol/quorum`) decide which replica to ask for what. The drivers make the calls, keep the deadlines and
-//! race slow replicas.
+//! The cores (`protocol/quorum`) decide which requests go to which replicas. The drivers make the calls, enforce the
+//! deadlines, and hedge against slow replicas.
 
 mod changed;
 pub(crate) mod fetched;
@@ -45,8 +45,8 @@ use starling_types::{Level, LevelError};
 /// spent: the replica is not slow but silent.
 const FAIL_OVER_AFTER: Duration = Duration::from_millis(250);
 
-/// The error for a level that a key can't have. One that was not asked for is the bucket's: it was set when there were
-/// more nodes, or for more to come.
+/// The error for a consistency level above the key's replica count. If the client gave no level, it is the bucket's,
+/// which may have been set for a larger cluster.
 fn beyond_n(error: &LevelError, asked: Option<Level>, property: char) -> OperationError {
     let whose = match asked {
         Some(_) => String::new(),
@@ -58,7 +58,7 @@ fn beyond_n(error: &LevelError, asked: Option<Level>, property: char) -> Operati
     OperationError::Level(format!("{error}{whose}"))
 }
 
-/// What each replica of a set has said so far, for the answer.
+/// Each replica's outcome so far, for the response.
 #[derive(Clone, Debug)]
 struct Reports {
     outcomes: SmallVec<[ReplicaOutcome; 5]>,
@@ -122,7 +122,7 @@ impl Coordinator {
         }
     }
 
-    /// The sets that a read must reach, each with its level.
+    /// The quorums that a read must reach.
     fn read_quorums(&self, set: &ReplicaSet, level: Level) -> SmallVec<[Quorum; 2]> {
         let mut quorums = set.read_quorums(level);
         if self.runtime.instruments.has(PlantedBug::ReadFromNewTooEarly) {
@@ -142,9 +142,9 @@ impl Coordinator {
         }
     }
 
-    /// The replicas that may be asked, best first: this node, then peers in good condition, then
-    /// the others. Replicas known to be down are left out. Each group keeps the order of the set.
-    /// That differs by partition, which spreads reads over all nodes.
+    /// The replicas that may be asked, best first: this node, then peers in good condition, then the others. Replicas
+    /// known to be down are left out. Ties keep the order of the set. That order differs by partition, which spreads
+    /// reads over all nodes.
     fn candidates(&self, set: &ReplicaSet) -> SmallVec<[ReplicaIndex; 5]> {
         let (mut best, mut ailing) = (SmallVec::new(), SmallVec::<[ReplicaIndex; 5]>::new());
         let mut own = 0;
@@ -162,13 +162,13 @@ impl Coordinator {
         best
     }
 
-    /// The live replicas of the present set that come before this node; all live ones if this node is no replica.
+    /// The live replicas of the current set that come before this node; all live ones if this node is not a replica.
     fn earlier_live(&self, set: &ReplicaSet) -> impl Iterator<Item = ReplicaIndex> {
         let own = set.local.map_or(set.n(), |local| local.0);
         (0..own).map(ReplicaIndex).filter(|replica| self.is_live(set, *replica))
     }
 
-    /// Whether a replica is up, reached, and answering.
+    /// Whether a replica is up, reachable and responsive.
     fn is_live(&self, set: &ReplicaSet, replica: ReplicaIndex) -> bool {
         let address = &set.peer(replica).address();
         set.is_up(replica) && self.peers.transport.condition(address) == Condition::Good
@@ -188,7 +188,7 @@ fn refuse_unavailable(set: &ReplicaSet, quorums: &[Quorum]) -> Result<(), Operat
     Ok(())
 }
 
-/// The number of required replicas that answers report: that of the present set.
+/// The number of required replicas to report in responses. During a transition, the current set's number is used.
 fn required_of(quorums: &[Quorum]) -> u8 {
     quorums.first().map_or(0, |quorum| quorum.required)
 }

@@ -1,4 +1,4 @@
-//! Brings the records of another site to a write quorum, unchanged.
+//! Writes the records of another site to a quorum, unchanged.
 //!
 //! No hints and no fallbacks are used: a hint passes the fence of a purge, and the record may be older than that purge.
 //! Anti-entropy fills the replicas that were missed.
@@ -28,7 +28,7 @@ pub enum PulledMergeError {
     NoQuorum(String),
 }
 
-/// The replicas of one key that have the record, and those that may still say so.
+/// Tracks which replicas of one key have the record, and which have yet to respond.
 struct KeyQuorum {
     path: KeyPath,
     set: ReplicaSet,
@@ -63,7 +63,7 @@ impl KeyQuorum {
         self.is_met() || self.set.write_quorums(Level::Quorum).iter().any(is_lost)
     }
 
-    /// Counts a replica's response. Returns whether that has decided the key.
+    /// Counts a replica's response. Returns whether this response settled the key's outcome.
     fn count(&mut self, replica: ReplicaIndex, has_record: bool) -> bool {
         let was_decided = self.is_decided();
         if has_record {
@@ -108,7 +108,8 @@ impl Coordinator {
         keys.into_iter().filter(|key| !key.is_met()).map(|key| key.path).collect()
     }
 
-    /// Raises the numbers of these keys' vnodes to the ones that this node knows. A fence tells every node its number.
+    /// Raises the purge numbers of these keys' vnodes to the ones that this node knows. Every node learns a purge's
+    /// number from its fence.
     pub fn note_purge_numbers(
         &self,
         layout: &Layout,

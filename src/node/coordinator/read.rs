@@ -1,7 +1,7 @@
 //! The driver of quorum reads, for one key or many. GETs, batches, lists and the read before a write all use it.
 //!
-//! Each [`Reading`] has a core (`protocol/quorum/get.rs`) that decides whom to ask for what. The driver makes the calls,
-//! races slow replicas, and repairs stale ones.
+//! Each [`Reading`] has a core (`protocol/quorum/get.rs`) that decides which requests to send. The driver makes the
+//! calls, hedges against slow replicas, and repairs stale ones.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -28,14 +28,14 @@ use starling_protocol::quorum::{
 pub(super) struct Reading<'a, D: Fetched> {
     subject: &'a D::Subject,
     set: Cow<'a, ReplicaSet>,
-    /// The memory reserved for the values that were read. If it is lacking, the read fails.
+    /// The memory reserved for the values that were read. The read fails if too little is available.
     pub share: Growing,
-    /// Replicas that count without being asked. The caller merges what they hold.
+    /// Replicas that count without being asked. The caller merges their data.
     told: Places,
     core: Get<D>,
     required: u8,
     reports: Reports,
-    /// How often the read has begun again. Answers to an earlier attempt are ignored.
+    /// The number of restarts. Responses to an earlier attempt are ignored.
     attempt: u32,
     /// When the attempt began, in ms since 1970.
     begun_ms: u64,
@@ -50,16 +50,16 @@ pub(super) struct Reading<'a, D: Fetched> {
     outcome: Option<Result<Found<D>, OperationError>>,
 }
 
-/// What a read has found.
+/// The result of a successful read.
 pub(super) struct Found<D> {
     pub finished: Finished<D>,
     pub reached: Reached,
-    /// The time by which to judge what has expired, in ms since 1970. All replicas that answered have heard it, so no
-    /// later quorum read judges by an earlier time.
+    /// The time for expiry checks, in ms since 1970. All responding replicas have received it, so no later quorum read
+    /// uses an earlier time.
     pub time_ms: u64,
-    /// A replica that can be reached lacks some of it.
+    /// A reachable replica is stale.
     pub needs_repair: bool,
-    /// The replicas in whose place the set's spare nodes were asked, in the order of the spare nodes.
+    /// The replicas for which a spare node was asked instead, in the order of the spare nodes.
     pub replaced: SmallVec<[ReplicaIndex; 2]>,
 }
 
@@ -90,12 +90,12 @@ struct ReadDriver<'r, 'a, D: Fetched> {
     calls: Calls<ReadCall>,
     /// When to ask one more replica because the others are slow.
     race_at: Instant,
-    /// The next race is a hedge, which the budget has to allow. Later races replace a silent replica.
+    /// The next extra request is a hedge, which needs hedging budget. Later ones replace a silent replica.
     is_hedge: bool,
 }
 
 impl Coordinator {
-    /// Prepares a read that needs the level of each group.
+    /// Prepares a read that must meet each of the quorums.
     ///
     /// # Errors
     /// Too few replicas are up.
@@ -133,7 +133,7 @@ impl Coordinator {
         })
     }
 
-    /// Reads until each reading has an outcome. Repairs that no outcome has to wait for go on afterwards.
+    /// Reads until each reading has an outcome. Non-blocking repairs continue in the background.
     pub(super) async fn read<D: Fetched>(
         &self,
         terms: &CallTerms,
@@ -147,7 +147,7 @@ impl Coordinator {
             open,
             calls: Calls::new(&self.peers, terms.clone(), open),
             race_at: Instant::now() + FAIL_OVER_AFTER,
-            // A message about many keys takes longer than a peer's usual answer, so only silence counts then.
+            // A request for many keys exceeds a peer's usual latency anyway, so only single reads are hedged.
             is_hedge: D::IS_HEDGED && open == 1,
         };
         if driver.is_hedge {
@@ -172,7 +172,7 @@ impl Coordinator {
         }
     }
 
-    /// Reads one key. If `share` is lacking afterwards, the caller waits for memory and reads again.
+    /// Reads one key. If `share` could not get enough memory, the caller waits for memory and reads again.
     pub(super) async fn read_one<D: Fetched>(
         &self,
         terms: &CallTerms,
@@ -187,7 +187,7 @@ impl Coordinator {
 }
 
 impl<D: Fetched> Reading<'_, D> {
-    /// Has the read fail with [`OperationError::SessionAhead`] unless its result covers a demand.
+    /// Makes the read fail with [`OperationError::SessionAhead`] unless its result covers a demand.
     pub fn demand(&mut self, demand: Option<Demand>) {
         if let Some(Demand { dots, may_be_purged }) = demand {
             self.core.demand(dots);
@@ -202,7 +202,7 @@ impl<D: Fetched> Reading<'_, D> {
         self.core.is_uncovered() && !(self.may_be_purged && has_heard_all())
     }
 
-    /// How the read has ended. To be taken once, after [`Coordinator::read`].
+    /// Takes the outcome. Call this once, after [`Coordinator::read`].
     pub fn take_outcome(&mut self) -> Result<Found<D>, OperationError> {
         self.outcome.take().expect("the driver gives each reading an outcome")
     }
@@ -246,7 +246,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                 GetCommand::Ask(replica, want) => self.ask(index, replica, Purpose::Ask(want)),
                 GetCommand::Repair(replica) => self.repair_now(index, replica),
                 GetCommand::Finish => self.finish(index),
-                // A purge came between the answers and the repair.
+                // A purge happened between the responses and the repair.
                 GetCommand::Fail
                     if self.readings[index].is_overtaken && self.begin_again(index) => {}
                 GetCommand::Fail => self.fail(index),
@@ -289,7 +289,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         true
     }
 
-    /// Sends the merged record to a replica, for an outcome that waits for it.
+    /// Sends the merged record to a replica, as a blocking read repair.
     fn repair_now(&mut self, index: usize, replica: ReplicaIndex) {
         let call = self.call(index, replica, Purpose::Repair);
         let reading = &mut self.readings[index];
@@ -343,8 +343,8 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
                     Ok(read) if !reading.share.has_room(room, read.value_bytes()) => {
                         self.end(index, Err(OperationError::Overloaded));
                     }
-                    // The record did not fit into the answer to a batch, or is damaged. Asked for it alone, the replica
-                    // notices the damage too.
+                    // The record did not fit into a batch response, or is damaged. Request it alone: the replica then
+                    // detects any damage too.
                     Err(PeerFailure::Refused(Refusal::TooLate) | PeerFailure::WrongAnswer)
                         if is_packed && purpose == Purpose::Ask(Want::Full) =>
                     {
@@ -357,7 +357,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         }
     }
 
-    /// Tells a reading's core what a replica has answered.
+    /// Passes a replica's response to the reading's core.
     fn count(
         &mut self,
         index: usize,
@@ -409,7 +409,7 @@ impl<D: Fetched> ReadDriver<'_, '_, D> {
         if reading.lacks_its_demand() && !is_planted() {
             return self.fail(index);
         }
-        // By this node's clock or by that of a replica, a value has expired since the read began.
+        // Restart if a value has expired since the read began, by this node's clock or a replica's.
         let has_expired =
             |merged: &D| merged.expires_between(reading.begun_ms, runtime.shared_ms());
         if reading.core.merged().is_some_and(has_expired) && self.begin_again(index) {

@@ -1,9 +1,9 @@
-//! Runs of deleted records that this node remembers, so that lists skip them without reading them again.
+//! A cache of runs of deleted records, so that lists skip them without reading them again.
 //!
-//! A run is all that lies between two border keys ([`starling_protocol::listing`]), if all of its records are deleted
-//! ones. What is remembered never differs from what the store shows (correctness, section 10, rule 6):
-//! - A run is forgotten before a write in it is queued.
-//! - It is remembered only if no write in it was under way at any time since its records were read.
+//! A run is the range between two border keys ([`starling_protocol::listing`]), if all of its records are deleted. The
+//! cache always matches the store (correctness, section 10, rule 6):
+//! - A run is evicted before a write to it is queued.
+//! - A run is cached only if no write to it was in progress at any time since its records were read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -16,28 +16,28 @@ use smallvec::SmallVec;
 use starling_storage::{Batch, BatchEntry, Space};
 use starling_types::{KeyRange, Order};
 
-/// How much memory runs take at most, about: enough for two million deleted keys of usual length.
+/// The approximate memory limit: enough for two million deleted keys of typical length.
 const MOST_BYTES: usize = 8 << 20;
 
-/// What a run takes beside its keys, about.
+/// The approximate size of a run without its keys.
 const RUN_BYTES: usize = 256;
 
-/// For how many ended writes a run that was read before them can be judged.
+/// How many finished writes are tracked. A run that was read before them all can't be validated, and is not cached.
 const MOST_ENDED: usize = 4_096;
 
 /// The deleted records between two border keys. All keys here are those of `Space::Records`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
-    /// Where it begins: right behind the border key before it.
+    /// The start: just after the previous border key.
     pub lower: Bytes,
-    /// Where it ends: right behind its own border key.
+    /// The end: just after the run's own border key.
     pub upper: Bytes,
-    /// Its first record and its last one.
+    /// The keys of the first and last records.
     pub first: Bytes,
     pub last: Bytes,
     /// The sum of its records' hashes.
     pub sum: u64,
-    /// From when on all of it counts as deleted, in ms since 1970: later than 0 if values have expired.
+    /// The time from which all its records count as deleted, in ms since 1970. 0 unless it includes expired values.
     pub from_ms: u64,
 }
 
@@ -47,33 +47,32 @@ impl Run {
     }
 }
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub(super) struct DeletedRuns(Mutex<RememberedRuns>);
 
 #[derive(Debug, Default)]
 struct RememberedRuns {
-    /// By their upper ends. No two of them overlap.
+    /// Keyed by `upper`. Runs never overlap.
     runs: BTreeMap<Bytes, Run>,
-    /// What they take.
+    /// The memory used by `runs`.
     bytes: usize,
-    /// Where the last run was dropped for lack of room.
+    /// The position of the last eviction.
     dropped_at: Bytes,
     /// The keys that are being written, and by how many batches each.
     under_way: HashMap<Bytes, u32>,
-    /// How many batches are under way that delete ranges.
+    /// The number of pending batches that delete ranges.
     ranges_under_way: u32,
     /// The keys that were written last, the latest at the end.
     ended: VecDeque<Bytes>,
-    /// Counts all that was ever in `ended`.
+    /// The total number of entries ever added to `ended`.
     count: u64,
 }
 
-/// When records were read.
+/// The logical time at which records were read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Moment(u64);
 
-/// What a batch changes in `Space::Records`.
+/// The keys and ranges that a batch writes in `Space::Records`.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     keys: SmallVec<[Bytes; 1]>,
@@ -102,7 +101,7 @@ impl Written {
 }
 
 impl DeletedRuns {
-    /// A batch is about to be queued.
+    /// Call this before a batch is queued.
     pub fn begin(&self, written: &Written) {
         let mut state = self.lock();
         for key in &written.keys {
@@ -110,14 +109,14 @@ impl DeletedRuns {
             *state.under_way.entry(key.clone()).or_default() += 1;
         }
         if written.has_ranges {
-            // They drop whole vnodes, so not much is lost.
+            // Range deletions only come from large removals such as whole vnodes, so clearing the cache costs little.
             state.runs.clear();
             state.bytes = 0;
             state.ranges_under_way += 1;
         }
     }
 
-    /// A batch is visible, or will never be.
+    /// Call this once a batch is visible, or has definitely failed.
     pub fn end(&self, written: Written) {
         let mut state = self.lock();
         for key in written.keys {
@@ -132,7 +131,7 @@ impl DeletedRuns {
         }
         if written.has_ranges {
             state.ranges_under_way -= 1;
-            // Nobody can judge what was read before this.
+            // Runs that were read before a range deletion can't be validated.
             state.ended.clear();
             state.count += 1;
         }
@@ -140,12 +139,12 @@ impl DeletedRuns {
         state.ended.drain(..too_many);
     }
 
-    /// To be called before records are read that may be remembered.
+    /// Call this before reading records that may be cached.
     pub fn moment(&self) -> Moment {
         Moment(self.lock().count)
     }
 
-    /// Remembers a run whose records were read after `since`, unless a write may have changed them.
+    /// Caches a run whose records were read after `since`, unless a write may have changed them.
     pub fn remember(&self, run: Run, since: Moment) {
         let mut state = self.lock();
         if !state.is_unchanged(&run, since) {
@@ -162,7 +161,7 @@ impl DeletedRuns {
         }
     }
 
-    /// The run with which a range begins in this order, if it lies in the range as a whole.
+    /// The run at the start of a range in this order, if the range contains all of it.
     pub fn first_in(&self, range: &KeyRange, order: Order, now_ms: u64) -> Option<Run> {
         let state = self.lock();
         let run = match order {
@@ -178,13 +177,13 @@ impl DeletedRuns {
     }
 
     fn lock(&self) -> MutexGuard<'_, RememberedRuns> {
-        // Nothing panics under the lock half way through a change.
+        // Poisoning is harmless: no code panics in the middle of an update.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl RememberedRuns {
-    /// The first run that ends behind a key.
+    /// The first run that ends after a key.
     fn first_behind(&self, key: &[u8]) -> Option<&Run> {
         let behind = (Bound::Excluded(key), Bound::Unbounded);
         self.runs.range::<[u8], _>(behind).next().map(|(_, run)| run)
@@ -209,7 +208,7 @@ impl RememberedRuns {
             && !self.ended.iter().rev().take(ended).any(is_in_run)
     }
 
-    /// Drops a run to make room: each time the one behind the last.
+    /// Evicts one run, round-robin in key order.
     fn drop_one(&mut self) {
         let next = self.first_behind(&self.dropped_at).or_else(|| self.first_behind(&[]));
         let Some(upper) = next.map(|run| run.upper.clone()) else { return };

@@ -1,10 +1,9 @@
-//! What a data directory says of itself: whose it is, how often it was started, and whether the
-//! last stop was clean (correctness, section 2 "When the actor is retired", section 7 rule 8).
+//! A data directory's metadata: its owner, how often it was started, and whether the last stop was clean (correctness,
+//! section 2 "When the actor is retired", section 7 rule 8).
 //!
-//! The marker of a clean stop is the last thing that a run writes. It counts only if the store has
-//! recovered to exactly the write of the marker: anything written after it, or lost before it,
-//! shows in the store's sequence number. It is removed, with the new boot number, in one fsynced
-//! batch before anything else is done.
+//! The clean-stop marker is the last write of a run. It counts only if the store has recovered to exactly that write: a
+//! later or a lost write shows in the store's sequence number. At startup, before anything else, one fsynced batch
+//! removes the marker and stores the new boot number.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +94,7 @@ impl From<FormedState> for ClusterState {
     }
 }
 
-/// How many starts a directory remembers. By these, peers tell whether it is the one they knew.
+/// How many starts a directory remembers. Peers use this history to recognize the directory.
 pub(super) const HISTORY: usize = 64;
 
 /// The last thing a clean run writes.
@@ -110,50 +109,46 @@ struct CleanStop {
 /// Why a directory can't be used. The text says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "the data directory belongs to node {found}, and this node is {expected}; set data_dir to \
          this node's own directory, or id to {found}"
     )]
     OtherNode {
-        /// The node that it belongs to.
+        /// The directory's owner.
         found: NodeId,
-        /// The node that opened it.
+        /// The node that opened the directory.
         expected: NodeId,
     },
-    /// A newer release wrote it.
+    /// A newer release wrote the directory.
     #[error(
         "the data directory has format {found}, newer than this release knows ({known}); start the \
          release that wrote it, or a newer one"
     )]
     NewerFormat {
-        /// The format that it has.
         found: u32,
-        /// The newest that this release knows.
+        /// The newest format that this release knows.
         known: u32,
     },
-    /// A newer release wrote a part of it.
+    /// A newer release wrote a part of the directory.
     #[error(
         "a part of the data directory has format {0}, newer than this release knows; start the \
          release that wrote it, or a newer one"
     )]
     NewerPart(u8),
-    /// Its content is damaged.
     #[error(
         "the data directory is damaged ({0}); start the node with `starling server --rebuild`, which \
-         empties it and takes everything in from the peers"
+         empties it and copies all data from the peers"
     )]
     Damaged(#[source] frame::FrameError),
-    /// A running process of it went back in time.
+    /// A running process was restored from a snapshot that included its memory.
     #[error(
         "this node's machine was restored together with its memory, so the data directory may hold versions that \
          clash with those of other nodes. Start the node once with --rebuild"
     )]
     Forgotten,
-    /// It can't be read.
     #[error("the data directory can't be read: {0}")]
     Read(#[from] ReadError),
-    /// It can't be written.
     #[error("the data directory can't be written: {0}")]
     Write(#[from] CommitError),
 }
@@ -236,7 +231,7 @@ impl<'a> Directory<'a> {
         })
     }
 
-    /// Counts the start and takes the clean-stop marker away; fsynced. Nothing may be written before.
+    /// Records the start and removes the clean-stop marker; fsynced. Must be the first write.
     pub(crate) async fn count_start(self, opened: &Opened) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         batch.delete(Space::Meta, MetaKey::CleanStop);
@@ -290,12 +285,12 @@ impl<'a> Directory<'a> {
         Ok(self.read(&MetaKey::Drop).await?.unwrap_or_default())
     }
 
-    /// Stores that number; fsynced.
+    /// Stores the number of the last drop that was carried out here; fsynced.
     pub(crate) async fn note_drop(self, number: u64) -> Result<(), CommitError> {
         self.write(MetaKey::Drop, &number).await
     }
 
-    /// The node that it belongs to; `None` if nothing was ever written to it.
+    /// The node that owns the directory; `None` if it was never written.
     pub(crate) async fn owner(self) -> Result<Option<NodeId>, DirectoryError> {
         Ok(self.read::<Identity>(&MetaKey::Identity).await?.map(|identity| identity.node))
     }
@@ -324,7 +319,7 @@ impl<'a> Directory<'a> {
         Ok(Some(frame::decode(&stored, STATE_FORMAT)?))
     }
 
-    /// Stores what this node has promised and accepted for the next epoch; fsynced.
+    /// Stores this node's acceptor state for the next epoch; fsynced.
     pub(crate) async fn keep_register(self, acceptor: &Acceptor) -> Result<(), CommitError> {
         if let Some(state) = acceptor.accepted() {
             self.promise_level(state.features.level()).await?;
@@ -334,7 +329,7 @@ impl<'a> Directory<'a> {
         self.store.commit(batch, Syncing::Always).await
     }
 
-    /// What this node has promised and accepted.
+    /// Loads this node's acceptor state.
     pub(crate) async fn register(self) -> Result<Option<Acceptor>, DirectoryError> {
         let Some(stored) = self.store.get(Space::Meta, MetaKey::Register.to_bytes()).await? else {
             return Ok(None);
@@ -434,7 +429,7 @@ mod tests {
     use starling_storage::MemoryStore;
 
     #[tokio::test]
-    async fn a_part_of_a_newer_release_is_not_called_damaged() {
+    async fn data_from_a_newer_release_is_not_reported_as_damaged() {
         let store = MemoryStore::new(Durability::Sync);
         let mut batch = Batch::default();
         batch.put(Space::Meta, MetaKey::Identity, frame::encode(u8::MAX, &0_u8));
@@ -445,7 +440,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn promises_of_the_format_before_bind_as_before() {
+    async fn promises_in_the_previous_format_stay_binding() {
         let base = StateStamp {
             cluster: ClusterId::new(7),
             recovery: RecoveryNumber::default(),

@@ -1,7 +1,6 @@
-//! Whether this node's disk takes writes. Below the floor of free space, writes are refused before
-//! the store meets a full disk (correctness, section 8). While the disk fails or hangs, they are
-//! refused before they wait for it. Reads go on, and so do writes as soon as the disk takes them
-//! again.
+//! Tracks whether this node's disk accepts writes. Below the *floor* of free space, writes are rejected before the
+//! store runs into a full disk (correctness, section 8). While the disk fails or hangs, writes are rejected instead of
+//! waiting. Reads continue, and writes resume as soon as the disk recovers.
 
 mod deleted_runs;
 pub mod directory;
@@ -26,10 +25,10 @@ use starling_storage::{
     Batch, BoxFuture, CommitError, Health, Space, Store, Syncing, least_free_bytes,
 };
 
-/// How often the disk is checked. The floor must exceed what is written in between.
+/// How often the disk is checked. The floor must exceed the bytes written between two checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The part of the floor that deletions may use: 1 in so many bytes.
+/// Deletions may use 1/`RESERVE` of the floor.
 ///
 /// A deletion replaces its key's record by a small one: some 200 bytes, or 6 KiB if 128 writes with an
 /// `Idempotency-Key` are remembered. It is written to the log, to a data file, and as a hint for each replica that is
@@ -37,19 +36,18 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// compactions that free the space of what was deleted.
 const RESERVE: u64 = 2;
 
-/// What the disk does with writes.
+/// The disk's ability to accept writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Condition {
     Fine,
-    /// It has less free space than its floor, and takes nothing but deletions.
+    /// Free space is below the floor. Only deletions are accepted.
     Full,
-    /// It has no room, not even for deletions.
+    /// There is no space even for deletions.
     Exhausted,
-    /// It fails or hangs, in words for people.
+    /// The disk fails or hangs. Holds a human-readable reason.
     Failing(String),
 }
 
-/// See the module's head.
 pub struct Disk {
     runtime: Arc<Runtime>,
     pub store: Arc<dyn Store>,
@@ -75,7 +73,7 @@ impl Disk {
         Directory::new(&*self.store)
     }
 
-    /// Why writes are to be refused, if they are.
+    /// The reason to reject writes, if any.
     pub fn refusal(&self) -> Option<Refusal> {
         match &*self.lock() {
             Condition::Fine => None,
@@ -84,7 +82,7 @@ impl Disk {
         }
     }
 
-    /// What is wrong with the disk, other than that it is full.
+    /// Describes the disk's failure, if any. A full disk is not a failure.
     pub fn failure(&self) -> Option<String> {
         match &*self.lock() {
             Condition::Failing(why) => Some(why.clone()),
@@ -92,13 +90,13 @@ impl Disk {
         }
     }
 
-    /// Commits a batch. Each that fails is reported in the same way.
+    /// Commits a batch, and reports a failure.
     pub async fn commit(&self, batch: Batch, syncing: Syncing) -> Result<(), CommitError> {
         self.queue(batch, syncing).await.inspect_err(|error| self.note_failed(error))
     }
 
-    /// Queues a batch, as [`Store::commit`] does. Every change of a record has to come this way, as lists skip what this
-    /// node remembers of deleted ones.
+    /// Queues a batch, like [`Store::commit`]. Every update of a record must use this, to keep the cache of deleted
+    /// runs valid.
     pub fn queue(
         &self,
         batch: Batch,
@@ -112,7 +110,8 @@ impl Disk {
         let (queued, runs) = (self.store.commit(batch, syncing), Arc::clone(&self.deleted_runs));
         Box::pin(async move {
             let outcome = queued.await;
-            // Whoever can't tell whether a batch was applied can't tell when, either. Nothing is remembered there then.
+            // A batch with an unknown outcome could become visible at any time. Leave its keys pending, so that their
+            // runs are never cached.
             if !outcome.as_ref().is_err_and(CommitError::may_be_applied) {
                 runs.end(written);
             }
@@ -120,7 +119,7 @@ impl Disk {
         })
     }
 
-    /// Checkpoints in the deleted records with which a range of `Space::Records` begins.
+    /// Computes checkpoints in the deleted records at the start of a range of `Space::Records`.
     pub async fn skip_deleted(&self, skipping: Skipping) -> Vec<Skipped> {
         let read = |range, order, limit| self.store.walk(Space::Records, vec![range], order, limit);
         self.deleted_runs.skip(read, skipping).await
@@ -179,7 +178,7 @@ impl Disk {
         }
     }
 
-    /// With less free space the disk counts as full.
+    /// The free space below which the disk counts as full.
     fn least_free_bytes(&self) -> u64 {
         let floor = self.runtime.settings.storage.min_free_bytes;
         least_free_bytes(floor, self.store.compaction_bytes())
@@ -218,7 +217,7 @@ impl Disk {
 }
 
 impl Disk {
-    /// Refuses changes while this node does not serve, or its disk fails. That it is full is no reason.
+    /// Fails while this node does not serve, or its disk fails. A full disk passes.
     pub fn refuse_while_failing(&self) -> Result<(), Refusal> {
         let is_serving = matches!(*self.runtime.phase.borrow(), Phase::Serving);
         match self.refusal() {
@@ -228,13 +227,13 @@ impl Disk {
         }
     }
 
-    /// Refuses deletions unless this node takes them now: on a full disk, as long as the reserve lasts.
+    /// Fails unless this node accepts deletions now. A full disk accepts them while the reserve lasts.
     pub fn refuse_deletions(&self) -> Result<(), Refusal> {
         let has_reserve = *self.lock() == Condition::Full;
         if has_reserve { self.refuse_while_failing() } else { self.refuse_writes() }
     }
 
-    /// Refuses writes unless this node takes them now.
+    /// Fails unless this node accepts writes now.
     pub fn refuse_writes(&self) -> Result<(), Refusal> {
         if !matches!(*self.runtime.phase.borrow(), Phase::Serving) {
             return Err(Refusal::NotServing);

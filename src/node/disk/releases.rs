@@ -1,9 +1,9 @@
 //! Which releases may open a data directory.
 //!
-//! Until the node promises a feature level, the release before can open its directory, so an upgrade can be
-//! taken back. With the promise, an empty column family is made that is named after the release needed:
-//! older ones refuse the directory for it, and show that name. Then the directory gets a new format. Only
-//! after that may anything be stored that older releases don't know.
+//! Until the node promises a feature level, the previous release can open its directory, so an upgrade can be rolled
+//! back. The promise creates an empty column family named after the required release. Older releases reject a directory
+//! with that column family, and print its name. Then the directory gets a new format. Only after that may the node
+//! store data that older releases don't know.
 
 use super::directory::{Directory, DirectoryError};
 use crate::runtime::opened::{Boot, Upgraded};
@@ -27,7 +27,7 @@ impl Directory<'_> {
         if found > known { Err(DirectoryError::NewerFormat { found, known }) } else { Ok(()) }
     }
 
-    /// Since when only releases like this one have opened the directory, this start included.
+    /// The time since which no older release has opened the directory.
     pub(super) async fn upgraded(
         self,
         previous: Option<&Boot>,
@@ -50,8 +50,8 @@ impl Directory<'_> {
         Ok(FeatureLevel::new(u8::try_from(format.saturating_sub(FORMAT)).unwrap_or(u8::MAX)))
     }
 
-    /// Promises that no release will open the directory that does not support this level; fsynced. Has to
-    /// come before anything of that level is stored.
+    /// Locks out all releases that do not support this level; fsynced. Must be called before any data of that level is
+    /// stored.
     pub(crate) async fn promise_level(self, level: FeatureLevel) -> Result<(), CommitError> {
         if level == FeatureLevel::default() || self.format_level().await.is_ok_and(|l| l >= level) {
             return Ok(());
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_promise_ends_the_way_back() {
+    async fn promising_a_feature_level_prevents_a_downgrade() {
         let store = MemoryStore::new(Durability::Sync);
         start(&store, Release::FIRST, 1).await;
         let directory = Directory::new(&store);

@@ -60,7 +60,7 @@ impl Directory<'_> {
         self.write(MetaKey::Renewal, &Renewal { folder: None, ..renewal.clone() }).await
     }
 
-    /// Adds to a batch the removal of all that belongs to the old cluster. Records, hints and exact buckets stay.
+    /// Adds deletions of the old cluster's metadata to a batch. Records, hints and exact buckets stay.
     async fn forget_cluster(self, batch: &mut Batch) -> Result<(), DirectoryError> {
         for (key, _) in self.all(Space::Meta).await? {
             let stays = matches!(

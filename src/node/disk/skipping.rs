@@ -1,4 +1,4 @@
-//! Skipping the deleted records with which a range begins, for lists.
+//! Skips the deleted records at the start of a range, for lists.
 
 use bytes::Bytes;
 
@@ -13,11 +13,12 @@ use starling_types::{KeyRange, Order};
 #[cfg(test)]
 mod tests;
 
-/// For how long a value must have expired to be skipped. The clocks of nodes differ, and the coordinator's decides
-/// what a list shows.
+/// How long ago a value must have expired to be skipped. Clocks differ between nodes, and the coordinator's clock
+/// decides what a list shows.
 const EXPIRED_FOR_MS: u64 = 60_000;
 
-/// How many records are read at first, as a value may follow soon. Each further read has four times as many.
+/// The number of records in the first read. It is small, because a live value may come soon. Each later read is four
+/// times as large.
 const FIRST_READ: usize = 64;
 
 /// How many records are read at once at most.
@@ -26,30 +27,30 @@ const LARGEST_READ: usize = 4_096;
 /// How many bytes are read at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// An answer ends once so many records were read for it. The next one goes on there.
+/// The maximum number of records read for one response. The next request resumes there.
 const MOST_READ: usize = 16_384;
 
-/// An answer skips at most so many runs.
+/// The maximum number of runs skipped for one response.
 const MOST_RUNS: usize = 1_024;
 
-/// What is skipped, and how.
+/// The parameters of a skip.
 #[derive(Clone, Debug)]
 pub struct Skipping {
-    /// Of `Space::Records`, in one bucket of one vnode.
+    /// A range of `Space::Records`, within one bucket of one vnode.
     pub range: KeyRange,
     pub order: Order,
     pub steps: ListSteps,
-    /// The time, in ms since 1970: by it values have expired.
+    /// The time for expiry checks, in ms since 1970.
     pub now_ms: u64,
 }
 
-/// A checkpoint: a key of `Space::Records` up to which there are deleted records alone, and the sum of their hashes.
+/// A checkpoint: a key of `Space::Records` up to which all records are deleted, and the sum of their hashes.
 pub type Skipped = (Bytes, u64);
 
 /// The run that is being read.
 #[derive(Debug, Default)]
 struct OpenRun {
-    /// Its end from which it is read; `None`: not known, as the range begins within the run.
+    /// The bound at which reading entered the run. `None` if the range begins inside the run.
     begin: Option<Bytes>,
     /// When this node began to read it.
     since: Option<Moment>,
@@ -64,28 +65,28 @@ struct Sweep<'a> {
     runs: &'a DeletedRuns,
     skipping: Skipping,
     sum: u64,
-    /// The last record of each run, then every record of the one that is being read: replicas differ most often in the
-    /// last deletions, and a list is to go on right before those.
+    /// The last record of each finished run, then every record of the current run. Replicas differ most often in the
+    /// latest deletions, and a list should resume just before those.
     checkpoints: Vec<Skipped>,
     /// How many runs were skipped, and have a checkpoint.
     skipped: usize,
     run: OpenRun,
 }
 
-/// How a sweep goes on after some records.
+/// A sweep's next action after a page of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
-    /// With those behind them.
+    /// Read the following records.
     ReadOn,
-    /// With what is left of the range, which begins with a remembered run.
+    /// Skip the cached run that comes next.
     Jump,
-    /// Not at all: the next record has a value, or can't be read.
+    /// Stop: the next record has a value, or can't be read.
     End,
 }
 
 impl DeletedRuns {
-    /// Checkpoints in the deleted records with which a range begins. The last one stands before the first record that
-    /// has a value, unless the records are too many to be read for one answer.
+    /// Computes checkpoints in the deleted records at the start of a range. The last checkpoint is just before the
+    /// first live record, unless there are too many records for one response.
     ///
     /// `read_page` reads from `Space::Records`.
     pub async fn skip<'a>(
@@ -104,7 +105,7 @@ impl DeletedRuns {
             let (range, order) = (sweep.skipping.range.clone(), sweep.skipping.order);
             let limit = ScanLimit { entries: at_once, bytes: READ_BYTES };
             let since = self.moment();
-            // What can't be read is reported by the reads that follow.
+            // The list's next read will report the error.
             let Ok(page) = read_page(range, order, limit).await else { break };
             (read, at_once) = (read + page.entries.len(), LARGEST_READ.min(4 * at_once));
             match (sweep.take(page.entries, since), page.next) {
@@ -118,7 +119,7 @@ impl DeletedRuns {
 }
 
 impl Sweep<'_> {
-    /// Skips the remembered run with which the rest of the range begins, if there is one.
+    /// Skips the cached run at the start of the remaining range, if there is one.
     fn skip_run(&mut self) -> bool {
         let Skipping { range, order, now_ms, .. } = &self.skipping;
         let Some(run) = self.runs.first_in(range, *order, *now_ms) else { return false };
@@ -141,7 +142,7 @@ impl Sweep<'_> {
         self.run.since.get_or_insert(since);
         for (key, stored) in entries {
             let Ok((record, digest)) = decode_with_digest(&stored) else { return Then::End };
-            // Replicas turn records into husks at different times, so lists take a husk for no record.
+            // Replicas turn records into husks at different times, so lists treat a husk as absent.
             if record.is_husk() {
                 continue;
             }
@@ -183,7 +184,7 @@ impl Sweep<'_> {
         self.checkpoints.push((key, self.sum));
     }
 
-    /// Ends the run that is being read, and begins the next one. Returns whether that one is remembered.
+    /// Ends the current run, and begins the next one. Returns whether the next one is cached.
     fn end_run(&mut self, border: &Bytes, since: Moment) -> bool {
         self.keep_last_checkpoint();
         let begin = Some(border.clone());
@@ -217,7 +218,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// Leaves only what lies behind this bound.
+    /// Narrows the range to the part after this bound.
     fn leave(&mut self, bound: Bytes) {
         self.skipping.range = self.skipping.range.left_from(bound, self.skipping.order);
     }

@@ -1,4 +1,4 @@
-//! What a data directory keeps of its own starts and of those of its peers (correctness, section 11).
+//! Stores the history of this directory's starts, and of its peers' starts (correctness, section 11).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use starling_storage::schema::MetaKey;
 use starling_storage::{Batch, CommitError, Space, Syncing};
 use starling_types::BootNumber;
 
-/// What release 0.2.0 keeps of a peer's starts.
+/// A peer's starts, in the format of release 0.2.0.
 #[derive(Serialize, Deserialize)]
 struct PeerBoot {
     last: PastBoot,
@@ -58,7 +58,7 @@ impl Directory<'_> {
         self.write(MetaKey::Lineage, lineage).await
     }
 
-    /// What is known of the peers, in the order of their data directories.
+    /// Loads the notes on peers, sorted by their data directory ids.
     pub(super) async fn peer_notes(self) -> Result<Vec<PeerNote>, DirectoryError> {
         let mut notes = Vec::new();
         match self.read::<PeerNotes>(&MetaKey::PeerNotes).await? {
@@ -81,7 +81,7 @@ impl Directory<'_> {
         Ok(sorted.into_values().collect())
     }
 
-    /// Stores what is known of the peers, as one change; fsynced.
+    /// Stores the notes on peers atomically; fsynced.
     pub(crate) async fn keep_peer_notes(
         self,
         notes: &[PeerNote],

@@ -1,4 +1,4 @@
-//! One round of applying: takes committed entries to the state, responds to their proposers, and stores the state.
+//! One apply round: applies committed entries to the state, responds to their proposers, and stores the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use starling_storage::schema::CopyKeys;
 /// A round ends once its entries, the rows that it has loaded and the changed rows of indexes have this many bytes.
 pub(super) const ROUND_BYTES: u64 = 4 << 20;
 
-/// By the position of their entries.
+/// Waiting proposers, keyed by the log position of their entries.
 pub(super) type Proposers = BTreeMap<LogPosition, Proposer>;
 
 /// A transaction that is applied, and not yet on enough disks to be acknowledged.
@@ -33,7 +33,6 @@ pub(super) struct Unacknowledged {
     pub outcome: TransactionOutcome,
 }
 
-/// See the module's head.
 pub(super) struct ApplyRound {
     pub exact: Arc<Exact>,
     pub running: Arc<RunningMember>,
@@ -47,7 +46,7 @@ pub(super) struct ApplyRound {
 /// The result of a round.
 pub(super) struct AppliedRound {
     pub head: StateHead,
-    /// The proposers of the entries that it has left for the next round.
+    /// The proposers of the entries left for the next round.
     pub proposers: Proposers,
     pub unacknowledged: Vec<Unacknowledged>,
 }
@@ -60,7 +59,7 @@ impl ApplyRound {
         let commands = entries.iter().map(|entry| self.command_of(entry));
         let commands: Vec<_> = commands.collect::<Result<_, _>>().ok()?;
         let all = commands.iter().flatten().flat_map(|command| machine.lacks(command));
-        // Rows that are not cached are read together. Receipts may be large, and are seldom there.
+        // Load uncached key rows together. Receipts are left out: they may be large, and seldom exist.
         let keys = all.filter(|name| matches!(name, RowName::Key(_))).collect();
         let mut bytes = self.load(&mut machine, keys).await?;
         let (mut syncing, mut unacknowledged) = (Syncing::Later, Vec::new());

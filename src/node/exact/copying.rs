@@ -29,14 +29,15 @@ const TRIES: usize = 4;
 /// How long a receiver waits after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// What a member keeps for those that copy its state, or catch up after a copy.
+/// The snapshots and log positions kept for members that are copying the state, or catching up after a copy.
 #[derive(Default)]
 pub(super) struct CopySources(BTreeMap<MemberId, CopySource>);
 
 struct CopySource {
-    /// With its number and its copy. `None` once the receiver has installed the state.
+    /// The snapshot with its id and the keys of the copy that it serves. `None` once the receiver has installed the
+    /// state.
     snapshot: Option<(u64, CopyKeys, Arc<dyn Snapshot>)>,
-    /// The receiver needs the entries behind this index.
+    /// The receiver needs the entries after this index.
     index: u64,
     progressed: Instant,
 }
@@ -47,7 +48,7 @@ impl CopySources {
         self.0.retain(|_, source| source.progressed.elapsed() < PATIENCE);
     }
 
-    /// The index behind which the log is still needed. `matched` tells how far a member has it.
+    /// The index after which the log is still needed. `matched` returns a member's match index.
     pub fn needed_after(&mut self, matched: impl Fn(MemberId) -> u64) -> u64 {
         for (id, source) in self.0.iter_mut().filter(|(id, source)| matched(**id) > source.index) {
             *source =
@@ -74,7 +75,7 @@ impl Exact {
     ) -> Option<ExactAnswer> {
         if cursor.is_none() {
             let mut sources = lock(&member.sources);
-            // While the view is held, its copy is not replaced. The store may be ahead of it, never behind.
+            // The copy can't be replaced while the view is borrowed. The store may be ahead of the view, never behind.
             let view = member.view.borrow();
             let keys = CopyKeys { group: member.group, copy: view.copy? };
             let snapshot =

@@ -1,4 +1,4 @@
-//! A member's work on the disk, and when that counts as hanging (correctness, section 12, rule 9).
+//! A member's disk I/O, and the detection of a hanging disk (correctness, section 12, rule 9).
 
 use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,12 +19,12 @@ const LEAST_BYTES_PER_MS: usize = 10_000;
 /// How long to wait before a failed read or write is tried again.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The time that so many bytes may take on top of a small request.
+/// The extra time allowed for this many bytes, beyond that for a small request.
 pub(super) const fn time_for(bytes: usize) -> Duration {
     Duration::from_millis((bytes / LEAST_BYTES_PER_MS) as u64)
 }
 
-/// When a piece of work last got further.
+/// When a disk operation last made progress.
 #[derive(Clone)]
 pub(super) struct DiskProgress(Arc<Mutex<Instant>>);
 
@@ -37,7 +37,7 @@ impl DiskProgress {
 /// Work on the disk that is under way.
 pub(super) struct DiskWork<T> {
     progress: DiskProgress,
-    /// The most bytes that were being written meanwhile. A small write waits behind them.
+    /// The peak of concurrently written bytes. A small write may be queued behind them.
     queued_bytes: usize,
     work: BoxFuture<'static, T>,
 }
@@ -74,7 +74,7 @@ impl Drop for WritingBytes<'_> {
     }
 }
 
-/// Commits a batch, again and again until that succeeds. Doing it twice changes nothing.
+/// Commits a batch, retrying until it succeeds. The batch is idempotent.
 pub(super) async fn commit(exact: Arc<Exact>, batch: Batch, syncing: Syncing) {
     exact.writing_bytes.fetch_add(batch.bytes(), Ordering::Relaxed);
     let _counted = WritingBytes(&exact.writing_bytes, batch.bytes());

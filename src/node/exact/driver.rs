@@ -38,7 +38,7 @@ const TICK: Duration = Duration::from_millis(TICK_MS);
 /// How long a packet has to arrive, unless it is large.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the id that a node has named counts. It names the id once a second.
+/// How long a node's application to join stays valid. The node repeats it once a second.
 const APPLICATION_AGE: Duration = Duration::from_secs(3);
 
 /// How often a leader that is awake compares the members with the ring.
@@ -47,11 +47,11 @@ const STEER_EVERY: Duration = Duration::from_millis(100);
 /// The most events that are taken at once, and the most entries in one round of applying.
 const AT_ONCE: usize = 512;
 
-/// The log that is kept for a member that copies the state may be this long, or as long as the state. Beyond that, a new
-/// copy is the shorter way.
+/// The log kept for a member that copies the state may grow to this size, or to the size of the state. Beyond that, a
+/// new copy is cheaper.
 const LOG_FOR_COPIES_BYTES: u64 = 1 << 30;
 
-/// Reads that wait for the leader to make sure of its majority. Those that arrive during a round share the next one.
+/// Reads that wait for the leader to confirm its majority. Reads that arrive during a round share the next one.
 #[derive(Default)]
 struct ReadRounds {
     round: u64,
@@ -140,7 +140,7 @@ impl MemberDriver {
                 copied = DiskWork::finish(&mut self.copying) => self.copied = copied,
                 _ = inbox.recv_many(&mut events, AT_ONCE), if !ticking.is_elapsed() || was_asleep => {}
                 () = &mut ticking, if !was_asleep => {
-                    // What has arrived comes first: after a stall it shows that the others are well.
+                    // Handle queued events before the tick: after a stall, they show that the other members are alive.
                     events.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(AT_ONCE));
                     self.handle(std::mem::take(&mut events));
                     self.tick();
@@ -177,8 +177,8 @@ impl MemberDriver {
         }
     }
 
-    /// A member whose disk takes no writes stays silent, so the others go on without it. Below the floor of free space
-    /// it still takes entries: they may be the deletions that free some.
+    /// A member whose disk accepts no writes stays silent, so the others continue without it. Below the floor of free
+    /// space it still accepts entries, because they may be deletions that free space.
     fn receive(&mut self, packet: Packet) {
         if self.exact.runtime.instruments.has(PlantedBug::SummaryIgnored)
             && matches!(packet.body, PacketBody::Summary(..))
@@ -224,7 +224,7 @@ impl MemberDriver {
         }
     }
 
-    /// The era that a leader has to begin before its next command, if it has to.
+    /// The era that a leader has to begin before its next command, if any.
     fn new_era(&self, layout: &Layout) -> Option<NewEra> {
         let runtime = &self.exact.runtime;
         let least_revision = layout.state.features.orders(&self.running.bucket)?.least_revision;
@@ -240,7 +240,7 @@ impl MemberDriver {
         })
     }
 
-    /// How many copies a write needs, of how many, beside a count of copies.
+    /// Combines `got` with the required and total number of copies.
     fn acks(&self, layout: &Layout, got: u8) -> Acks {
         let Acks { mut required, n, .. } = needed_copies(layout, &self.running.bucket);
         if self.exact.runtime.instruments.has(PlantedBug::FounderAcknowledgesAlone) {
@@ -281,8 +281,8 @@ impl MemberDriver {
         }
     }
 
-    /// Why a command is not appended. Closing is checked here, in the order of the log: a transaction that finds a
-    /// closed bucket empty is then behind all writes.
+    /// The reason to reject a command, if any. Whether the bucket is closed is checked here, in log order, so that a
+    /// transaction that finds a closed bucket empty comes after all writes.
     fn refusal(&mut self, layout: Option<&Layout>, work: &Work) -> Option<ExactAnswer> {
         if self.member.leads().is_none() {
             return Some(ExactAnswer::Elsewhere(self.member.leader()));
@@ -325,7 +325,7 @@ impl MemberDriver {
         }
     }
 
-    /// Once a second, also while the group sleeps.
+    /// Periodic upkeep. Runs once a second, even while the group sleeps.
     fn look(&mut self) {
         self.steer();
         let (Some(layout), log) = (self.exact.layout.get(), self.member.log()) else { return };
@@ -364,7 +364,7 @@ impl MemberDriver {
         self.member.steer(&wanted, &applicants);
     }
 
-    /// Begins all that the member asks for.
+    /// Starts all work that the Raft member has requested.
     fn carry_out(&mut self) {
         if let Some(copied) = self.copied.take_if(|_| self.applying.is_none()) {
             self.install(copied);
@@ -534,7 +534,7 @@ impl MemberDriver {
     }
 }
 
-/// Sends a packet once, after adding the entries that are only on the disk. Raft repeats what is lost.
+/// Sends a packet once, after loading the entries that are only on disk. Raft resends lost packets.
 async fn send(
     exact: Arc<Exact>,
     bucket: Bucket,

@@ -1,4 +1,4 @@
-//! Has a leader log the declarations of its bucket's indexes, and build them (correctness, section 16).
+//! Makes a leader append its bucket's index declarations to the log, and build the indexes (correctness, section 16).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +19,15 @@ use starling_protocol::index::{BuildState, IndexId};
 use starling_storage::{KeyRange, ScanLimit};
 use starling_types::{Key, Order};
 
-/// How often the groups are looked at, and the longest round.
+/// How often the groups are checked. Also the time limit of a round.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often they are looked at while a group has work left.
+/// How often the groups are checked while one has work left.
 const LOOK_SOON: Duration = Duration::from_millis(50);
 
-/// The most that one step indexes. Clients' writes wait while it is applied.
+/// The size limit of one build step. Client writes wait while a step is applied.
 const STEP: ScanLimit = ScanLimit { entries: 256, bytes: PAGE_BYTES };
 
-/// See the module's head.
 pub(super) struct IndexRounds {
     pub exact: Arc<Exact>,
     /// The cluster state of the last round.
@@ -47,7 +46,7 @@ impl Recurring for IndexRounds {
 
     async fn round(&mut self, _report: &Report) -> Stand {
         let (exact, layout) =
-            (&self.exact, self.exact.layout.get().expect("only a serving node goes on"));
+            (&self.exact, self.exact.layout.get().expect("a serving node has a layout"));
         self.seen = Some(layout.stamp);
         let features = &layout.state.features;
         let rounds =
@@ -79,7 +78,7 @@ impl Exact {
         members.map(report).filter(|report| !report.indexes.is_empty()).collect()
     }
 
-    /// Has a leader do the work that is left, and a follower wake its group for it. `None` if some is left.
+    /// On a leader, does the remaining index work. On a follower, wakes the group. `None` if work remains.
     async fn keep_indexes(&self, layout: &Layout, member: &RunningMember) -> Option<()> {
         let (declared, mut pace) = (layout.state.features.indexes(&member.bucket), None);
         loop {
@@ -101,7 +100,7 @@ impl Exact {
                 return Some(());
             }
             if leader != Some(member.id) {
-                // The leader may have died in its sleep.
+                // The leader may have died while the group was asleep.
                 member.tell(MemberEvent::Wake);
                 return None;
             }

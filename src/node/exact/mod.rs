@@ -5,7 +5,7 @@
 //! | `operations` | turns clients' requests into transactions and queries, and their results into responses |
 //! | `routing` | finds the leader, and asks the next member if it is silent |
 //! | `serving` | responds to other nodes, and to this one |
-//! | `running`, `driver` | a member's task from outside and from inside: its log and its packets |
+//! | `running`, `driver` | the handle of a member's task, and the task itself, with its log and its packets |
 //! | `applying` | applies committed entries |
 //! | `disk_work` | tells a slow disk from one that hangs |
 //! | `copying` | sends a state to a member that the log can't bring up to date |
@@ -49,7 +49,6 @@ use starling_protocol::quorum::majority;
 use starling_storage::ReadError;
 use starling_types::{Bucket, GroupId, Weight};
 
-/// See the module's head.
 pub struct Exact {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -58,12 +57,12 @@ pub struct Exact {
     peers: Arc<Peers>,
     /// Held while a seat is changed.
     seating: tokio::sync::Mutex<()>,
-    /// The groups in which this node has a seat.
+    /// The groups in which this node has a *seat*: a stored member id with its data.
     seated: Mutex<BTreeSet<GroupId>>,
-    /// The groups that wait for an operator to accept a loss, by the last survey. Each with the copies to choose from, if
-    /// none is the best.
+    /// The groups that wait for an operator to accept a loss, according to the last survey. The value lists the copies
+    /// to choose from if none is clearly the best.
     lost: Mutex<BTreeMap<GroupId, Vec<CopyOffer>>>,
-    /// The length of the batches that members are writing.
+    /// The total size of the batches that members are writing.
     writing_bytes: AtomicUsize,
     members: Mutex<BTreeMap<GroupId, Arc<RunningMember>>>,
     routes: Mutex<BTreeMap<GroupId, GroupRoute>>,
@@ -91,7 +90,7 @@ impl Exact {
         })
     }
 
-    /// This node's data directory, as member ids name it.
+    /// The tag of this node's data directory in member ids.
     fn own_disk(&self) -> DiskTag {
         self.runtime.opened.identity.incarnation.into()
     }
@@ -112,19 +111,20 @@ impl Exact {
     }
 }
 
-/// The replicas of the partition that an exact bucket's name falls into.
+/// The replicas of the partition that an exact bucket's name hashes to.
 pub fn holders(layout: &Layout, bucket: &Bucket) -> ReplicaSet {
     layout.set_in(bucket, partition_of_exact(&layout.state, bucket))
 }
 
-/// On how many disks a write of a bucket has to be: a majority of its replicas, or of all nodes if those are fewer.
+/// The number of disks that must store a write: a majority of the bucket's replicas, or of all nodes if those are
+/// fewer.
 fn needed_copies(layout: &Layout, bucket: &Bucket) -> Acks {
     let n = holders(layout, bucket).n();
     let nodes = layout.state.all_nodes().filter(|node| node.weight != Weight::ZERO);
     Acks { got: 0, required: majority(nodes.take(n.into()).count() as u8), n }
 }
 
-/// Who should be in a bucket's group.
+/// The members that a bucket's group should have.
 fn wanted_members(layout: &Layout, bucket: &Bucket) -> WantedMembers {
     let set = holders(layout, bucket);
     let (present, next) = set.peers.split_at(usize::from(set.n()));
@@ -138,7 +138,7 @@ fn disk_of(peer: &Arc<Peer>) -> DiskTag {
     peer.incarnation.into()
 }
 
-/// The node with a data directory, if it may live.
+/// The node with this data directory, unless it was declared dead.
 pub fn peer_with(layout: &Layout, disk: DiskTag) -> Option<&Arc<Peer>> {
     layout.peers.iter().find(|peer| disk_of(peer) == disk)
 }

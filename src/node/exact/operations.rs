@@ -1,4 +1,4 @@
-//! Clients' requests in exact buckets: from the node's API to transactions and queries, and back.
+//! Translates client requests in exact buckets into transactions and queries, and their results into responses.
 
 mod freshness;
 
@@ -48,7 +48,7 @@ use starling_types::{
 /// How soon a wait for changes asks all members again, after one of them has failed.
 const WAIT_AGAIN: Duration = Duration::from_millis(500);
 
-/// How long a call for changes stays open at a member. A stop of that node does not wait for it.
+/// The long-poll timeout of a call for changes. An open call does not delay the member's shutdown.
 const LONGEST_CALL: Duration = Duration::from_secs(30);
 
 /// One request in one exact bucket.
@@ -58,11 +58,11 @@ struct BucketCall<'a> {
     bucket: &'a Bucket,
     group: GroupId,
     terms: &'a RequestOptions,
-    /// One member may serve it: it is a read at the level `one`, or with `max_staleness`.
+    /// Any one member may serve the request: it is a read at level `one`, or with `max_staleness`.
     is_stale: bool,
-    /// The members that have taken part, as the leader has counted them. Below feature level 3 it does not tell.
+    /// The members that took part, as counted by the leader. Not reported below feature level 3.
     acks: Option<Acks>,
-    /// The memory of the values that it has read.
+    /// The memory reserved for the values that were read.
     share: Option<Share>,
     freshness: ReadFreshness,
 }
@@ -144,7 +144,7 @@ impl Exact {
         }
     }
 
-    /// Does operations at one moment, or none of them.
+    /// Applies operations atomically.
     pub async fn atomic(&self, atomic: Atomic) -> Result<AtomicAnswer, OperationError> {
         let Atomic { bucket, operations, intent, terms } = atomic;
         let mut call = self.begin(&bucket, &terms, false)?;
@@ -176,7 +176,7 @@ impl Exact {
         call.results(&keys, end, is_replay)
     }
 
-    /// How many keys have values, behind all writes that were begun before. In a closed bucket that stays so.
+    /// Counts the live keys, after all writes that began earlier. In a closed bucket the count is final.
     pub async fn count_keys(
         &self,
         bucket: &Bucket,
@@ -185,7 +185,7 @@ impl Exact {
         Ok(self.begin(bucket, terms, false)?.transact(Vec::new(), None).await?.keys)
     }
 
-    /// A page of a bucket's keys, in their order and all at one moment.
+    /// A page of a bucket's keys, in key order, from one snapshot.
     pub async fn list(&self, list: List) -> Result<ListAnswer, ListError> {
         let (selection, now_ms) = (&list.selection, self.runtime.clock.wall_ms());
         let mut call = self.begin(&selection.bucket, &list.terms, true)?;
@@ -221,7 +221,7 @@ impl Exact {
         })
     }
 
-    /// The first keys in a range of an index, all at one moment.
+    /// The first keys in a range of an index, from one snapshot.
     pub(crate) async fn find(
         &self,
         list: &List,
@@ -243,7 +243,7 @@ impl Exact {
         Ok(FoundPage { keys: keys.collect(), last, shares: call.share.into_iter().collect() })
     }
 
-    /// The keys of a list's bucket and prefix that have changed behind a revision, deleted ones too.
+    /// The keys in a list's bucket and prefix that have changed after a revision, including deleted keys.
     pub async fn changes(&self, list: &List, after: u64) -> Result<ExactChanges, OperationError> {
         let mut call = self.begin(&list.selection.bucket, &list.terms, false)?;
         let keys = QueriedKeys::Changed(after, Bytes::clone(&list.selection.prefix));
@@ -288,7 +288,7 @@ impl Exact {
         timeout_at(deadline, waiting).await.unwrap_or(false)
     }
 
-    /// The members of a bucket's group, for people; `None` if no member responds.
+    /// Describes the members of a bucket's group for operators; `None` if no member responds.
     pub async fn group_view(&self, bucket: &Bucket) -> Option<GroupView> {
         let layout = self.layout.serving().ok()?;
         let survey = self.survey(&layout, bucket).await?;
@@ -323,7 +323,7 @@ impl Exact {
         })
     }
 
-    /// What each replica of an exact bucket holds of a key.
+    /// Reports a key's state on each replica of an exact bucket.
     pub async fn explain(
         &self,
         path: &KeyPath,
@@ -374,7 +374,7 @@ impl Exact {
     }
 }
 
-/// The `Idempotency-Key` of a single write names it among the writes of its key, as in other buckets.
+/// The `Idempotency-Key` of a single write is scoped to its key, as in other buckets.
 fn intent_of_one(operations: &[AtomicOperation]) -> Option<Intent> {
     let [AtomicOperation::Write(write) | AtomicOperation::Touch(write)] = operations else {
         return None;
@@ -489,7 +489,7 @@ impl BucketCall<'_> {
         }
     }
 
-    /// Does a transaction of reads, and stores nothing. Below feature level 3 it has to go through the log.
+    /// Runs a read-only transaction without storing anything. Below feature level 3 it has to go through the log.
     async fn read_together(
         &mut self,
         operations: Vec<KeyOperation>,
@@ -529,7 +529,7 @@ impl BucketCall<'_> {
         }
     }
 
-    /// Reads keys. If their values find no memory, it drops them, waits, and reads again.
+    /// Reads keys. If there is no memory for the values, drops them, waits for memory, and reads again.
     async fn read_page(&mut self, query: ExactQuery) -> Result<ExactPage, OperationError> {
         let ask = if self.is_stale { ExactAsk::ReadStale(query) } else { ExactAsk::Read(query) };
         let (mut share, room) = (Growing::default(), &self.exact.runtime.memory.clients);
@@ -550,7 +550,7 @@ impl BucketCall<'_> {
         }
     }
 
-    /// Only a stale read judges by this node's clock. A leader has removed what had expired.
+    /// Only a stale read checks expiry with this node's clock. A leader has already removed expired values.
     fn has_expired(&self, state: &KeyState) -> bool {
         self.is_stale && state.head.has_expired(self.exact.runtime.shared_ms())
     }

@@ -1,8 +1,8 @@
-//! Takes a client's request to the leader of a group.
+//! Routes a client's request to the leader of a group.
 //!
-//! If a member is silent, the next one is asked too, and the first call stays open: with slow disks it may be the only
-//! one that is ever answered. All copies of a transaction have the same number, so it takes effect once. A member that
-//! names a leader which this node does not reach is asked to pass the request on.
+//! If a member is silent, the next one is asked too. The first call stays open, because with slow disks it may be the
+//! only one that gets a response. All copies of a transaction have the same number, so it takes effect once. If a
+//! member names a leader that this node can't reach, that member is asked to relay the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const ASK_NEXT_AFTER: Duration = Duration::from_millis(150);
 /// How long to wait before the next call once all members were asked in vain, as during an election.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What this node knows of a group as a coordinator.
+/// This coordinator's routing state for one group.
 #[derive(Debug)]
 pub(super) struct GroupRoute {
     session: u64,
@@ -58,25 +58,25 @@ impl Drop for OpenRequest<'_> {
     }
 }
 
-/// The search for a member that does one request.
+/// The search for a member that serves one request.
 struct LeaderSearch<'a> {
     exact: &'a Exact,
     bucket: &'a Bucket,
     /// How long a member may be silent before the next one is asked.
     patience: Duration,
-    /// The member that is to pass the request on next.
+    /// The member that should relay the request next.
     relay: Option<Arc<Peer>>,
-    /// No member is asked to pass it on before this time; `None` if none may be asked.
+    /// The earliest time for the next relay; `None` if relaying is not allowed.
     next_relay: Option<Instant>,
-    /// Whom to ask next, if anybody was named.
+    /// The member to ask next, if a leader was named.
     hint: Option<DiskTag>,
     calls: usize,
-    /// Members that have not responded: from when on each is asked again, and how long it had for that.
+    /// Members that have not responded, each with the time of its next retry and its last timeout.
     silent: BTreeMap<DiskTag, (Instant, Duration)>,
     outcomes: BTreeMap<DiskTag, ReplicaOutcome>,
     next_call: Instant,
     may_be_applied: bool,
-    /// The error if no member does it, where a member has named a reason.
+    /// The error to return if no member serves the request, if a member gave a reason.
     refusal: Option<OperationError>,
 }
 
@@ -132,7 +132,7 @@ impl Exact {
         OpenRequest { exact: self, group, number }
     }
 
-    /// Asks members until one does a transaction or a read.
+    /// Asks members until one serves the transaction or read.
     pub(super) async fn ask_group(
         &self,
         bucket: &Bucket,
@@ -201,7 +201,7 @@ fn lacks_majority(layout: &Layout, bucket: &Bucket) -> bool {
     up.len() <= down.len() && !layout.state.has_former(set.vnode.partition)
 }
 
-/// The members' part in a response: how each replica has responded, and how many copies the ring requires.
+/// The replica report for a response: each replica's outcome, and the number of required copies.
 pub(super) fn reached(
     layout: &Layout,
     bucket: &Bucket,
@@ -258,7 +258,7 @@ impl<'a> LeaderSearch<'a> {
         Some((relay, ask.relayed()?))
     }
 
-    /// Has a member pass the request on if it names a leader that this node has not reached.
+    /// Schedules a relay through a member if it names a leader that this node has not reached.
     fn consider_relay(&mut self, layout: &Layout, member: &Arc<Peer>, leader: DiskTag) {
         let has_failed = self.outcomes.get(&leader).is_some_and(|it| *it != ReplicaOutcome::Ok);
         let is_unreached =
@@ -271,7 +271,7 @@ impl<'a> LeaderSearch<'a> {
         }
     }
 
-    /// The member to ask now: the one that was named, or the next in turn. Those that this node does not reach come last.
+    /// The member to ask now: the named leader, or the next in turn. Unreachable members come last.
     fn choose(&mut self, layout: &Layout) -> Option<Arc<Peer>> {
         let set = holders(layout, self.bucket);
         let in_turn = set
@@ -298,7 +298,7 @@ impl<'a> LeaderSearch<'a> {
         peer
     }
 
-    /// Takes a response. Returns the result if it ends the search.
+    /// Handles a response. Returns the result if it ends the search.
     fn hear(
         &mut self,
         layout: &Layout,
@@ -340,7 +340,8 @@ impl<'a> LeaderSearch<'a> {
                 );
                 self.refusal = Some(OperationError::NotReady(why));
             }
-            // The leader hands over. If the next one is full too, or there is no other, waiting does not help.
+            // A full leader transfers its leadership. If the next leader is full too, or there is none, waiting does
+            // not help.
             Ok(ExactAnswer::DiskFull) => {
                 let is_final = matches!(self.refusal, Some(OperationError::DiskFull { .. }));
                 self.refusal = Some(OperationError::DiskFull { node: peer.id.clone() });

@@ -1,4 +1,4 @@
-//! A running member from outside: what its task is told, and what others see of it.
+//! The handle of a running member: the events for its task, and the state that other tasks can see.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use starling_types::{Bucket, GroupId};
 /// Gets the response to a command.
 pub(super) type Proposer = oneshot::Sender<ExactAnswer>;
 
-/// Gets the index that a read has to wait for, or whom to ask instead.
+/// Receives the index that a read has to wait for, or the member to ask instead.
 pub(super) type Reader = oneshot::Sender<Result<u64, Option<MemberId>>>;
 
 /// An input of a member's task.
@@ -33,12 +33,12 @@ pub(super) enum MemberEvent {
     Packet(Packet),
     Propose(Work, Proposer),
     Confirm(Reader),
-    /// A node has named its id.
+    /// A node has applied to join with this id.
     Applicant(MemberId),
     /// Compare the members with the ring.
     Look,
     Wake,
-    /// A survey has found that this node's copy has other writes than the latest one.
+    /// A survey has found that this node's copy diverges from the latest copy.
     Differs,
     End(MemberEnd),
 }
@@ -46,9 +46,9 @@ pub(super) enum MemberEvent {
 /// Why a member no longer runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberEnd {
-    /// It may be started again with its id.
+    /// The member may be restarted with the same id.
     Stopped,
-    /// Its disk lacks entries that it had confirmed.
+    /// The member's disk lacks entries that it had confirmed.
     Forgotten,
     Damaged,
 }
@@ -60,41 +60,41 @@ pub(super) struct MemberView {
     pub copy: Option<u32>,
     /// The store has at least this state.
     pub head: StateHead,
-    /// Since when this member has seen the present reading of the receipts' clock.
+    /// When this member first saw the current value of the receipts' clock.
     pub clock_seen: Option<Instant>,
     pub last: LogPosition,
     pub leader: Option<MemberId>,
-    /// Of a leader, once a second: the members that have not caught up.
+    /// The members that have not caught up. A leader updates this once a second.
     pub lagging: BTreeSet<MemberId>,
-    /// Of a leader, once a second: too few members have the bucket to keep a write.
+    /// Too few members have the bucket to store a write. A leader updates this once a second.
     pub lacks_copies: bool,
-    /// It receives a newer state, and takes no entries meanwhile.
+    /// The member is receiving a newer state, and accepts no entries meanwhile.
     pub is_copying: bool,
-    /// It has committed other writes than the leader.
+    /// The member's committed writes diverge from the leader's.
     pub differs: bool,
     pub end: Option<MemberEnd>,
 }
 
-/// The outside of a member's task.
+/// The handle of a member's task.
 pub(super) struct RunningMember {
     pub bucket: Bucket,
     pub group: GroupId,
     pub generation: u32,
     pub id: MemberId,
     pub view: Watched<MemberView>,
-    /// Nothing is to be removed before this time, in ms since 1970.
+    /// No cleanup is due before this time, in ms since 1970.
     pub tidy_at_ms: AtomicU64,
     /// The state may have receipts, so their clock has to run.
     pub has_receipts: AtomicBool,
     pub sources: Mutex<CopySources>,
-    /// The states of the indexes, as of the last look at them.
+    /// The states of the indexes at the last check.
     pub builds: Mutex<Vec<(IndexId, BuildState)>>,
-    /// The transactions under way by session and number, each with the copies of it that have come since.
+    /// The running transactions by session and number, each with the duplicates that have arrived since.
     under_way: Mutex<BTreeMap<(u64, u64), Vec<Proposer>>>,
     inbox: mpsc::UnboundedSender<MemberEvent>,
 }
 
-/// Responds to the copies of a transaction when the first one ends, however it ends.
+/// Responds to a transaction's duplicates when the original ends, even if it is cancelled.
 struct FirstCopy<'a> {
     member: &'a RunningMember,
     name: (u64, u64),
@@ -140,13 +140,13 @@ impl RunningMember {
         running
     }
 
-    /// Tells the task something. A task that has ended drops the event, with its channel for the response.
+    /// Sends an event to the task. If the task has ended, the event and its response channel are dropped.
     pub fn tell(&self, event: MemberEvent) {
         drop(self.inbox.send(event));
     }
 
-    /// The result of a read of a copy, if it counts: a copy that was replaced meanwhile reads as empty. Ends the task if
-    /// the copy is damaged.
+    /// Validates a read from a copy. `None` if the copy was replaced meanwhile, because it then reads as empty. Ends
+    /// the task if the copy is damaged.
     pub fn checked<T>(&self, copy: u32, read: Result<T, ExactStoreError>) -> Option<T> {
         (self.view.borrow().copy == Some(copy)).then_some(())?;
         if read.as_ref().is_err_and(|error| *error == ExactStoreError::Damaged) {
@@ -169,7 +169,7 @@ impl RunningMember {
         response.await.unwrap_or(ExactAnswer::Undecided)
     }
 
-    /// Proposes a transaction, unless a copy of it is under way: a slow leader must not append each copy again.
+    /// Proposes a transaction, unless a duplicate is running: a slow leader must not append every retry.
     pub async fn transact(&self, transaction: Transaction) -> ExactAnswer {
         let name = (transaction.request.session, transaction.request.number);
         let joined = match lock(&self.under_way).entry(name) {

@@ -22,7 +22,7 @@ use starling_storage::schema::{CopyKeys, MetaKey};
 use starling_storage::{Batch, Doubtful, ReadError, Space, Store, Syncing};
 use starling_types::{Bucket, ERAS_SINCE, GroupId};
 
-/// See the module's head. It is kept among the node's own metadata, which no damage goes unnoticed in.
+/// A seat is stored in the node's own metadata, where damage is always detected.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Seat {
     pub generation: u32,
@@ -40,7 +40,7 @@ pub(super) struct Remnant {
 }
 
 impl Seat {
-    /// Adds this seat to a batch, and the deletion of all data that it does not name.
+    /// Adds this seat to a batch, and deletes all of the group's data that the seat does not refer to.
     pub fn replace_all(&self, group: GroupId, batch: &mut Batch) {
         CopyKeys::delete_all(group, Some(self.remnant.map_or(self.copy, |it| it.copy)), batch);
         batch.put(Space::Meta, MetaKey::Seat(group), encode(self));
@@ -58,7 +58,8 @@ pub(super) async fn groups_on(store: &dyn Store) -> Result<BTreeSet<GroupId>, Re
 }
 
 impl Exact {
-    /// Retires from each group whose data may lack what this node has confirmed. Call this before the node serves.
+    /// Retires from each group whose data may lack entries that this node has confirmed. Call this before the node
+    /// serves.
     ///
     /// A store whose log was cut short has lost only its last batches. Its data is an older copy, not a damaged one.
     pub async fn retire_after_loss(
@@ -134,7 +135,7 @@ impl Exact {
         Ok(())
     }
 
-    /// Stops this node's member of a group, waits until all that it has written is on disk, and tells why it ended.
+    /// Stops this node's member of a group, waits until its writes are on disk, and returns why it ended.
     async fn stop_member(&self, group: GroupId) -> Result<MemberEnd, ExactStoreError> {
         let member = lock(&self.members).get(&group).cloned();
         let end = match member {
@@ -187,7 +188,7 @@ impl Exact {
             None => None,
         };
         let id = MemberId::new(self.own_disk(), self.runtime.random.u64());
-        // The number after the old copy's may hold half of a newer state.
+        // Skip one copy number: it may hold a partly received state.
         let seat = Seat { generation, id, copy: old.map_or(0, |old| old.copy + 2), remnant };
         let mut batch = Batch::new();
         seat.replace_all(group, &mut batch);
@@ -200,7 +201,7 @@ impl Exact {
         Ok(seat)
     }
 
-    /// The log of a seat. A founder that has no state yet makes it first.
+    /// Loads the log of a seat. A founder that has no state yet creates the state first.
     async fn found_and_load(
         &self,
         group: &ExactGroup,
@@ -237,7 +238,7 @@ impl Exact {
         self.state_copy(group.id, seat.copy).log().await
     }
 
-    /// Applies the whole log of a remnant, and returns the head then. After a crash it goes on where it was.
+    /// Applies the whole log of a remnant, and returns the resulting head. Resumes after a crash.
     async fn replay_all(&self, group: GroupId, copy: u32) -> Result<StateHead, ExactStoreError> {
         let copy = self.state_copy(group, copy);
         let (mut head, _) = copy.outline().await?;
@@ -253,8 +254,8 @@ impl Exact {
         }
     }
 
-    /// Deletes this node's data of a group, with its id. Does nothing while a backup holds the node, or if the
-    /// layout has passed in which that was decided.
+    /// Deletes this node's data and member id for a group. Does nothing during a backup's hold, or if `layout` is
+    /// outdated.
     pub(super) async fn leave(
         &self,
         layout: &Layout,
@@ -290,7 +291,7 @@ impl Exact {
         Ok(layout.state.features.exact(bucket).map(|_| revision))
     }
 
-    /// This node's part in a bucket's group. Fails if the layout has passed.
+    /// Reports this node's seat in a bucket's group. Fails if `layout` is outdated.
     pub(super) async fn seat_report(
         self: &Arc<Self>,
         layout: &Layout,
@@ -300,7 +301,7 @@ impl Exact {
         let Some(group) = layout.state.features.exact(bucket) else { return Ok(None) };
         let mut running = self.member(layout, bucket).map(|member| member.report());
         if layout.state.features.level() < ERAS_SINCE {
-            // Older releases don't know a member that differs.
+            // Older releases don't know `Holding::Differing`.
             running
                 .iter_mut()
                 .flat_map(|it| &mut it.held)

@@ -82,7 +82,7 @@ impl Exact {
         done.unwrap_or(ExactAnswer::Elsewhere(None))
     }
 
-    /// Passes a request on to this member's leader. That one passes nothing on, so no request goes in a circle.
+    /// Relays a request to this member's leader. A relayed request is never relayed again, so it can't loop.
     async fn relay(
         &self,
         layout: &Layout,
@@ -128,7 +128,7 @@ impl Exact {
             let page = self.read_within_memory(member, query, terms).await?;
             let mut expired = expired_in(&page, now_ms);
             if expired.is_empty() {
-                // A round of confirming ends with the response that makes a majority.
+                // Confirmation ends as soon as a majority has responded.
                 let (got, n) = (
                     member.view.borrow().head.members.majority(),
                     holders(layout, &member.bucket).n(),
@@ -223,8 +223,8 @@ fn expired_in(page: &ExactPage, now_ms: u64) -> Vec<Dated> {
     expired.filter_map(|(key, it)| Dated::of_key(key, &it.head)).collect()
 }
 
-/// A page of changes. A key that changes meanwhile comes with its newer state, and once more on a later page.
-/// `revision` is one that the state had before.
+/// A page of changes. A key that changes during the read is returned with its newer state, and again on a later page.
+/// `revision` was read before this call.
 async fn changed(
     copy: StateCopy<'_>,
     after: u64,

@@ -31,7 +31,7 @@ const ERA_FORMAT: u8 = 2;
 /// How many rows are read from the disk at once.
 const ROWS_AT_ONCE: usize = 16;
 
-/// How much is read at once.
+/// The limit of one scan.
 pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 /// A page for a client ends once its values have this many bytes.
@@ -87,7 +87,6 @@ fn decode_head(stored: &[u8]) -> Result<StateHead, ExactStoreError> {
     Ok(StateHead { era: Some(era), ..head })
 }
 
-/// See the module's head.
 #[derive(Clone, Copy)]
 pub(super) struct StateCopy<'a> {
     pub store: &'a dyn Store,
@@ -147,7 +146,7 @@ impl StateCopy<'_> {
         Ok((head, last))
     }
 
-    /// A key with its value. Of a key without one it tells the deletion, if that is remembered.
+    /// Reads a key with its value. For a deleted key, returns the deletion if it is still stored.
     pub async fn key(self, key: &Key) -> Result<KeyState, ExactStoreError> {
         let row = |name: RowName| self.get(Space::Exact, self.keys.row(&name));
         if let Some(StateRow::Value(head, value)) = row(RowName::Value(key.clone())).await? {
@@ -160,7 +159,7 @@ impl StateCopy<'_> {
         })
     }
 
-    /// These keys with their values, all at one moment; `None` if the values are too large together.
+    /// Reads these keys from one snapshot; `None` if the values are too large together.
     pub async fn each(self, keys: &[Key]) -> Result<Option<Vec<(Key, KeyState)>>, ExactStoreError> {
         let snapshot = self.store.snapshot()?;
         let row = |name| self.row_in(&*snapshot, name);
@@ -198,7 +197,7 @@ impl StateCopy<'_> {
         indexes_in(self.get(Space::Exact, self.keys.row(&RowName::Indexes)).await?)
     }
 
-    /// The first keys in a range of an index with their values, all at one moment.
+    /// The first keys in a range of an index with their values, from one snapshot.
     pub async fn find(
         self,
         range: &IndexRange,
@@ -267,7 +266,7 @@ impl StateCopy<'_> {
         }
     }
 
-    /// The first values of a range, all at one moment, and whether there are more.
+    /// The first values of a range, from one snapshot, and whether there are more.
     pub async fn values(
         self,
         range: &KeyRange,
@@ -286,7 +285,7 @@ impl StateCopy<'_> {
         Ok((page.entries.iter().map(value).collect::<Result<_, _>>()?, page.next.is_some()))
     }
 
-    /// The first changes behind a revision, and whether there are more.
+    /// The first changes after a revision, and whether there are more.
     pub async fn changes(self, after: u64) -> Result<(Vec<(u64, Key)>, bool), ExactStoreError> {
         let page = self.store.scan(Space::Exact, self.keys.changes_after(after), PAGE).await?;
         let change = |(key, stored): &(Bytes, Bytes)| match (
@@ -314,9 +313,9 @@ impl StateCopy<'_> {
         Ok(all)
     }
 
-    /// Loads rows into a machine, and returns their length. `forgives`: a damaged row counts as absent.
+    /// Loads rows into a state machine, and returns their size. With `forgives`, a damaged row counts as absent.
     ///
-    /// It stops early among large lists of positions, because the machine may not need the others then.
+    /// Stops early if the lists of positions are large, because the machine may not need the remaining rows.
     pub async fn load(
         self,
         machine: &mut StateMachine,
@@ -425,7 +424,7 @@ pub(super) fn log_batch(keys: CopyKeys, write: LogWrite) -> Batch {
 /// An exact bucket in a store that no node runs on, such as a backup, with all of its log applied. Nothing is written.
 pub struct StoredBucket<'a> {
     copy: StateCopy<'a>,
-    /// Of two stores with the same bucket, the one with the greater rank has every write that the other had committed.
+    /// Orders copies of one bucket: the copy with the greater rank has every write that the other had committed.
     pub rank: (u64, LogPosition),
     /// The revision of its last write.
     pub revision: u64,
@@ -492,7 +491,7 @@ impl<'a> StoredBucket<'a> {
         Ok(sets.filter(|set| !set.is_empty()).collect())
     }
 
-    /// The next values behind a key, in the order of their keys; none at the end. Expired values are among them.
+    /// The next values after a key, in key order, including expired values. Empty at the end.
     ///
     /// # Errors
     /// [`ExactStoreError`].

@@ -1,4 +1,4 @@
-//! Has a leader remove expired values, old deletions and old receipts (correctness, section 12, rules 4 and 14).
+//! Makes a leader remove expired values, old deletions and old receipts (correctness, section 12, rules 4 and 14).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +16,8 @@ const MOST_NAMED: u64 = 1_000_000;
 /// The most rows of each kind that one command removes.
 pub(super) const TIDIED_AT_ONCE: usize = 500;
 
-/// A follower wakes its group if something is overdue by this many ms: the leader may have died in its sleep.
+/// A follower wakes its group if a removal is overdue by this many ms: the leader may have died while the group was
+/// asleep.
 const OVERDUE_MS: u64 = 2_000;
 
 impl Exact {
@@ -49,7 +50,7 @@ impl Exact {
         }
     }
 
-    /// Has a leader remove what is due.
+    /// On a leader, removes the rows that are due.
     pub(super) async fn tidy(&self, member: &RunningMember) -> Option<()> {
         advance_clock(member).await;
         loop {
@@ -70,7 +71,7 @@ impl Exact {
             if due.is_empty() {
                 return None;
             }
-            // A follower only wakes the group by this.
+            // On a follower, this proposal only wakes the group.
             matches!(member.propose(Work::Tidy(due)).await, ExactAnswer::Taken).then_some(())?;
             let last = member.view.borrow().last;
             member.view.wait_for(|view| view.head.applied >= last || view.end.is_some()).await;
@@ -95,7 +96,7 @@ impl Exact {
     }
 }
 
-/// Has a leader advance the receipts' clock once it has seen the present reading for a whole step.
+/// On a leader, advances the receipts' clock once its value has been unchanged for a whole step.
 async fn advance_clock(member: &RunningMember) -> Option<()> {
     let from_ms = {
         let view = member.view.borrow();
@@ -108,7 +109,7 @@ async fn advance_clock(member: &RunningMember) -> Option<()> {
     Some(())
 }
 
-/// Has the dated rows read again if a read fails or is cut off.
+/// A guard that schedules another read of the dated rows if this one fails or is cancelled.
 struct UnreadDates<'a>(Option<&'a RunningMember>);
 
 impl Drop for UnreadDates<'_> {

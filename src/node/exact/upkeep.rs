@@ -1,5 +1,5 @@
-//! Looks after a node's groups once a second: starts members, applies to groups that the ring gives the node, and
-//! leaves groups that have gone on without it.
+//! Maintains a node's Raft groups once a second: starts members, asks to join the groups that the ring assigns to the
+//! node, and leaves the groups that have removed it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use starling_types::{Bucket, GroupId, LayoutVersion, RecoveryNumber};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a node has to tell its part in a group.
+/// The timeout for a node to report its seat in a group.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts members as soon as a cluster state names their groups.
 struct SeatRounds {
     exact: Arc<Exact>,
     seen: Option<StateStamp>,
-    /// What tells one ring from another.
+    /// Identifies the ring of the last round.
     ring: Option<(RecoveryNumber, LayoutVersion, Option<TransitionId>)>,
 }
 
@@ -43,7 +43,7 @@ impl Recurring for SeatRounds {
 
     async fn round(&mut self, _report: &Report) -> Stand {
         let exact = &self.exact;
-        let layout = exact.layout.get().expect("only a serving node goes on");
+        let layout = exact.layout.get().expect("a serving node has a layout");
         let (state, mut stand) = (&layout.state, Stand::Done);
         self.seen = Some(layout.stamp);
         for (bucket, _) in state.features.exact_buckets() {
@@ -82,7 +82,7 @@ impl Recurring for ExactRounds {
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
-        let (exact, layout) = (&self.0, self.0.layout.get().expect("only a serving node goes on"));
+        let (exact, layout) = (&self.0, self.0.layout.get().expect("a serving node has a layout"));
         let members =
             layout.state.features.exact_buckets().filter_map(|(it, _)| exact.member(&layout, it));
         let members: Vec<Arc<RunningMember>> = members.collect();
@@ -108,7 +108,7 @@ impl Exact {
         self.runtime.run(IndexRounds { exact: Arc::clone(self), seen: None, has_work: false });
     }
 
-    /// Asks all nodes for their parts in a bucket's group; `None` if the bucket is not exact.
+    /// Asks all nodes for their seats in a bucket's group; `None` if the bucket is not exact.
     pub async fn survey(&self, layout: &Layout, bucket: &Bucket) -> Option<GroupSurvey> {
         let group = layout.state.features.exact(bucket)?.clone();
         let wanted = wanted_members(layout, bucket);
@@ -148,7 +148,7 @@ impl Exact {
         Some(survey)
     }
 
-    /// What is unfinished in this node's part in each group.
+    /// The groups in which this node's membership is not settled, with the reason.
     pub fn troubles(&self, layout: &Layout) -> Vec<(Bucket, ExactTrouble)> {
         let buckets = layout.state.features.exact_buckets().map(|(bucket, _)| bucket);
         buckets.filter_map(|it| Some((it.clone(), self.trouble(layout, it)?))).collect()
@@ -178,7 +178,7 @@ impl Exact {
     fn trouble(&self, layout: &Layout, bucket: &Bucket) -> Option<ExactTrouble> {
         let (wanted, disk) = (wanted_members(layout, bucket), self.own_disk());
         let member = self.member(layout, bucket);
-        // Its copy may have writes that no other has, so it does not leave.
+        // A diverged copy may have writes that no other copy has, so the member does not leave.
         if member.as_ref().is_some_and(|member| member.view.borrow().differs) {
             return Some(ExactTrouble::Lost);
         }
@@ -195,7 +195,7 @@ impl Exact {
         let is_up = |id: MemberId| peer_with(layout, id.disk()).is_some_and(|it| layout.is_up(it));
         let leader = view.leader.filter(|leader| peer_with(layout, leader.disk()).is_some());
         match leader.filter(|_| members.has_majority(is_up)) {
-            // No voter is left to receive it from. The group is founded again once the transition is finished.
+            // No voter is left to copy the state from. The group is refounded once the transition is finished.
             None if wanted.live_voters().next().is_none() => None,
             None if lock(&self.lost).contains_key(&member.group) => Some(ExactTrouble::Lost),
             None => Some(ExactTrouble::NoLeader),
@@ -205,7 +205,7 @@ impl Exact {
         }
     }
 
-    /// Adds the exact buckets to what a transition waits for on this node.
+    /// Adds the exact buckets to this node's progress in a transition.
     pub fn add_progress(&self, progress: &mut Progress) {
         let Some(layout) = self.layout.get() else { return };
         for (bucket, trouble) in self.troubles(&layout) {
@@ -223,7 +223,8 @@ impl Exact {
         }
     }
 
-    /// Tells the leader this node's id while it is not in its place, or leaves a group that is complete without it.
+    /// Sends this node's id to the leader until the node has its intended role, or leaves a group that is complete
+    /// without it.
     async fn settle(&self, layout: &Layout, member: &RunningMember) {
         let Some(trouble) = self.trouble(layout, &member.bucket) else { return };
         let Some(survey) = self.survey(layout, &member.bucket).await else { return };

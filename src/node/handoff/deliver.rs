@@ -1,5 +1,4 @@
-//! Delivers hints to a target that is back: hints of one vnode together in one message where possible, else
-//! one by one.
+//! Delivers hints to a target that is back. The hints of one vnode share a message where possible.
 //!
 //! A hint is removed under the lock of its key, and only if it covers no newer write by then.
 
@@ -22,7 +21,7 @@ use starling_protocol::quorum::ReplicaIndex;
 use starling_storage::schema::parse_hint_key;
 use starling_types::{NodeId, PurgeNumber};
 
-/// How many messages are on their way at once.
+/// The maximum number of messages in flight.
 const CONCURRENT: usize = 64;
 
 /// How many hints one message has at most.
@@ -41,7 +40,7 @@ pub enum Delivery {
     Delivered,
     /// This node has no record left to deliver.
     Pointless,
-    /// The target did not take it.
+    /// The target did not accept the record.
     Failed,
 }
 
@@ -95,7 +94,7 @@ impl Handoff {
                         self.runtime.metrics.hints_replayed(delivered as u64);
                         left = &left[delivered..];
                     }
-                    // Halve the group, to isolate the hint that has to go alone.
+                    // Halve the chunk, to isolate the hint that has to go alone.
                     None => most /= 2,
                 }
                 continue;
@@ -110,11 +109,11 @@ impl Handoff {
         true
     }
 
-    /// Delivers several hints for which this node holds the records itself, in one message. Returns how many hints were
-    /// delivered, counted from the first. `None`: deliver them one by one, because the target is not the only replica to
-    /// deliver to, a record can't be read, or the target refuses one.
+    /// Delivers several hints in one message, if this node holds their records as a replica. Returns how many of the
+    /// first hints were delivered. `None` means that they must be delivered one by one: the target is not the only
+    /// receiver, a record can't be read, or the target rejects one.
     pub async fn deliver_together(self: &Arc<Self>, chunk: &[(KeptHint, Hint)]) -> Option<usize> {
-        let layout = self.layout.get().expect("hints are of a layout");
+        let layout = self.layout.get().expect("the layout is set before handoff begins");
         let (first, _) = chunk.first()?;
         let vnode = first.place.vnode;
         let (mut records, mut bytes) = (Vec::with_capacity(chunk.len()), 0);
@@ -135,7 +134,7 @@ impl Handoff {
         let request = Request::Push { vnode, records };
         let deadline = Instant::now() + self.runtime.time_for_records(DELIVERY_TIMEOUT);
         let pushed = self.peers.call_until_stop(&layout.stamp, peer, request, deadline).await;
-        // Anti-entropy brings here what only the target has.
+        // Versions that only the target has are left to anti-entropy.
         let Ok(Answer::Pushed(_)) = pushed else { return None };
         let delivered =
             chunk.iter().zip(sent).map(|((kept, _), sent)| (kept, Unchanged::Own(Some(sent))));
@@ -144,7 +143,7 @@ impl Handoff {
     }
 
     async fn deliver_hint(self: &Arc<Self>, kept: &KeptHint, hint: &Hint) -> Delivery {
-        let layout = self.layout.get().expect("hints are of a layout");
+        let layout = self.layout.get().expect("the layout is set before handoff begins");
         let set = layout.replica_set(&kept.place.path);
         let may_take =
             |replica: &ReplicaIndex| !set.is_here(*replica) && !set.peer(*replica).is_gone();
@@ -226,8 +225,8 @@ impl Handoff {
         self.deliver(to, kept, RecordSource::Hint, record).await.map(|_| Unchanged::Hint)
     }
 
-    /// One hint can stand for two records: the one stored in it, and this node's own, written after it became a replica.
-    /// Delivers the second one too.
+    /// Also delivers this node's own record. A hint can stand for two records: the one stored in it, and one that this
+    /// node wrote after it became a replica.
     async fn deliver_beside(
         self: &Arc<Self>,
         to: (&ReplicaSet, ReplicaIndex),
@@ -282,8 +281,8 @@ impl Handoff {
     }
 }
 
-/// Whether a hint can go into one message with a group: all have the same target and vnode, and this node
-/// holds all the records itself.
+/// Whether a hint can share a message with a chunk: all have the same target and vnode, and this node holds all the
+/// records as a replica.
 fn goes_along(chunk: &[(KeptHint, Hint)], (next, hint): &(KeptHint, Hint)) -> bool {
     let (first, first_hint) = &chunk[0];
     let is_own = first_hint.record.is_none() && hint.record.is_none();
@@ -291,9 +290,9 @@ fn goes_along(chunk: &[(KeptHint, Hint)], (next, hint): &(KeptHint, Hint)) -> bo
     is_own && is_of_them && chunk.len() < TOGETHER
 }
 
-/// The places of a hint's target in the key's replica set. None if the target lost its disk and only its new
-/// one is to hold the key: that replica is dropped if the transition is aborted, and the present set may
-/// never have had the write.
+/// The places of a hint's target in the key's replica set. Empty if the target lost its disk, and only its new disk
+/// will hold the key. That replica is dropped if the transition is aborted, and the current set may never have had the
+/// write.
 fn receivers_of(set: &ReplicaSet, others: &[ReplicaIndex], target: &NodeId) -> Vec<ReplicaIndex> {
     let is_target = |replica: &ReplicaIndex| set.peer(*replica).id == *target;
     let is_lost = |replica: ReplicaIndex| {
@@ -305,8 +304,8 @@ fn receivers_of(set: &ReplicaSet, others: &[ReplicaIndex], target: &NodeId) -> V
     others.iter().copied().filter(is_target).collect()
 }
 
-/// Whether a hint's target is another node's replica of the key and, during a transition, holds it under the
-/// hint's vnode alone.
+/// Whether a hint's target is a remote replica of the key. During a transition, it must hold the key only in the hint's
+/// vnode.
 fn is_replica(layout: &Layout, kept: &KeptHint) -> bool {
     let set = layout.replica_set(&kept.place.path);
     let is_target = |replica: &ReplicaIndex| Some(&set.peer(*replica).id) == kept.target.as_ref();

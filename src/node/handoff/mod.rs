@@ -32,8 +32,8 @@ use starling_types::NodeId;
 /// How many hints are delivered between two pauses while clients are being served.
 const BESIDE_CLIENTS: RangeInclusive<usize> = 8..=256;
 
-/// At full strain, a pause lasts this many times as long as the work before it. Clients come
-/// first: hints are stored safely, and quorum reads show the writes.
+/// Under full client load, a pause lasts this many times as long as the work before it. Clients come first: hints are
+/// stored safely, and quorum reads show the writes.
 const RESTS: u32 = 8;
 
 /// How often to check whether a target is back.
@@ -117,8 +117,9 @@ impl Handoff {
         if let Err(error) = self.replica.hints.count_if_in_doubt().await {
             tracing::error!(%error, "hints can't be read");
         }
-        // No delivery is under way here. One that had read such a hint could send it after the drop.
-        let layout = self.layout.get().expect("hints are of a layout");
+        // Remove the hints of a dropped bucket now, while no delivery runs. A running delivery could send such a hint
+        // after the drop.
+        let layout = self.layout.get().expect("the layout is set before handoff begins");
         if let Some(bucket) = layout.state.features.drops().running()
             && let Err(error) = self.hint_store.remove_all_of(bucket).await
         {
@@ -139,7 +140,7 @@ impl Handoff {
     /// The targets of all hints. Targets without counted hints are looked up on disk, so that a wrong count
     /// strands no hint.
     pub async fn targets(self: &Arc<Self>) -> Vec<Target> {
-        let layout = self.layout.get().expect("hints are of a layout");
+        let layout = self.layout.get().expect("the layout is set before handoff begins");
         let mut targets = self.replica.hints.targets();
         for target in layout.others().map(|peer| Some(peer.id.clone())).chain([None]) {
             if targets.contains(&target) {
@@ -155,14 +156,14 @@ impl Handoff {
                 targets.push(target);
             }
         }
-        // What any replica may take comes last: perhaps none of them takes it.
+        // Hints without a target come last, because every replica may reject them.
         targets.sort_by_key(Option::is_none);
         targets
     }
 
     /// Delivers the hints of one target. If they can't be delivered, a sweep drops those that are too old.
     async fn replay(self: &Arc<Self>, target: &Target, is_sweep: bool) -> Result<(), ReadError> {
-        let layout = self.layout.get().expect("hints are of a layout");
+        let layout = self.layout.get().expect("the layout is set before handoff begins");
         let mut pace = Pace::new(&self.runtime, self.runtime.settings.hints.max_bytes_per_second)
             .resting(RESTS);
         if let Some(peer) = target.as_ref().and_then(|id| layout.peer(id)) {
@@ -170,7 +171,7 @@ impl Handoff {
             let is_back = || peer.is_up();
             let how = (peer.is_up(), is_sweep);
             let are_brought = self.replay_range(range, how, is_back, &mut pace).await?;
-            // What failed may be for a key that the target no longer holds. That is looked into now and then.
+            // A failed hint may be for a key that the target no longer holds. Only sweeps check for that.
             if are_brought || !peer.is_up() || !is_sweep {
                 return Ok(());
             }
@@ -178,8 +179,9 @@ impl Handoff {
         self.replay_by_vnode(target, is_sweep, &mut pace).await
     }
 
-    /// Delivers hints vnode by vnode: where the replicas of one take none, those of the next may. Hints for any replica
-    /// go to one of those that their keys have now. So do hints for a node that no longer holds them, but to all.
+    /// Delivers hints vnode by vnode, so that one vnode's unavailable replicas don't block the rest. A hint without a
+    /// target goes to one current replica of its key. A hint whose target no longer holds the key goes to all current
+    /// replicas.
     async fn replay_by_vnode(
         self: &Arc<Self>,
         target: &Target,
@@ -187,14 +189,14 @@ impl Handoff {
         pace: &mut Pace,
     ) -> Result<(), ReadError> {
         let mut left = hints_for(target.as_ref());
-        // Whoever has refused one hint is not asked again in this round.
+        // A node that has rejected one hint is not asked again in this round.
         let mut refusing: BTreeSet<NodeId> = BTreeSet::new();
         while !self.runtime.phase.borrow().is_over() {
             let next = self.disk.store.scan(Space::Hints, left.clone(), ScanLimit::ONE).await?;
             let Some((key, _)) = next.entries.first() else { break };
             let (range, receivers) = match parse_hint_key(key) {
                 Ok((_, vnode, path)) => {
-                    let layout = self.layout.get().expect("hints are of a layout");
+                    let layout = self.layout.get().expect("the layout is set before handoff begins");
                     let receivers = receivers_of(&layout.replica_set(&path), target);
                     (hints_for_vnode(target.as_ref(), vnode), receivers)
                 }
@@ -211,11 +213,12 @@ impl Handoff {
             };
             let are_brought = self.replay_range(range, (are_up, is_sweep), || false, pace).await?;
             if are_up && !are_brought {
-                // If only one of several has to take a hint, all have refused it; if all have to, one of them.
+                // If any one receiver would have been enough, all have rejected the hint. If all were needed, it is
+                // unknown which one failed.
                 if target.is_none() || receivers.len() == 1 {
                     refusing.extend(receivers.into_iter().map(|(node, _)| node));
                 } else if !is_sweep {
-                    // The others would get the next ones again each time.
+                    // Stop, or the working receivers would get the following hints again in every round.
                     break;
                 }
             }
@@ -282,7 +285,7 @@ impl Handoff {
         true
     }
 
-    /// Whether a drop has begun during this round. It waits for the next round, and deliveries can take hours.
+    /// Whether a bucket drop has begun during this round. The drop needs a new round, and deliveries can take hours.
     fn has_drop_begun(&self) -> bool {
         self.layout.get().is_some_and(|layout| {
             layout.state.features.drops().running().is_some()
@@ -290,8 +293,8 @@ impl Handoff {
         })
     }
 
-    /// Drops hints that are too old, together, but never one that was counted. A hint whose date can't be true (see
-    /// `local_time`) gets a new one, as it would not age by the old one.
+    /// Drops hints that are too old in one batch, except hints that counted toward a write's level. A hint with an
+    /// implausible date (see `local_time`) gets a new date, because it would not age otherwise.
     async fn drop_old_hints(self: &Arc<Self>, entries: Vec<(Bytes, Bytes)>) {
         let max_age_ms = self.runtime.settings.hints.max_age.as_millis() as u64;
         let mut old = Vec::new();
@@ -313,10 +316,10 @@ impl Handoff {
     }
 }
 
-/// The nodes that a target's hints for a key go to, and whether they are up: itself, as long as it holds the key; else
-/// those that hold it now.
+/// The receivers of a target's hints for a key, and whether each is up: the target itself while it holds the key,
+/// otherwise the current replicas.
 fn receivers_of(set: &ReplicaSet, target: &Target) -> Vec<(NodeId, bool)> {
-    // A replica of the next set alone does not count for what any replica may take.
+    // A hint without a target must not go to a replica that is only in the next set.
     let holders = set.indices().filter(|replica| target.is_some() || replica.0 < set.n());
     let holders = holders.filter(|replica| !set.peer(*replica).is_gone());
     let holders: Vec<(NodeId, bool)> =

@@ -1,4 +1,4 @@
-//! The layout that this node works with now, and what follows from it for a request.
+//! This node's current layout, and the checks and settings that requests derive from it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -24,11 +24,10 @@ use starling_types::{
 /// How long a reader of a bucket's changes may be away without missing a deletion.
 const READERS_AWAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// See the module's head.
 pub struct CurrentLayout {
     runtime: Arc<Runtime>,
     layout: ArcSwapOption<Layout>,
-    /// How long values live in buckets that say so.
+    /// The `ttl` of each bucket that has one.
     ttls: ArcSwap<BTreeMap<Bucket, Ttl>>,
     /// The stamp of the layout's state, for tasks that wait for another one.
     pub present: Watched<Option<StateStamp>>,
@@ -78,7 +77,7 @@ impl CurrentLayout {
 
     /// The shape of this cluster's trees.
     pub fn shape(&self) -> Shape {
-        let layout = self.get().expect("trees are of a layout");
+        let layout = self.get().expect("the layout is set before trees are used");
         Shape::of(layout.state.partitions)
     }
 
@@ -153,12 +152,12 @@ impl CurrentLayout {
         }
     }
 
-    /// How long values of a bucket live that are written without a `ttl`; `None`: without end.
+    /// The bucket's default `ttl`; `None` if values don't expire by default.
     pub fn ttl_of(&self, bucket: &Bucket) -> Option<Ttl> {
         self.ttls.load().get(bucket).copied()
     }
 
-    /// How long the deletions of a bucket are kept at least, in ms.
+    /// The minimum time for which a bucket's deletions are kept, in ms.
     pub fn grace_ms(&self, bucket: &Bucket) -> u64 {
         let mut grace = self.runtime.settings.gc_grace;
         let has_readers =
@@ -180,7 +179,7 @@ impl CurrentLayout {
         self.serving().map(|layout| self.token_key_of(&layout))
     }
 
-    /// Tells which secrets this node opens context tokens with, first the one that it seals them with.
+    /// Fingerprints of the secrets with which this node opens context tokens. The first secret also seals them.
     pub fn secret_marks(&self) -> Vec<u32> {
         let secrets = &self.runtime.settings.cluster_secrets;
         let mark = |secret: &Option<Secret>| {
@@ -219,19 +218,19 @@ impl CurrentLayout {
             .get_or_init(|| SessionSeal::new(self.token_key_of(layout), layout.state.cluster))
     }
 
-    /// Whether any bucket has limits. Every request asks.
+    /// Whether any bucket has limits. Called for every request.
     pub fn has_limits(&self) -> bool {
         self.layout.load().as_ref().is_some_and(|it| it.state.features.has_limits())
     }
 
-    /// Refuses any state but the one that this node works with.
+    /// Fails unless `at` is this node's current state.
     pub fn refuse_stale(&self, at: &StateStamp) -> Result<(), Refusal> {
         let layout = self.layout.load();
         let layout = layout.as_ref().ok_or(Refusal::NotServing)?;
         if layout.stamp == *at { Ok(()) } else { Err(Refusal::StaleEpoch) }
     }
 
-    /// The layout, if this node serves and it is that of this state.
+    /// The layout, if this node serves and `at` is its current state.
     pub fn serving_at(&self, at: &StateStamp) -> Result<Arc<Layout>, Refusal> {
         let layout = self.serving().map_err(|_| Refusal::NotServing)?;
         if layout.stamp == *at { Ok(layout) } else { Err(Refusal::StaleEpoch) }
@@ -246,12 +245,12 @@ impl CurrentLayout {
         if self.get().as_ref().is_some_and(is_closed) { Err(Refusal::Closed) } else { Ok(()) }
     }
 
-    /// Whether a bucket has indexes. Every change of a record asks.
+    /// Whether a bucket has indexes. Called for every update of a record.
     pub fn has_indexes(&self, bucket: &Bucket) -> bool {
         self.layout.load().as_ref().is_some_and(|it| !it.state.features.indexes(bucket).is_empty())
     }
 
-    /// Refuses to show what a closed bucket holds. The other nodes may have changed its kind, and taken writes since.
+    /// Rejects reads of a closed bucket. The other nodes may have changed its kind, and accepted writes since.
     pub fn refuse_reads_of(&self, bucket: &Bucket) -> Result<(), OperationError> {
         let is_closed =
             self.layout.load().as_ref().is_some_and(|it| it.state.features.is_closed(bucket));
@@ -269,7 +268,7 @@ impl CurrentLayout {
         self.refuse_stale(at) == Err(Refusal::StaleEpoch)
     }
 
-    /// Works with a layout from now on.
+    /// Installs a new layout.
     pub fn set(&self, layout: Arc<Layout>) {
         let stamp = Some(layout.stamp);
         self.runtime.instruments.adopted(&layout.stamp);

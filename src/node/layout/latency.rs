@@ -1,4 +1,4 @@
-//! How fast a peer has answered lately, and how many reads may be raced because one is slow.
+//! Tracks each peer's recent latency, and limits the number of hedged reads.
 //!
 //! Hedging after the p95 at a bounded cost: Dean and Barroso, *The Tail at Scale* (2013).
 
@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many answers the p95 covers.
+/// The number of responses that the p95 covers.
 const WINDOW: usize = 128;
 
-/// How many answers come between two updates of the p95.
+/// The number of responses between two updates of the p95.
 const REFRESH: usize = 32;
 
-/// The p95 until enough answers came, and the least one in use: racing earlier gains nothing.
+/// The p95 to assume until there are enough samples, and its lower bound: hedging earlier gains nothing.
 const INITIAL: Duration = Duration::from_millis(20);
 const LEAST: Duration = Duration::from_millis(1);
 
-/// The recent p95 of one peer's answers to reads, and the time of its last response.
+/// The recent p95 of one peer's read latency, and the time of its last response.
 #[derive(Debug)]
 pub struct Latency {
     responded: Mutex<Option<Instant>>,
@@ -41,7 +41,7 @@ impl Default for Latency {
 }
 
 impl Latency {
-    /// The peer has responded to a call of any kind.
+    /// Records a response to a call of any kind.
     pub fn note_response(&self, at: Instant) {
         *self.responded.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
     }
@@ -52,7 +52,7 @@ impl Latency {
         responded.is_some_and(|at| at.elapsed() <= age)
     }
 
-    /// An answer took this long.
+    /// Records a latency sample.
     pub fn record(&self, took: Duration) {
         let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
         let at = window.count % WINDOW;
@@ -65,33 +65,33 @@ impl Latency {
         }
     }
 
-    /// How long a read waits for this peer before another replica is raced.
+    /// How long a read waits for this peer before it sends a hedged request.
     pub fn hedge_after(&self) -> Duration {
         Duration::from_micros(self.p95_us.load(Ordering::Relaxed)).max(LEAST)
     }
 }
 
-/// Reads that earn one race.
+/// The number of reads that earn one hedge.
 const READS_PER_HEDGE: u64 = 20;
 
-/// Races that may be saved up.
+/// The maximum number of hedges that can be saved up.
 const MOST_HEDGES: u64 = 100;
 
-/// Lets at most one read in twenty be raced.
+/// Limits hedging to one read in twenty.
 #[derive(Debug, Default)]
 pub struct HedgeBudget {
-    /// In reads.
+    /// Counted in reads.
     credit: AtomicU64,
 }
 
 impl HedgeBudget {
-    /// A read was begun.
+    /// Credits one read.
     pub fn earn(&self) {
         let earned = |credit: u64| Some((credit + 1).min(MOST_HEDGES * READS_PER_HEDGE));
         let _ = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, earned);
     }
 
-    /// Whether one may be raced now.
+    /// Spends one hedge. False if the budget is empty.
     pub fn spend(&self) -> bool {
         let spent = |credit: u64| credit.checked_sub(READS_PER_HEDGE);
         self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent).is_ok()
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn one_read_in_twenty_may_be_raced() {
+    fn one_read_in_twenty_may_be_hedged() {
         let budget = HedgeBudget::default();
         assert!(!budget.spend());
         (0..40).for_each(|_| budget.earn());

@@ -36,15 +36,14 @@ pub struct Peer {
     pub listed: PeerAddress,
     address: ArcSwap<PeerAddress>,
     pub incarnation: DataIncarnation,
-    /// How fast it answers.
     pub latency: Latency,
-    /// Held while the peer is told a state or asked for its own. If many requests meet another
-    /// epoch at once, the first one does this for all. Holds the state that the peer was told last.
+    /// Held while a cluster state is sent to the peer or fetched from it. If many requests hit an epoch mismatch at
+    /// once, only the first does that work. Holds the last state sent.
     pub told: tokio::sync::Mutex<Option<StateStamp>>,
-    /// How often the peer was told a state.
+    /// How many times a state was sent to the peer.
     pub told_times: AtomicU64,
     state: AtomicU8,
-    /// It will never run again.
+    /// The peer will never run again.
     is_gone: bool,
 }
 
@@ -55,7 +54,7 @@ pub struct Layout {
     pub stamp: StateStamp,
     /// All nodes that requests are sent to, in the order of their ids.
     pub peers: Vec<Arc<Peer>>,
-    /// This node's place among them.
+    /// This node's index in `peers`.
     pub me: usize,
     /// In the order of the state's nodes.
     present: Vec<Arc<Peer>>,
@@ -66,7 +65,7 @@ pub struct Layout {
 /// The nodes that hold a key.
 #[derive(Clone, Debug)]
 pub struct ReplicaSet {
-    /// The cluster state in which this set holds.
+    /// The cluster state in which this set is valid.
     pub at: StateStamp,
     /// The vnode that reads use and writes are minted in.
     pub vnode: VnodeId,
@@ -93,23 +92,23 @@ pub struct ReplicaSet {
 /// Why a node can't work with a cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
-    /// This node's name is not in it.
+    /// The state does not list this node.
     #[error(
         "this node is not in the cluster's layout; it keeps its data and serves nothing. To join \
          again, empty its data directory"
     )]
     NotListed,
-    /// Its name is there with another data directory.
+    /// The state lists this node with another data directory.
     #[error(
         "the cluster knows this node with another data directory, which is lost or was exchanged; \
-         it serves nothing. Put the right one back, or start with --rebuild, which takes everything \
-         in from the peers"
+         it serves nothing. Put the right one back, or start with --rebuild, which copies all data \
+         from the peers"
     )]
     OtherIncarnation,
-    /// It was called lost or dead.
+    /// This node was declared lost or dead.
     #[error(
-        "the cluster has given this node up for lost or dead. If that change is aborted, start it again as it is. \
-         Else its data directory may hold writes that no other node has: keep a copy before you use --rebuild"
+        "the cluster has declared this node lost or dead. If that change is aborted, start it again as it is. \
+         Otherwise its data directory may hold writes that no other node has: keep a copy before you use --rebuild"
     )]
     GivenUp,
     /// An address that can't be used.
@@ -140,7 +139,7 @@ impl Peer {
         }
     }
 
-    /// Whether requests are sent to it: until it is known to be down.
+    /// Whether the peer gets requests. True unless it is known to be down.
     pub fn is_up(&self) -> bool {
         self.state() != NodeState::Down
     }
@@ -162,8 +161,8 @@ impl Peer {
 }
 
 impl Layout {
-    /// Makes a state ready for use by the node `id` with the data directory `incarnation`. What is
-    /// known of peers carries over from the layout before.
+    /// Builds the layout for the node `id` with the data directory `incarnation`. The peers' runtime state carries over
+    /// from the previous layout.
     pub fn new(
         state: ClusterState,
         id: &NodeId,
@@ -200,7 +199,8 @@ impl Layout {
         Ok(Self { stamp: state.stamp(), peers, me, present, next, state })
     }
 
-    /// Whether this node may soon be gone: it leaves and holds nothing, or joins in a change that may be aborted.
+    /// Whether this node may soon be removed: it is leaving and holds nothing, or is joining in a transition that may
+    /// be aborted.
     pub fn may_go(&self) -> bool {
         let me = self.this();
         let listed = self.state.node(&me.id).filter(|node| node.incarnation == me.incarnation);
@@ -222,7 +222,7 @@ impl Layout {
         Arc::ptr_eq(peer, self.this()) || peer.is_up()
     }
 
-    /// All nodes but this one.
+    /// All nodes except this one.
     pub fn others(&self) -> impl Iterator<Item = &Arc<Peer>> {
         let me = self.me;
         self.peers.iter().enumerate().filter(move |(i, _)| *i != me).map(|(_, peer)| peer)
@@ -325,7 +325,7 @@ impl Layout {
     fn is_in(&self, table: Option<&Table>, vnode: VnodeId, peers: &[Arc<Peer>]) -> bool {
         let table = table.filter(|_| vnode.partition.get() < self.state.partitions.get());
         let this = self.this();
-        // A node that takes its own place again is listed under one name with two data directories.
+        // A node that replaces itself is listed under one name with two data directories.
         table.is_some_and(|table| table.contains(vnode.partition, &this.id))
             && find(peers, &this.id).is_some_and(|peer| Arc::ptr_eq(peer, this))
     }
@@ -336,7 +336,7 @@ impl Layout {
             && self.state.factor_of(&path.bucket) != self.state.next_factor_of(&path.bucket)
     }
 
-    /// The nodes that may stand in for a set's replicas: outside of it and up, in ring order.
+    /// The live nodes outside a set, in ring order. They may stand in for its replicas.
     pub fn fallbacks(&self, set: &ReplicaSet) -> Vec<Arc<Peer>> {
         let Some(table) = self.state.table(set.vnode.table) else { return Vec::new() };
         let all = table.replicas(set.vnode.partition).chain(table.fallbacks(set.vnode.partition));
@@ -448,12 +448,12 @@ impl Peer {
 }
 
 impl ReplicaSet {
-    /// The size of the present set: what levels count by.
+    /// The size of the present set, which is the N of consistency levels.
     pub fn n(&self) -> u8 {
         self.present
     }
 
-    /// How many places it has, those of the next set among them.
+    /// The number of places, including the next set's.
     pub fn places(&self) -> u8 {
         self.peers.len() as u8
     }
@@ -473,7 +473,7 @@ impl ReplicaSet {
         (0..self.places()).map(ReplicaIndex)
     }
 
-    /// The sets that a write must reach, each with its level.
+    /// The quorums that a write must reach.
     pub fn write_quorums(&self, level: Level) -> SmallVec<[Quorum; 2]> {
         let of = |members: Places| Quorum { members, required: level.clamped(members.count()) };
         let mut quorums = smallvec![of(Places::first(self.present))];
@@ -481,7 +481,7 @@ impl ReplicaSet {
         quorums
     }
 
-    /// The sets that a read must reach, each with its level.
+    /// The quorums that a read must reach.
     pub fn read_quorums(&self, level: Level) -> SmallVec<[Quorum; 2]> {
         let mut quorums = self.write_quorums(level);
         if !self.is_switched {

@@ -1,4 +1,4 @@
-//! Where a key lies on this node.
+//! The location of a key on this node.
 
 use bytes::Bytes;
 
@@ -31,7 +31,7 @@ impl Place {
         path_of_record_key(&self.key)
     }
 
-    /// Its leaf in the vnode's hash tree.
+    /// The key's leaf in the vnode's hash tree.
     pub fn leaf(&self, shape: Shape) -> LeafIndex {
         shape.leaf_of(token_of_bytes(self.path_bytes()))
     }

@@ -87,7 +87,8 @@ impl Links {
             .collect()
     }
 
-    /// The first live node, counted from the primary of the partition of the bucket's name. Each handover starts one node later.
+    /// The node that runs a pull: the first live node, starting at the primary of the partition that the bucket's name
+    /// hashes to. Each handover starts one node later.
     pub fn puller_of(&self, layout: &Layout, id: &PullId) -> Arc<Peer> {
         let set = layout.set_in(&id.bucket, partition_of_exact(&layout.state, &id.bucket));
         let others = layout.peers.iter().filter(|peer| set.peers.iter().all(|it| it.id != peer.id));
@@ -107,7 +108,7 @@ impl Links {
         self.pulls_of(layout, bucket).iter().all(|pull| test(&self.notes.get(&pull.id)))
     }
 
-    /// Whether this site has all writes of a bucket that the others had acknowledged so long ago.
+    /// Whether this site has all writes to a bucket that the other sites had acknowledged `age_ms` ago.
     pub fn has_pulled_until(&self, layout: &Layout, bucket: &Bucket, age_ms: u64) -> bool {
         self.all_notes(layout, bucket, |note| {
             note.behind_ms.is_some_and(|behind_ms| behind_ms <= age_ms)
@@ -121,7 +122,7 @@ impl Links {
             || self.all_notes(layout, bucket, |note| note.trouble.is_none() && !note.is_copying())
     }
 
-    /// Asks a site, at one URL after the other. A stop of this node ends the call.
+    /// Calls a site, trying its URLs in turn. A stop of this node cancels the call.
     pub async fn ask(
         &self,
         layout: &Layout,
@@ -188,7 +189,7 @@ impl Links {
         let asked = sites.map(|(_, site)| {
             self.ask(layout, site, bucket, ReplicationAsk::Holds { keys: keys.clone() })
         });
-        // With another list, that site may still receive the key from a site that is not asked here.
+        // A site with a different list of sites may still receive the key from a site that is not asked here.
         let counts = |response: &ReplicationResponse| {
             response.sites == sites_of(layout, bucket)
                 || self.runtime.instruments.has(PlantedBug::ListsNotCompared)

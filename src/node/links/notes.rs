@@ -1,7 +1,7 @@
 //! This node's copy of the notes of all pulls.
 //!
-//! A node asks for notes, and counts their ages from the moment of its question. So a slow message never makes a pull look
-//! less behind than it is.
+//! A node fetches notes from its peers, and measures their ages from the time of its request. So a slow response never
+//! understates a pull's lag.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -23,7 +23,7 @@ fn a_share_is_given_back_when_it_is_dropped() {
 }
 
 #[test]
-fn what_is_larger_than_the_room_is_alone() {
+fn a_request_larger_than_the_budget_takes_all_of_it() {
     let room = room(4 * MIB);
     let all = room.try_take(100 * MIB).expect("there");
     assert!(room.try_take(1).is_none());
@@ -32,7 +32,7 @@ fn what_is_larger_than_the_room_is_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_ones_come_to_their_turn() {
+async fn large_requests_do_not_starve() {
     let room = room(4 * MIB);
     let first = room.try_take(2 * MIB).expect("there");
     let waiting = tokio::spawn({
@@ -65,7 +65,7 @@ fn bytes_are_counted_for_as_long_as_any_part_of_them_is_held() {
 }
 
 #[test]
-fn what_is_there_already_is_owed_and_paid_back_first() {
+fn an_overdraft_is_repaid_before_new_reservations() {
     let room = room(4 * MIB);
     let first = room.count(vec![0; 3 * MIB].into());
     let second = room.count(vec![0; 3 * MIB].into());
@@ -80,7 +80,7 @@ fn what_is_there_already_is_owed_and_paid_back_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_learns_late_how_much_it_needs_waits_with_empty_hands() {
+async fn a_request_releases_its_memory_while_it_waits_for_more() {
     let room = room(4 * MIB);
     let other = room.try_take(MIB).expect("there");
     let mut growing = Growing::default();
@@ -92,7 +92,7 @@ async fn who_learns_late_how_much_it_needs_waits_with_empty_hands() {
         async move {
             assert!(growing.wait(&room, soon()).await);
             growing.begin();
-            // As much as before, in the same steps, and no more.
+            // The retry reserves the same amounts in the same steps.
             assert!(growing.has_room(&room, 2 * MIB) && growing.has_room(&room, 2 * MIB));
             growing.take_share()
         }

@@ -1,4 +1,4 @@
-//! Who calls, and how that is proven.
+//! Callers and their credentials.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,27 +8,25 @@ use starling_protocol::bearer::BearerToken;
 pub use starling_protocol::cluster::{Grant, GrantError, TokenEntry, TokenError};
 use starling_types::{CallerName, ClientCertificate, TokenId};
 
-/// What a request brings to prove who sends it.
+/// The credentials of a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Proof<'a> {
-    /// Nothing.
     Nothing,
-    /// Something that is no token.
+    /// Credentials that can't be parsed as a token.
     Unreadable,
-    /// A token.
     Token(&'a BearerToken),
-    /// A client's certificate, which the connection has proven.
+    /// A client certificate that the connection has verified.
     Certificate(&'a ClientCertificate),
 }
 
-/// Somebody whom the cluster knows.
+/// An authenticated caller.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// The id of the token.
     pub id: TokenId,
-    /// What is kept of it.
+    /// The token's stored entry.
     pub entry: Arc<TokenEntry>,
-    /// Whether a certificate stood for it.
+    /// Whether the caller authenticated with a certificate that is mapped to the token.
     pub by_certificate: bool,
 }
 
@@ -42,23 +40,23 @@ impl fmt::Display for Caller {
     }
 }
 
-/// Why it is not known who calls.
+/// Why authentication failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallerError {
-    /// The request brings nothing.
+    /// The request has no credentials.
     #[error(
         "this call needs a token: send `Authorization: Bearer <token>`, or show a client certificate"
     )]
     Nobody,
-    /// What it brings is no token.
+    /// The credentials are not a token.
     #[error(
         "the Authorization header has no token in it; it reads `Bearer starling_<id>_<secret>`"
     )]
     Unreadable,
-    /// It was revoked, never made, or has another secret.
+    /// The token was revoked, never existed, or has another secret.
     #[error("token {0} is not known: it was revoked, or belongs to another cluster")]
     Unknown(TokenId),
-    /// It was good until then.
+    /// The token expired at this time.
     #[error("token {0} expired at {1}; have a new one made")]
     Expired(TokenId, String),
     /// No token has this certificate.
@@ -78,26 +76,25 @@ pub enum CallerError {
     LevelTooLow,
 }
 
-/// A token to be made.
+/// The parameters of a new token.
 #[derive(Clone, Debug)]
 pub struct NewToken {
-    /// What it is called.
     pub name: CallerName,
-    /// What its holder may do.
+    /// The holder's permissions.
     pub grant: Grant,
-    /// Until when, in ms since 1970; `None`: without end.
+    /// The expiry, in ms since 1970; `None` means never.
     pub expires_ms: Option<u64>,
-    /// The name in the client's certificate that stands for it.
+    /// The name in a client certificate that authenticates as this token.
     pub certificate: Option<CallerName>,
-    /// Changes the limits that its name has.
+    /// An edit of the limits of all tokens with this name.
     pub limits: LimitsPatch,
 }
 
-/// A token that was made. Nobody can find out its secret again.
+/// A newly created token. The secret can't be retrieved later.
 #[derive(Clone, Debug)]
 pub struct MadeToken {
     /// The token with its secret.
     pub token: BearerToken,
-    /// What is kept of it.
+    /// The token's stored entry.
     pub entry: Arc<TokenEntry>,
 }

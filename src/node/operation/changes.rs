@@ -14,24 +14,22 @@ use starling_types::{Bucket, Key, RequestId};
 /// Where a reader begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Since {
-    /// With the changes from now on.
+    /// Only future changes.
     Now,
-    /// With a copy of all keys.
+    /// A copy of all keys first.
     Beginning,
-    /// After an earlier page.
+    /// The position that an earlier page returned.
     Position(String),
 }
 
 /// Which changes a reader gets.
 #[derive(Clone, Debug)]
 pub struct Follow {
-    /// Of which bucket.
     pub bucket: Bucket,
-    /// Of the keys that begin with this.
+    /// Only keys with this prefix are followed.
     pub prefix: Bytes,
-    /// From where on.
     pub since: Since,
-    /// At most so many a page.
+    /// The maximum number of changes in a page.
     pub limit: usize,
     /// Whether the values' bodies are wanted.
     pub with_values: bool,
@@ -51,7 +49,6 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// Whether the wait is over.
     pub fn is_over(&self) -> bool {
         Instant::now() >= self.until || self.stop.is_cancelled()
     }
@@ -65,11 +62,10 @@ impl Patience {
 /// The latest state of a key that has changed.
 #[derive(Clone, Debug)]
 pub enum KeyChange {
-    /// It has a value.
+    /// The key has a value.
     Written(Box<ListedKey>),
-    /// It was deleted, or its value has expired.
+    /// The key was deleted, or its value has expired.
     Deleted {
-        /// Which key.
         key: Key,
         /// The sealed context token.
         context: String,
@@ -77,7 +73,6 @@ pub enum KeyChange {
 }
 
 impl KeyChange {
-    /// Which key has changed.
     pub fn key(&self) -> &Key {
         match self {
             Self::Written(listed) => &listed.key,
@@ -89,13 +84,13 @@ impl KeyChange {
 /// A page of changes.
 #[derive(Clone, Debug)]
 pub struct ChangesPage {
-    /// Each key once at most.
+    /// Each key appears at most once.
     pub changes: Vec<Arc<KeyChange>>,
     /// The position after this page.
     pub next: String,
     /// This page begins a copy of all keys.
     pub reset: bool,
-    /// Nothing more is there.
+    /// There are no further changes now.
     pub caught_up: bool,
 }
 
@@ -110,7 +105,7 @@ pub enum FollowError {
         "bucket {0} does not list its changes; switch that on with `starling bucket set {0} --changes true`"
     )]
     Off(Bucket),
-    /// Some node may not know of changes.
+    /// Some node may not support change feeds.
     #[error(
         "clients can wait for changes only once the upgrade of the cluster is finished: see `starling cluster upgrade`"
     )]
@@ -136,12 +131,11 @@ pub trait Follower: Send {
 
 /// One client's wait for a key.
 pub trait KeyWatch: Send {
-    /// Resolves when the key should be read again: it may have other versions than those that the last read has shown, or
-    /// the wait is over.
+    /// Resolves when the key should be read again: its versions may differ from `shown`, or the wait is over.
     fn changed<'a>(&'a mut self, shown: EtagSet, patience: &'a Patience) -> BoxFuture<'a, ()>;
 
-    /// Whether the next read has to be at quorum. The wait hears of changes from a leader, which a single replica may
-    /// be behind.
+    /// Whether the next read has to be at quorum. The wait learns of changes from a leader, and a single replica may
+    /// lag behind it.
     fn needs_quorum(&self) -> bool {
         false
     }

@@ -1,27 +1,25 @@
-//! What only exact buckets offer.
+//! Operations and results that only exact buckets have.
 
 use super::{Condition, GetAnswer, ListedKey, OperationError, RequestOptions, Write, WriteAnswer};
 use crate::memory::Share;
 use starling_protocol::causality::Intent;
 use starling_types::{Bucket, GroupId, Key};
 
-/// Operations in one exact bucket that take effect at one moment, or not at all.
+/// Operations in one exact bucket that take effect atomically.
 #[derive(Clone, Debug)]
 pub struct Atomic {
-    /// Which bucket.
     pub bucket: Bucket,
     /// Each sees the effects of those before it.
     pub operations: Vec<AtomicOperation>,
-    /// The `Idempotency-Key` of all of them together.
+    /// The `Idempotency-Key` of the whole request.
     pub intent: Option<Intent>,
-    /// Level, deadline, request id.
     pub terms: RequestOptions,
 }
 
 /// One of the operations of an [`Atomic`].
 #[derive(Clone, Debug)]
 pub enum AtomicOperation {
-    /// Reads a key. Its conditions are conditions of all operations.
+    /// Reads a key. If one of its conditions fails, no operation is applied.
     Read(Key, Vec<Condition>),
     /// Writes, edits or deletes a key.
     Write(Box<Write>),
@@ -30,14 +28,14 @@ pub enum AtomicOperation {
 }
 
 impl Atomic {
-    /// One write by itself.
+    /// Wraps a single write.
     pub fn of(operation: fn(Box<Write>) -> AtomicOperation, write: Write) -> Self {
         let (bucket, terms) = (write.mutation.path.bucket.clone(), write.terms.clone());
         Self { bucket, operations: vec![operation(Box::new(write))], intent: None, terms }
     }
 }
 
-/// What became of an [`Atomic`].
+/// The result of an [`Atomic`].
 #[derive(Clone, Debug)]
 pub struct AtomicAnswer {
     /// All conditions held. Otherwise nothing was written.
@@ -48,14 +46,12 @@ pub struct AtomicAnswer {
     pub results: Vec<AtomicResult>,
 }
 
-/// What became of one of its operations.
+/// The result of one operation.
 #[derive(Clone, Debug)]
 pub enum AtomicResult {
-    /// It has read its key.
     Read(Box<GetAnswer>),
-    /// It has written its key.
     Wrote(WriteAnswer),
-    /// Its condition failed, it is an edit that can't be applied, or a unique index refuses it.
+    /// A condition failed, an edit can't be applied, or a unique index rejects the write.
     Refused {
         /// [`OperationError::PreconditionFailed`], [`OperationError::Document`] or [`OperationError::Exact`].
         error: OperationError,
@@ -66,7 +62,7 @@ pub enum AtomicResult {
     NotApplied,
 }
 
-/// What a read in an exact bucket tells beside the value.
+/// The metadata of a read in an exact bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExactRead {
     /// The revision of the key's last write; 0 if none is known.
@@ -78,18 +74,18 @@ pub struct ExactRead {
 /// A page of the changes of an exact bucket.
 #[derive(Debug)]
 pub struct ExactChanges {
-    /// Revisions of different groups have nothing to do with one another.
+    /// Revisions of different groups are not comparable.
     pub group: GroupId,
     /// The changed keys, each with its latest state.
     pub keys: Vec<ListedKey>,
     /// Whether there are further changes.
     pub has_more: bool,
-    /// The next page begins behind this revision.
+    /// The next page begins after this revision.
     pub read_to: u64,
     /// The bucket's revision before the page was read.
     pub revision: u64,
-    /// The list lacks no deletion behind this revision.
+    /// The list includes every deletion after this revision.
     pub complete_after: u64,
-    /// The memory of large values.
+    /// The memory reserved for large values.
     pub share: Option<Share>,
 }

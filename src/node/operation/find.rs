@@ -64,7 +64,7 @@ const fn wrong_cursor(error: CursorError) -> &'static str {
     }
 }
 
-/// A key in a sentence.
+/// Quotes a key for a message.
 fn quoted(key: &Key) -> String {
     match std::str::from_utf8(key.as_bytes()) {
         Ok(text) => format!("{text:?}"),

@@ -6,31 +6,28 @@ use starling_protocol::causality::{BodyLengths, Shown};
 pub use starling_protocol::listing::{CursorError, Selection};
 use starling_types::Key;
 
-/// A page of a bucket's keys.
+/// A request for one page of a bucket's keys.
 #[derive(Clone, Debug)]
 pub struct List {
-    /// Which keys.
     pub selection: Selection,
-    /// At most so many.
+    /// The maximum number of keys.
     pub limit: usize,
     /// Whether the values' bodies are wanted.
     pub with_values: bool,
-    /// Where the page before ended.
+    /// Where the previous page ended.
     pub cursor: Option<String>,
-    /// Level, deadline, request id.
     pub terms: RequestOptions,
 }
 
 /// A key that has a value, as a GET at the list's level would show it.
 #[derive(Clone, Debug)]
 pub struct ListedKey {
-    /// Which key.
     pub key: Key,
-    /// Its value or siblings, under the bucket's policy.
+    /// The value or the siblings, under the bucket's policy.
     pub shown: Shown,
     /// The lengths of the bodies, if they were left out.
     pub lengths: BodyLengths,
-    /// From when on it reads as deleted, in ms since 1970; `None`: never.
+    /// The expiry, in ms since 1970; `None` means never.
     pub expires_ms: Option<u64>,
     /// Identifies the set of versions.
     pub set: EtagSet,
@@ -43,9 +40,9 @@ pub struct ListedKey {
 /// A page of a list.
 #[derive(Debug, Default)]
 pub struct ListAnswer {
-    /// Fewer than asked for, or none, if it took long to find them.
+    /// May be short or empty, if the scan took too long.
     pub keys: Vec<ListedKey>,
-    /// Whether the keys of all pages are in the order of their bytes.
+    /// Whether the keys are in byte order across all pages.
     pub is_sorted: bool,
     /// One member of an exact bucket was read without asking the others.
     pub is_stale: bool,
@@ -63,7 +60,7 @@ pub enum ListError {
     /// The cursor can't be used for this list.
     #[error(transparent)]
     Cursor(#[from] CursorError),
-    /// The keys are in no order that could be reversed.
+    /// `reverse` was requested, but the keys are not sorted.
     #[error(
         "reverse goes only with the keys of one group: prefix has to contain the group_by of the bucket"
     )]

@@ -1,4 +1,4 @@
-//! The border between a node and other sites.
+//! The interface between a node and other sites.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub trait SiteTransport: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<ReplicationResponse, SiteFailure>>;
 }
 
-/// How long a node of another site may be silent. That is longer than it waits for its replicas. On a slow link, the whole
-/// response may take much longer.
+/// How long a node of another site may be silent. It exceeds the time that the node waits for its replicas. On a slow
+/// link, the whole response may take much longer.
 pub const fn longest_silence(ask: &ReplicationAsk) -> Duration {
     Duration::from_secs(if matches!(ask, ReplicationAsk::Records { .. }) { 20 } else { 8 })
 }
@@ -42,9 +42,7 @@ pub const fn longest_silence(ask: &ReplicationAsk) -> Duration {
 /// The cluster behind a URL.
 #[derive(Clone, Copy, Debug)]
 pub struct SiteIdentity {
-    /// Its id.
     pub cluster: ClusterId,
-    /// Its feature level.
     pub level: FeatureLevel,
 }
 
@@ -60,7 +58,7 @@ pub enum SiteFailure {
 }
 
 impl SiteFailure {
-    /// Nothing has arrived for so long.
+    /// The error for a call that has received nothing for `time`.
     pub fn silent(time: Duration) -> Self {
         Self::Failed(format!(
             "no response for {} s; check the node and the network",
@@ -72,10 +70,10 @@ impl SiteFailure {
 /// An operator's decision about a site.
 #[derive(Clone, Debug)]
 pub enum SiteOrder {
-    /// Add it, or change its address.
+    /// Add the site, or change its address.
     Put(SiteChange),
     /// Pull all keys again.
     Copy,
-    /// End all sharing with it.
+    /// End all sharing with the site.
     Remove,
 }

@@ -26,12 +26,12 @@ const KINDS: [&str; 14] = [
     "wrong-tree",
 ];
 
-/// For how long an alarm is told. That begins when somebody first looks: nobody may have looked for long.
+/// How long an alarm is reported. The time starts at the first query, so that an alarm is not missed if nobody checks
+/// for a while.
 const TOLD_FOR: Duration = Duration::from_secs(60 * 60);
 
 type Reported = BTreeMap<&'static str, (u64, Instant)>;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Alarms {
     /// How often each kind was raised, and until when that is reported.
@@ -39,7 +39,8 @@ pub struct Alarms {
 }
 
 impl Alarms {
-    /// Has the metrics show every kind from the start: an alert rule sees no rise where there was nothing before.
+    /// Registers every kind in the metrics at startup: an alert rule can't see an increase of a series that did not
+    /// exist.
     pub fn new(metrics: &Metrics) -> Self {
         for kind in KINDS {
             metrics.alarms(kind);
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_alarm_is_told_for_an_hour_and_again_if_it_is_raised_again() {
+    async fn an_alarm_is_reported_for_an_hour_each_time_it_is_raised() {
         let metrics = Metrics::new();
         let alarms = Alarms::new(&metrics);
         assert!(metrics.encode().contains(r#"starling_alarms_total{kind="wrong-tree"} 0"#));
@@ -105,7 +106,7 @@ mod tests {
         }
     }
 
-    /// The kinds that the source of a folder raises.
+    /// Collects the alarm kinds that the source files in a folder raise.
     fn raised(folder: &Path, found: &mut Vec<String>) {
         for entry in fs::read_dir(folder).expect("readable") {
             let path = entry.expect("readable").path();

@@ -7,8 +7,8 @@ use starling_types::NodeId;
 /// A clock may differ from the median by this much, in ms.
 const TOLERANCE_MS: u64 = 500;
 
-/// How far a peer's clock is at least ahead, in ms; negative if behind. The peer has read its clock during the call,
-/// so a slow response never looks like a wrong clock.
+/// A lower bound on how far a peer's clock is ahead, in ms; negative if behind. Any time during the call counts as
+/// correct, so a slow response never looks like a wrong clock.
 pub(super) fn ahead_ms(theirs_ms: u64, call_ms: &RangeInclusive<u64>) -> i64 {
     let nearest = theirs_ms.min(*call_ms.end()).max(*call_ms.start());
     theirs_ms.wrapping_sub(nearest).cast_signed()
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_response_is_no_wrong_clock() {
+    fn a_slow_response_is_not_reported_as_clock_skew() {
         let call_ms = 1_000..=9_000;
         assert_eq!([400, 1_000, 9_000, 9_700].map(|ms| ahead_ms(ms, &call_ms)), [-600, 0, 0, 700]);
     }

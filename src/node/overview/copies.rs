@@ -1,4 +1,4 @@
-//! How many copies of each partition are live, and what hangs on which node.
+//! Counts the live copies of each partition, and finds the nodes that quorums depend on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use starling_types::{Level, NodeId, ReplicationFactor, VnodeId};
 /// The vnodes of each node that may lack acknowledged data.
 pub type Incomplete = BTreeMap<NodeId, VnodeSet>;
 
-/// What the copies depend on, as nodes say of themselves.
+/// The nodes' own reports of missing data and failing disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lacking {
     pub incomplete: Incomplete,
@@ -22,10 +22,9 @@ pub struct Lacking {
     pub refusing: BTreeSet<NodeId>,
 }
 
-/// What the copies depend on: the layout, who is up, and who lacks what.
+/// The inputs of a count: the layout, which nodes are up, and their reports.
 type Cause = (StateStamp, Vec<bool>, Lacking);
 
-/// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copies {
     /// For each table in use, the live copies of its partitions.
@@ -35,12 +34,12 @@ pub struct Copies {
     pub needed: BTreeSet<NodeId>,
 }
 
-/// The last count: it changes seldom, and takes a while in a large ring.
+/// Caches the last count. It seldom changes, and is slow in a large ring.
 #[derive(Debug, Default)]
 pub struct Counted(Mutex<Option<(Cause, Arc<Copies>)>>);
 
 impl Counted {
-    /// The copies in a layout, as it is now.
+    /// The current copies in a layout.
     pub fn of(&self, layout: &Layout, lacking: Lacking) -> Arc<Copies> {
         let up = layout.peers.iter().map(|peer| layout.is_up(peer)).collect();
         let cause = (layout.stamp, up, lacking);
@@ -54,14 +53,14 @@ impl Counted {
     }
 }
 
-/// What is found on the way through all partitions.
+/// The accumulator of a pass over all partitions.
 struct Count<'a> {
     layout: &'a Layout,
     lacking: &'a Lacking,
     copies: Copies,
-    /// Nodes that are down, of which each would bring back every quorum that was found lacking so far.
+    /// Down nodes that would each restore every missing quorum found so far.
     rescuers: Option<BTreeSet<NodeId>>,
-    /// Whether some partition has no quorum, and the most copies that such a one lacks; else that any does.
+    /// The worst partition so far: whether it has no quorum, and how many copies it lacks.
     most_lacking: (bool, u8),
 }
 
@@ -78,7 +77,7 @@ impl Copies {
     }
 }
 
-/// The tables in use, that of the cluster's N first, then those that the running transition brings.
+/// The tables in use, starting with the cluster's N, and then the tables that the running transition adds.
 fn factors(layout: &Layout) -> Vec<ReplicationFactor> {
     let state = &layout.state;
     let next = state.transition.iter().flat_map(|transition| &transition.tables);
@@ -111,7 +110,7 @@ impl Count<'_> {
         }
     }
 
-    /// Adds what holds of a partition; returns how many live copies it has.
+    /// Counts one partition, and returns its number of live copies.
     fn add_partition(&mut self, set: &ReplicaSet, is_in_use: bool) -> u8 {
         let quorums = set.write_quorums(Level::Quorum);
         let (present, next) = quorums.split_first().expect("there is always a present set");
@@ -145,7 +144,7 @@ impl Count<'_> {
         live.len() as u8
     }
 
-    /// The replicas of a group that answer. Where data is wanted of them, they must be complete.
+    /// The live replicas of a quorum. If `with_data` is set, they must also be complete.
     fn live(&self, set: &ReplicaSet, quorum: &Quorum, with_data: bool) -> Vec<ReplicaIndex> {
         let lacks = |replica: &ReplicaIndex| {
             let of = self.lacking.incomplete.get(&set.peer(*replica).id);
@@ -162,7 +161,7 @@ impl Count<'_> {
         }
     }
 
-    /// Keeps only those that bring back this quorum too.
+    /// Keeps only the rescuers that would restore this quorum too.
     fn note_rescuers(&mut self, set: &ReplicaSet, quorum: &Quorum, live: usize) {
         let is_one_enough = live + 1 == usize::from(quorum.required);
         let members = set.indices().filter(|replica| quorum.members.has(*replica) && is_one_enough);

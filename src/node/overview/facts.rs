@@ -16,16 +16,16 @@ use starling_protocol::cluster::{ClusterNode, Moves, Role};
 use starling_protocol::index::BuildState;
 use starling_types::{NodeId, Weight};
 
-/// Replicas that were not compared for so long are told of, unless comparing is set to be rare.
+/// Replicas that were not compared for this long are reported, unless the repair interval is set to be long.
 const LONG_UNCOMPARED: Duration = Duration::from_secs(600);
 
-/// A node that has said something of itself within this time is there.
+/// A node whose status is at most this old is certainly running.
 const FRESH: Duration = Duration::from_secs(3);
 
-/// Younger hints are not told of: a write may just be a little late.
+/// Younger hints are not reported: a write may just be a little late.
 const OLD_HINT_SECONDS: u64 = 2;
 
-/// Certificates are told of that expire within this time, as the alert does.
+/// Certificates that expire within this time are reported, as in the alert rule.
 const SOON_SECONDS: i64 = 30 * 86_400;
 
 /// A disk is slow if most of its last syncs took this long, in ms.
@@ -34,22 +34,22 @@ const SLOW_SYNC_MS: u64 = 250;
 /// A node that has just started may be silent for this long.
 const JUST_STARTED: Duration = Duration::from_secs(10);
 
-/// So many other nodes are named to ask instead.
+/// The maximum number of other nodes to suggest asking instead.
 const MOST_OTHERS: usize = 4;
 
-/// What there is to look at.
+/// The inputs from which the facts are gathered.
 pub(super) struct Look<'a> {
     pub(super) layout: &'a Arc<Layout>,
     pub(super) view: &'a ClusterView,
     pub(super) said: &'a BTreeMap<NodeId, ReportedStatus>,
     pub(super) copies: &'a Copies,
     pub(super) groups: &'a [ReportedGroup<'a>],
-    /// Why this node can't tell how the others are.
+    /// Why this node's view of its peers is not reliable yet.
     pub(super) unready: Option<String>,
 }
 
 impl Look<'_> {
-    /// The node that requests are sent to, unless that is another disk under the same name.
+    /// The peer for a node, unless the peer of that name has another disk.
     fn peer(&self, node: &ClusterNode) -> Option<&Arc<Peer>> {
         self.layout.peer(&node.id).filter(|peer| peer.incarnation == node.incarnation)
     }
@@ -59,7 +59,7 @@ impl Look<'_> {
         peer.is_some_and(|peer| !peer.is_up())
     }
 
-    /// What the nodes that are up have said.
+    /// The statuses of the live nodes.
     fn statuses(&self) -> impl Iterator<Item = (&NodeId, &Status)> {
         let up = self.said.iter().filter(|(id, _)| !self.is_down(id));
         up.map(|(id, said)| (id, &*said.status))
@@ -74,7 +74,7 @@ impl Look<'_> {
         nodes.map(|node| node.id.clone()).collect()
     }
 
-    /// The present nodes that may live, this one first.
+    /// The current nodes that are not declared dead, this one first.
     fn nodes(&self) -> Vec<&ClusterNode> {
         let state = &self.layout.state;
         let mut nodes: Vec<_> = state.nodes.iter().filter(|node| state.may_live(node)).collect();
@@ -91,7 +91,7 @@ impl Look<'_> {
         others.into_iter().map(|(node, http)| format!("{} ({http})", node.id)).collect()
     }
 
-    /// A node, and another one that does not take its contexts.
+    /// A node, and another one that rejects its context tokens.
     fn at_odds(&self) -> Option<(NodeId, NodeId)> {
         self.statuses().find_map(|(id, status)| {
             let (other, _) = self.statuses().find(|(_, other)| !other.takes_contexts_of(status))?;
@@ -117,7 +117,7 @@ impl Look<'_> {
         unready
     }
 
-    /// The same key may be lost to several nodes.
+    /// Counts distinct lost keys. Several nodes may report the same key.
     fn lost_keys(&self) -> u64 {
         let named: BTreeSet<u64> =
             self.statuses().flat_map(|(_, status)| &status.lost).copied().collect();
@@ -125,7 +125,7 @@ impl Look<'_> {
         most.unwrap_or_default().max(named.len() as u64)
     }
 
-    /// Nodes that take in copies which are too few: they have lost something, or replace a node that is gone.
+    /// Nodes that are receiving missing copies: they have lost data, or replace a node that is gone.
     fn filling(&self) -> Vec<NodeId> {
         let state = &self.layout.state;
         let mut filling = self.those(|status| status.incomplete.count() > 0);
@@ -161,7 +161,7 @@ impl Look<'_> {
         })
     }
 
-    /// How many nodes are lacking for the widest table, once the running change has ended.
+    /// How many more nodes the largest N needs, after the running transition.
     fn nodes_lacking(&self) -> usize {
         let state = &self.layout.state;
         let after = state.transition.as_ref().map_or(&state.nodes, |transition| &transition.nodes);
@@ -190,7 +190,8 @@ impl Look<'_> {
         ends.collect()
     }
 
-    /// Pairs of nodes of which one does not reach the other. A node that nobody reaches is about to count as down.
+    /// Pairs of nodes in which one can't reach the other. Excludes a node that nobody reaches: it will soon count as
+    /// down.
     fn dead_links(&self) -> Vec<(NodeId, NodeId)> {
         let fresh =
             || self.said.iter().filter(|(id, said)| said.at.elapsed() < FRESH && !self.is_down(id));
@@ -254,7 +255,7 @@ impl Overview {
         let candidates = look.in_role(NodeRole::Candidate);
         let (emptied, candidates): (Vec<NodeId>, Vec<NodeId>) =
             candidates.into_iter().partition(|id: &NodeId| state.node(id).is_some());
-        // Who has lost its disk says nothing of what it had.
+        // A node that has lost its disk sends no status. So a fresh status means a second node with the same name.
         let (namesakes, emptied): (Vec<NodeId>, Vec<NodeId>) = emptied
             .into_iter()
             .partition(|id| look.said.get(id).is_some_and(|said| said.at.elapsed() < FRESH));
@@ -274,7 +275,7 @@ impl Overview {
         // A node that opens a new disk responds at the address of the lost one.
         starting.retain(|(id, _)| !emptied.contains(id));
         let mut copies = look.copies.left.clone();
-        // One that has lost its disk brings nothing back.
+        // A node that has lost its disk can't restore a quorum.
         copies.rescuers.retain(|id| down.iter().any(|away| away.node == *id));
         let dead_links = look.dead_links();
         Facts {
@@ -330,7 +331,7 @@ impl Overview {
         self.links.pulls(layout).into_iter().map(facts).collect()
     }
 
-    /// The nodes that have been up for a while, and have never said how they are.
+    /// The nodes that have been up for a while, but have never sent a status.
     fn silent(&self, look: &Look<'_>, starting: &[(NodeId, StartStage)]) -> Vec<NodeId> {
         let peers = look.nodes().into_iter().filter_map(|node| look.peer(node));
         let up = peers
@@ -365,7 +366,7 @@ impl Overview {
         .collect()
     }
 
-    /// Pairs of nodes that had the time to be compared, and were not.
+    /// Pairs of nodes whose comparison is overdue.
     fn uncompared(&self, look: &Look<'_>) -> Vec<(NodeId, NodeId)> {
         let long = LONG_UNCOMPARED.max(3 * self.runtime.settings.repair.interval);
         let is_long_up = |id: &NodeId| {

@@ -1,4 +1,4 @@
-//! Counts the voters of exact buckets. They are the replicas that the ring names only once a change has ended.
+//! Counts the voters of exact buckets. They match the ring's replicas only once a transition has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub(super) struct ReportedGroup<'a> {
     layout: &'a Layout,
     pub bucket: &'a Bucket,
     members: GroupMembers,
-    /// From the nodes that are up.
+    /// The reports of the live nodes.
     reports: BTreeMap<&'a NodeId, &'a MemberReport>,
     troubles: BTreeMap<&'a NodeId, ExactTrouble>,
 }
@@ -44,8 +44,8 @@ impl<'a> ReportedGroup<'a> {
         let mut reports: BTreeMap<_, _> =
             said.iter().filter_map(|(id, said)| Some((id, report_of(said)?))).collect();
         let latest = reports.values().filter(|it| it.applied.index > 0).max_by_key(|it| it.applied);
-        // If no member with data has reported, the ring's replicas stand in for the voters. So does a sole founder: it
-        // may have failed before anybody heard of its data.
+        // If no member with data has reported, assume that the ring's replicas are the voters. A sole founder is also
+        // assumed to vote: it may have failed before any node heard of its data.
         let members = latest.map(|it| it.members.clone()).unwrap_or_else(|| {
             let set = holders(layout, bucket);
             let present = set.peers.iter().take(set.n().into());

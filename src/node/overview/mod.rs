@@ -1,7 +1,7 @@
-//! The cluster as people see it: how each node is, how many copies of the data are live, and what follows from that.
+//! The cluster overview for operators: each node's status, the number of live copies, and the resulting verdict.
 //!
-//! Nodes ask one another only while somebody looks, and at most once a second. So it costs nothing while nobody does, and
-//! little in a large cluster.
+//! Nodes poll each other only when the overview is requested, and at most once a second. So it is free when unused, and
+//! cheap in a large cluster.
 
 mod alarms;
 mod clocks;
@@ -36,13 +36,12 @@ use crate::transfer::Transfer;
 use starling_peer::messages::{Answer, Request, StartStage, Status};
 use starling_types::{DataIncarnation, NodeId};
 
-/// For how long an answer is good enough.
+/// How long a status is cached.
 const MEMORY: Duration = Duration::from_secs(1);
 
-/// How long a node has to say how it is. Whoever looks waits for that.
+/// The timeout of a status request. The client waits this long at most.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// See the module's head.
 pub struct Overview {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -63,24 +62,24 @@ pub struct Overview {
     /// The copies on nodes that are up, complete or not.
     reached: Counted,
     own: Mutex<Option<(Instant, Status)>>,
-    /// What the other nodes said last.
+    /// The latest status of each other node.
     said: Mutex<BTreeMap<NodeId, ReportedStatus>>,
-    /// When they were last asked. Held while they are: whoever comes meanwhile waits for the same answers.
+    /// When the nodes were last polled. Locked during a poll, so that concurrent callers share its results.
     asked: tokio::sync::Mutex<Option<Instant>>,
 }
 
-/// What a node said of itself.
+/// A node's own status report.
 #[derive(Clone)]
 struct ReportedStatus {
     incarnation: DataIncarnation,
     at: Instant,
     status: Arc<Status>,
-    /// How far its clock was at least ahead of this node's, in ms; negative if behind. `None`: it did not say.
+    /// A lower bound on how far its clock was ahead of this node's, in ms; negative if behind. `None` if not reported.
     clock_ahead_ms: Option<i64>,
 }
 
 impl ReportedStatus {
-    /// Whether the node served when it said this, and has not been replaced by another one of its name since.
+    /// Whether the node was serving when it reported, and has not been replaced by another node of the same name since.
     fn still_counts(&self, id: &NodeId, layout: &Layout) -> bool {
         self.status.starting.is_none()
             && layout.peer(id).is_some_and(|peer| peer.incarnation == self.incarnation)
@@ -132,7 +131,7 @@ impl Overview {
         2 * left.without_quorum > left.partitions
     }
 
-    /// Asks all nodes how they are, unless they were asked a moment ago. A node that counts as down may be starting.
+    /// Polls the status of all nodes, unless it is cached. Includes down nodes, because they may be starting.
     async fn ask_all(&self, layout: &Arc<Layout>) {
         let mut asked = self.asked.lock().await;
         if asked.is_some_and(|at| at.elapsed() < MEMORY) {
@@ -174,7 +173,7 @@ impl Overview {
             .collect()
     }
 
-    /// What all nodes said last while they served, this one included.
+    /// The latest status that each node reported while serving, including this node's.
     fn all_reported(&self, layout: &Layout) -> BTreeMap<NodeId, ReportedStatus> {
         let mut all = self.said().clone();
         all.retain(|id, said| said.still_counts(id, layout));

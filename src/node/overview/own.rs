@@ -1,4 +1,4 @@
-//! What this node says of itself.
+//! Builds this node's own status report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use starling_peer::messages::{
 };
 use starling_types::{ERAS_SINCE, NodeId};
 
-/// So many lost keys are named, by their hashes.
+/// The maximum number of lost keys whose hashes are listed.
 const MOST_NAMED: usize = 100;
 
 /// A link counts as dead after this time without a response.
 const DEAD_LINK_AFTER: Duration = Duration::from_secs(3);
 
 impl Overview {
-    /// How this node is. Worked out at most once a second, however many ask.
+    /// This node's status. Computed at most once a second.
     pub fn own_status(&self) -> Result<Status, Refusal> {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
         let cached = self.own().clone().filter(|(at, _)| at.elapsed() < MEMORY);
@@ -36,7 +36,7 @@ impl Overview {
         Ok(Status { now_ms: Some(self.runtime.clock.wall_ms()), ..status })
     }
 
-    /// The response to a peer that asks how this node is, if this node is still starting.
+    /// Responds to a peer's status request, if this node is still starting.
     pub fn status_while_starting(&self, envelope: &Envelope) -> Option<Box<Status>> {
         let is_meant = || envelope.to == Some(self.runtime.opened.identity.incarnation);
         if !matches!(envelope.request, Request::Status) || !is_meant() {

@@ -1,4 +1,4 @@
-//! Fills in what the API shows of all nodes.
+//! Builds the API's cluster-wide views.
 
 use super::copies::Lacking;
 use super::facts::Look;
@@ -15,8 +15,8 @@ use starling_protocol::operation::OperationError;
 use starling_types::{Bucket, NodeId};
 
 impl Overview {
-    /// The cluster with all that its nodes say of themselves, and what that means. `unready` says why this node can't
-    /// tell yet how the others are.
+    /// The cluster with the status of all nodes, and the verdict. `unready` is the reason why this node's view of its
+    /// peers is not reliable yet.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].
@@ -81,7 +81,7 @@ impl Overview {
 }
 
 impl Overview {
-    /// What another node does beside requests; `None`: it did not say.
+    /// Fetches another node's background tasks; `None` if it does not respond.
     ///
     /// # Errors
     /// [`OperationError::NotReady`].

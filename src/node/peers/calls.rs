@@ -20,17 +20,17 @@ use starling_protocol::operation::ReplicaOutcome;
 use starling_telemetry::{Scope, Span};
 use starling_types::{DataIncarnation, RequestId, TraceParent};
 
-/// How much of a forwarded write's time is kept for the way back.
+/// The part of a forwarded write's time that is reserved for the response.
 const FORWARD_MARGIN: Duration = Duration::from_millis(50);
 
-/// How long a peer has to take a state, or to tell its own. Other requests that need the same wait
-/// meanwhile.
+/// The timeout for sending a cluster state to a peer, or fetching the peer's. Other requests with the same epoch
+/// mismatch wait meanwhile.
 const STATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a call is tried again while the peer's name is being looked up.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// What all calls for one operation have in common.
+/// The parameters shared by all calls of one operation.
 #[derive(Clone, Debug)]
 pub struct CallTerms {
     /// The cluster state that the operation belongs to.
@@ -42,9 +42,9 @@ pub struct CallTerms {
 
 /// A request on its way to an address.
 pub struct Outgoing {
-    /// The data directory that is meant, where it is known.
+    /// The intended receiver's data directory, if known.
     pub to: Option<DataIncarnation>,
-    /// The data directory that the sender speaks for, if it is not this node's.
+    /// Overrides the sender's data directory in the envelope.
     pub speaks_for: Option<DataIncarnation>,
     pub lane: Lane,
     pub request: Request,
@@ -63,18 +63,18 @@ impl Outgoing {
     }
 }
 
-/// Why a peer did not do what it was asked for.
+/// Why a call to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFailure {
-    /// The transport brought no answer.
+    /// The transport delivered no response.
     #[error(transparent)]
     Transport(#[from] CallError),
-    /// It refused. Nothing was done there, unless it was for [`Refusal::StoreFailed`] or
+    /// The peer rejected the request. It has done nothing, except perhaps after [`Refusal::StoreFailed`] or
     /// [`Refusal::Repeated`].
     #[error("{0}")]
     Refused(Refusal),
-    /// It answered something else than was asked for.
-    #[error("it answered what was not asked for")]
+    /// The response does not match the request.
+    #[error("its response does not match the request")]
     WrongAnswer,
 }
 
@@ -125,7 +125,7 @@ impl PeerFailure {
         }
     }
 
-    /// Whether the peer runs, and only its release keeps it from working with this one.
+    /// Whether the peer is running, but its release is incompatible.
     pub fn is_for_version(&self) -> bool {
         matches!(self, Self::Transport(CallError::NotSent(NotSentReason::NoCommonVersion)))
             || self.asked_version().is_some()
@@ -144,12 +144,12 @@ impl PeerFailure {
 }
 
 impl Peers {
-    /// Has no connection with a certificate go on that a cluster state says is revoked.
+    /// Makes the transport close and reject connections whose certificates the state has revoked.
     pub fn refuse_revoked(&self, state: &ClusterState) {
         self.transport.refuse(state.features.revoked().into_keys().collect());
     }
 
-    /// Calls a node as [`Self::call`] does, but not beyond this node's stop: that waits for background work.
+    /// Like [`Self::call`], but cancelled when this node stops, because the stop waits for background work.
     pub async fn call_until_stop(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -227,7 +227,7 @@ impl Peers {
         reply
     }
 
-    /// Tells a peer this node's state. Returns whether the peer took it.
+    /// Sends this node's cluster state to a peer. Returns whether the peer adopted it.
     async fn teach(&self, peer: &Peer, deadline: Instant) -> bool {
         let times = peer.told_times.load(Ordering::Relaxed);
         let Ok(mut told) = timeout_at(deadline, peer.told.lock()).await else { return false };
@@ -272,8 +272,7 @@ impl Peers {
         self.send(address, stamp, &outgoing).await
     }
 
-    /// Like [`Peers::call_address`], but the time to answer begins once the address's name is
-    /// resolved.
+    /// Like [`Peers::call_address`], but the timeout starts once the host name is resolved.
     pub async fn call_once_found(
         &self,
         address: &PeerAddress,
@@ -294,8 +293,8 @@ impl Peers {
         }
     }
 
-    /// Writes a request in the version that the connection speaks, and sends it. If the peer asks for
-    /// another version, it has not begun the request, which is then written and sent once more.
+    /// Encodes a request in the connection's protocol version, and sends it. If the peer asks for another version, it
+    /// has not begun the request, so the request is encoded and sent once more.
     async fn send(
         &self,
         address: &PeerAddress,
@@ -322,7 +321,7 @@ impl Peers {
         let Outgoing { to, speaks_for, request, deadline, request_id, trace, .. } = outgoing;
         let mut timeout = deadline.saturating_duration_since(Instant::now());
         if request.forwarded().is_some() || matches!(request, Request::Batch(_)) {
-            // So that the replica's own report of an unfinished write arrives in time.
+            // Shorten the timeout, so that the replica's own report of an unfinished write arrives in time.
             timeout -= FORWARD_MARGIN.min(timeout / 10);
         }
         let envelope = EnvelopeRef {
@@ -348,7 +347,7 @@ impl Peers {
         stamp: Option<StateStamp>,
         outgoing: &Outgoing,
     ) -> Result<Answer, PeerFailure> {
-        // A release that has no words for the request does not serve it either.
+        // If the peer's version can't encode the request, its release can't serve it either.
         let message = self.enveloped(version, stamp, outgoing);
         let bytes = message.map_err(|_| PeerFailure::Refused(Refusal::NotServing))?;
         let (lane, deadline) = (outgoing.lane, outgoing.deadline);
@@ -371,7 +370,7 @@ impl Peers {
                 }
                 Ok(answer)
             }
-            // An answer that can't be read does not tell what was done.
+            // After an unreadable response, it is unknown whether the request took effect.
             Err(Refusal::Malformed) => Err(PeerFailure::WrongAnswer),
             Ok((Err(refusal), _)) | Err(refusal) => {
                 if refusal == Refusal::Forked {
@@ -383,7 +382,7 @@ impl Peers {
     }
 }
 
-/// When a request that came with this much time left must be done.
+/// The local deadline of an incoming request.
 pub fn deadline_of(envelope: &Envelope) -> Instant {
     Instant::now() + Duration::from_millis(u64::from(envelope.timeout_ms))
 }

@@ -1,10 +1,9 @@
-//! Who is probably up: SWIM (Das, Gupta, Motivala, DSN 2002) over the control lane.
+//! Failure detection: SWIM (Das, Gupta, Motivala, DSN 2002) over the control lane.
 //!
-//! The protocol is `foca`'s, which does no I/O: one task here hands it messages and timers, and
-//! carries out what it asks for. The task also announces this node, every second, to every peer
-//! that SWIM does not know as active: so nodes find one another after a start, a long silence or a
-//! healed partition without any seed list. Failure detection only says who is probably up; it
-//! never changes the layout.
+//! `foca` implements the protocol without I/O. One task here feeds it messages and timers, and carries out its effects.
+//! Every second, the task also announces this node to each peer that SWIM does not consider active. So nodes find one
+//! another without a seed list after a start, a long silence or a healed partition. Failure detection only estimates
+//! which nodes are up; it never changes the layout.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -32,10 +31,10 @@ use starling_peer::{Condition, Lane, PeerAddress, Transport, Written};
 use starling_telemetry::Metrics;
 use starling_types::{BootNumber, DataIncarnation, NodeId};
 
-/// How often peers that are not known as active hear of this node.
+/// How often this node announces itself to inactive peers.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 
-/// How long a peer of the layout counts as up while nothing was heard of it.
+/// How long a peer of the layout counts as up before any news of it has arrived.
 const UNHEARD_GRACE: Duration = Duration::from_secs(4);
 
 /// How many messages may wait for the task. More are dropped, as SWIM expects of a network.
@@ -58,7 +57,7 @@ struct Swimmer {
 }
 
 impl Identity for Swimmer {
-    /// A node whose disk was lost is another one: its starts are counted anew.
+    /// A node with a new disk is a different member, because its start count begins again.
     type Addr = (NodeId, DataIncarnation);
 
     fn renew(&self) -> Option<Self> {
@@ -74,7 +73,7 @@ impl Identity for Swimmer {
     }
 }
 
-/// What nodes announce of themselves through SWIM.
+/// The data that a node announces about itself through SWIM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Announcement {
     pub address: PeerAddress,
@@ -108,16 +107,16 @@ impl Membership {
 
     /// Takes a SWIM message from a peer.
     pub fn receive(&self, message: Gossip) {
-        // A full inbox drops it.
+        // The message is dropped if the inbox is full.
         drop(self.inbox.try_send(message));
     }
 
-    /// What a node announced, once it was heard of.
+    /// A node's announcement, if one has arrived.
     pub fn told(&self, node: &NodeId) -> Option<Announcement> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner).get(node).cloned()
     }
 
-    /// Since when a peer is in its present state; `None`: since this node started, or longer.
+    /// When a peer's state last changed; `None` if not since this node started.
     pub fn since(&self, peer: &Peer) -> Option<Changed> {
         self.changes().get(&(peer.id.clone(), peer.incarnation)).copied()
     }
@@ -127,7 +126,7 @@ impl Membership {
     }
 }
 
-/// What foca asks for in one step.
+/// The effects of one foca step.
 #[derive(Default)]
 struct FocaEffects {
     sends: Vec<(PeerAddress, Bytes)>,
@@ -148,11 +147,11 @@ impl foca::Runtime<Swimmer> for &mut FocaEffects {
     }
 }
 
-/// What the membership task was woken for.
+/// The reason why the membership task woke up.
 enum Event {
     Timer,
     Message(Gossip),
-    /// Peers that are not known as active are to hear of this node.
+    /// It is time to announce this node to inactive peers.
     Announcement,
 }
 
@@ -169,7 +168,7 @@ struct Swim {
     inbox: mpsc::Receiver<Gossip>,
     announce: Interval,
     event: Option<Event>,
-    /// Since when each unheard node is in the layout.
+    /// For each node that SWIM has not heard of, when it appeared in the layout.
     unheard: Mutex<BTreeMap<NodeId, Instant>>,
     /// The suspected members: the incarnation that is suspected, and since when.
     suspicions: BTreeMap<(NodeId, DataIncarnation), (Incarnation, Instant)>,
@@ -391,7 +390,7 @@ impl Swim {
         is_paused
     }
 
-    /// Since when a node is in the layout without having been heard of.
+    /// When a node that SWIM has not heard of appeared in the layout.
     fn unheard_since(&self, node: &NodeId) -> Instant {
         let mut unheard = self.unheard.lock().unwrap_or_else(PoisonError::into_inner);
         *unheard.entry(node.clone()).or_insert_with(Instant::now)

@@ -1,4 +1,4 @@
-//! The other nodes: calls to them, and who is probably up.
+//! The other nodes: calls to them, and failure detection.
 
 pub mod calls;
 pub mod membership;
@@ -42,14 +42,13 @@ pub trait ThisNode: Send + Sync {
     ) -> BoxFuture<'static, Vec<Reply>>;
 }
 
-/// See the module's head.
 pub struct Peers {
     pub runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     pub transport: Arc<dyn Transport>,
     pub membership: Membership,
     pub starts: Starts,
-    /// Weak, because it calls peers itself.
+    /// Weak to avoid a cycle: the learner calls peers itself.
     learner: OnceLock<Weak<dyn Learn>>,
     this: OnceLock<Weak<dyn ThisNode>>,
 }
@@ -67,12 +66,12 @@ impl Peers {
         Self { runtime, layout, transport, membership, starts, learner, this: OnceLock::new() }
     }
 
-    /// Sets what adopts later cluster states. To be called once.
+    /// Sets the component that adopts later cluster states. Call this once.
     pub fn set_learner(&self, learner: Weak<dyn Learn>) {
         drop(self.learner.set(learner));
     }
 
-    /// Sets what answers calls to this node. To be called once.
+    /// Sets the handler for this node's calls to itself. Call this once.
     pub fn set_this(&self, this: Weak<dyn ThisNode>) {
         drop(self.this.set(this));
     }
@@ -88,7 +87,7 @@ impl Peers {
         self.learner.get().and_then(Weak::upgrade)
     }
 
-    /// What this node says of itself.
+    /// This node's self-description for greetings.
     pub fn hello(&self) -> Hello {
         let boot = &self.runtime.opened.boot;
         Hello {
@@ -107,7 +106,7 @@ impl Peers {
         layout.others().filter(is_foreign).count() > layout.peers.len() / 2
     }
 
-    /// Whether a reply counts. That of a replaced process does not: the start that has taken its place lacks the write.
+    /// Whether a reply counts. A replaced process's reply does not, because its successor lacks the write.
     fn admit_reply(&self, outgoing: &Outgoing, reply: &Reply, mark: Option<Mark>) -> bool {
         let Some(to) = outgoing.to.filter(|_| outgoing.request.asker() == Asker::Member) else {
             return true;
@@ -120,10 +119,10 @@ impl Peers {
         true
     }
 
-    /// The places that the settings name. A name in `join` stands for all of its addresses.
+    /// The peer addresses in the settings. A host name in `join` stands for all of its addresses.
     ///
-    /// A copied folder may come with the settings of its old cluster, which must not hear from it. So it leaves out
-    /// the nodes that are not in its new cluster, and calls nobody if it is alone there.
+    /// A copied folder may come with the settings of its old cluster, which it must not contact. So nodes outside the
+    /// new cluster are left out, and the result is empty if this node is the only member.
     pub async fn named_places(&self) -> BTreeSet<PeerAddress> {
         let settings = &self.runtime.settings;
         let wanted = self.nodes_of_copy();
@@ -139,7 +138,7 @@ impl Peers {
         places.filter(|place| *place != settings.advertise_peer).collect()
     }
 
-    /// The nodes of the cluster that this directory has begun, or is to begin, as a copied folder.
+    /// If this directory is a copied folder, the nodes of its new cluster.
     fn nodes_of_copy(&self) -> Option<BTreeSet<NodeId>> {
         let opened = &self.runtime.opened;
         let renewal = opened.renewal.as_ref().filter(|renewal| renewal.is_copy)?;

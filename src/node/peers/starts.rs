@@ -1,4 +1,5 @@
-//! The starts, positions and addresses of the peers, and this node's own mark (correctness, section 11).
+//! The starts, positions and addresses of the peers, and this node's own *mark*: its start and its position, which is
+//! the store's synced sequence number (correctness, section 11).
 //!
 //! Only a greeting registers a start. Every other message is admitted only if its mark names the registered start.
 
@@ -21,10 +22,10 @@ use starling_protocol::cluster::ClusterNode;
 use starling_storage::Store;
 use starling_types::{DataIncarnation, STARTS_SINCE};
 
-/// A message is refused if its position is below the one that was known so long ago.
+/// A message is rejected if its position is below the one that was known this long ago.
 const OVERTAKEN_FOR: Duration = Duration::from_secs(10);
 
-/// A node in trouble greets once a second. It counts as running for so long after its last greeting.
+/// A node in trouble greets once a second. It counts as running for this long after its last greeting.
 const GREETED_LATELY: Duration = Duration::from_secs(4);
 
 /// The outcome of a greeting for the start that it announces.
@@ -36,13 +37,13 @@ pub enum Registration {
     New,
     /// The start is registered now, but its directory is behind. Its messages are refused.
     Lacking,
-    /// A greater start is registered.
+    /// A later start is registered.
     Replaced,
     /// Below feature level 2: the directory lacks a start that this node has seen. Nothing was registered.
     RolledBack,
 }
 
-/// What is known of one peer's data directory.
+/// This node's knowledge of one peer's data directory.
 #[derive(Debug)]
 struct KnownStart {
     note: PeerNote,
@@ -73,15 +74,14 @@ impl KnownStart {
     }
 }
 
-/// See the module's head.
 pub struct Starts {
     runtime: Arc<Runtime>,
     store: Arc<dyn Store>,
     /// The cluster is at feature level 2 or above.
     is_enforced: AtomicBool,
     known: Mutex<BTreeMap<DataIncarnation, KnownStart>>,
-    /// Sequence numbers that only notes on peers have taken. They are all told as the first one. Otherwise two idle
-    /// nodes would store each other's positions for ever.
+    /// Sequence numbers that were used only to store notes on peers. All are reported as the first one. Otherwise two
+    /// idle nodes would store each other's positions forever.
     untold: Mutex<RangeInclusive<u64>>,
     /// Notified when a peer has to be greeted.
     pub greeting_due: Notify,
@@ -157,7 +157,7 @@ impl Starts {
         false
     }
 
-    /// Has a peer greeted soon.
+    /// Schedules a greeting of a peer.
     pub fn doubt(&self, peer: DataIncarnation) {
         let was_doubted = self.with(peer, |known| std::mem::replace(&mut known.is_doubted, true));
         if was_doubted == Some(false) {
@@ -165,13 +165,13 @@ impl Starts {
         }
     }
 
-    /// Whether a peer was to be greeted since the last call.
+    /// Whether a greeting of a peer was scheduled since the last call.
     pub fn take_doubt(&self, peer: &Peer) -> bool {
         self.with(peer.incarnation, |known| std::mem::take(&mut known.is_doubted)) == Some(true)
     }
 
-    /// Registers the start that a peer announces. The directory is judged in the same step: from then on, nothing of
-    /// an earlier start counts that the verdict has not covered.
+    /// Registers the start that a peer announces, and checks its directory under the same lock. So no message of an
+    /// earlier start can be admitted after the check.
     pub fn register(&self, peer: &Peer, hello: &Hello, report: &StartReport) -> Registration {
         let start = hello.start();
         let mut all = self.lock();
@@ -201,8 +201,8 @@ impl Starts {
         registration
     }
 
-    /// The start that this node vouches for as the one before the registered start. At feature level 2, that is only a
-    /// start which this very process has heard from: what it has read from its disk may have been restored too.
+    /// The start that this node confirms as the predecessor of the registered start. At feature level 2, this process
+    /// must have heard from that start itself, because this node's own disk may have been restored too.
     pub fn confirmed_start(&self, peer: &Peer) -> Option<PastBoot> {
         let trusts_disk =
             !self.is_enforced() || self.runtime.instruments.has(PlantedBug::StopConfirmedFromDisk);
@@ -211,18 +211,18 @@ impl Starts {
         })?
     }
 
-    /// What is kept of a peer.
+    /// The persistent note on a peer.
     pub fn note_of(&self, peer: &Peer) -> Option<PeerNote> {
         self.with(peer.incarnation, |known| known.note.clone())
     }
 
-    /// What to tell a peer about its directory; `None` below feature level 2.
+    /// This node's opinion of a peer's directory; `None` below feature level 2.
     pub fn opinion_of(&self, peer: &Peer) -> Option<Opinion> {
         let note = self.note_of(peer).filter(|_| self.is_enforced())?;
         Some(Opinion { mark: note.mark, is_lacking: note.is_lacking })
     }
 
-    /// Changes what is kept of a peer.
+    /// Edits the persistent note on a peer.
     pub fn change_note(&self, peer: &Peer, change: impl FnOnce(&mut PeerNote)) {
         self.with(peer.incarnation, |known| change(&mut known.note));
     }
@@ -257,7 +257,7 @@ impl Starts {
         self.with(peer.incarnation, is_behind) == Some(true)
     }
 
-    /// The address that a peer has reported lately, if requests go elsewhere.
+    /// The address that a peer has recently reported, if it differs from the one in use.
     pub fn claimed_address(&self, peer: &Peer) -> Option<PeerAddress> {
         let claimed =
             self.with(peer.incarnation, |known| known.recent_report()?.address.clone())?;

@@ -18,7 +18,7 @@ use starling_protocol::quorum::ReplicaIndex;
 use starling_storage::BoxFuture;
 use starling_types::{KeyPath, ReplicationFactor};
 
-/// The most bytes of one message, so that it holds up no other message for long.
+/// The size limit of one message, so that it does not block other messages for long.
 const MOST_BYTES: usize = 1 << 20;
 
 /// A longer request goes in a message of its own.
@@ -27,12 +27,12 @@ const LONGEST_PACKED: usize = 65 << 10;
 /// How soon a newly added replica is asked again.
 const NEW_REPLICA_AFTER: Duration = Duration::from_millis(20);
 
-/// How a call has ended.
+/// The result of a call.
 pub type Answered = Result<Answer, PeerFailure>;
 
-/// Calls under way. Each has a tag, which comes back with its answer.
+/// Calls in flight. Each has a tag, which is returned with its response.
 ///
-/// Calls that are still open when this is dropped go on. While they are open, the transport notices a silent node.
+/// Open calls continue after this is dropped, so that the transport can detect a silent node.
 pub struct Calls<T: Send + 'static> {
     peers: Arc<Peers>,
     terms: CallTerms,
@@ -43,7 +43,7 @@ pub struct Calls<T: Send + 'static> {
     arrived: std::vec::IntoIter<(T, Answered)>,
 }
 
-/// The answers that one message has brought.
+/// The responses in one message.
 enum Arrived<T> {
     One(T, Answered),
     Many(Vec<(T, Answered)>),
@@ -68,7 +68,7 @@ enum Packing {
 }
 
 impl<T: Send + 'static> Calls<T> {
-    /// Begins the calls about so many keys.
+    /// Creates an empty set of calls for a request with `keys` keys.
     pub fn new(peers: &Arc<Peers>, terms: CallTerms, keys: usize) -> Self {
         Self {
             peers: Arc::clone(peers),
@@ -133,13 +133,13 @@ impl<T: Send + 'static> Calls<T> {
         self.open.push(Box::pin(async move { Arrived::One(tag, work.await) }));
     }
 
-    /// Whether every answer was taken.
+    /// Whether every response was consumed.
     pub fn is_empty(&self) -> bool {
         self.arrived.len() == 0 && self.unsent.is_empty() && self.open.is_empty()
     }
 
-    /// The next answer; `None` if no call is left. New requests are sent once the answers of a message are all taken, so
-    /// the requests that follow from those answers share a message too.
+    /// The next response; `None` if no call is left. New requests are sent only after all responses of a message are
+    /// consumed, so that follow-up requests share a message too.
     pub async fn next(&mut self) -> Option<(T, Answered)> {
         loop {
             if let Some(answer) = self.arrived.next() {
@@ -161,7 +161,7 @@ impl<T: Send + 'static> Calls<T> {
         }
     }
 
-    /// Lets all calls go on in a task of their own, until the node stops.
+    /// Moves all calls to a background task, which runs until they end or the node stops.
     pub fn finish_elsewhere(mut self, note: impl FnMut(T, Answered) + Send + 'static) {
         self.send();
         self.let_go(note);

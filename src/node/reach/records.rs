@@ -19,13 +19,13 @@ use starling_peer::messages::{Answer, PurgeAnswer, Refusal, Request, SameRoot};
 use starling_protocol::cluster::StateStamp;
 use starling_types::{PurgeNumber, VnodeId};
 
-/// How often records are sent in all, if purges overtake them.
+/// The maximum number of attempts to send records that purges overtake.
 const TRIES: u32 = 3;
 
 /// How long a request to the holder of a vnode may take.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where records come from. That decides what "read again" means.
+/// The origin of records. It determines how they are refreshed after a purge has overtaken them.
 #[derive(Clone, Copy, Debug)]
 pub enum RecordSource {
     /// This vnode of this node. The records are read again.
@@ -130,7 +130,7 @@ impl Reach {
         self.peers.call_until_stop(&layout.stamp, peer, request, self.holder_deadline()).await
     }
 
-    /// Asks a holder which of these vnodes have the same root there; one answer for each.
+    /// Asks a holder whether each of these vnodes has the same root hash there.
     pub async fn same_roots(
         &self,
         layout: &Layout,
@@ -144,7 +144,7 @@ impl Reach {
         }
     }
 
-    /// Until when the holder of a vnode may take for a request that is sent now.
+    /// The deadline of a request that is sent to a vnode's holder now.
     pub fn holder_deadline(&self) -> Instant {
         Instant::now() + self.peers.runtime.time_for_records(HOLDER_TIMEOUT)
     }

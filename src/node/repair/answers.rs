@@ -18,12 +18,12 @@ use starling_protocol::merkle::{Comparison, compare, differing};
 use starling_storage::Syncing;
 use starling_types::{KeyPath, NodeId, VnodeId};
 
-/// How many records of a vnode are loaded before the first is sent. Then twice as many each time: many small ones are loaded
-/// together, and few large ones in vain.
+/// The number of a vnode's records in the first load. It doubles with each load, so that small records are batched, and
+/// few large ones are loaded needlessly.
 const LOADED_FIRST: usize = 8;
 
 impl Repair {
-    /// Answers a peer that compares.
+    /// Handles a peer's anti-entropy request.
     pub async fn answer_exchange(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -66,7 +66,7 @@ impl Repair {
 
     fn answer_roots(&self, theirs: &Bytes, from: &NodeId) -> Reply {
         let layout = self.layout.get().ok_or(Refusal::NotServing)?;
-        // If two nodes compare with one another at once, the one with the lesser name goes on.
+        // If two nodes compare with each other at once, the one whose name sorts first continues.
         let is_doing_it = self.proofs.is_comparing_with(from) && self.runtime.settings.id < *from;
         if is_doing_it || self.is_brought_hints(from) {
             return Err(Refusal::Later);
@@ -85,8 +85,8 @@ impl Repair {
         Ok(Answer::Differing(vec![places]))
     }
 
-    /// Answers which of the keys that a peer lists have to be exchanged, and sends the records that
-    /// the peer may lack, as many as fit into one answer.
+    /// Compares a peer's key list with the local one. Returns the keys that this node needs, and the records that the
+    /// peer may lack, as many as fit into one response.
     async fn answer_keys(self: &Arc<Self>, lists: Vec<KeysOfVnode>) -> Reply {
         let lists: Vec<Result<KeysOfVnode, Refusal>> =
             lists.into_iter().map(|list| self.layout.owned(list.vnode).map(|()| list)).collect();
@@ -141,7 +141,7 @@ impl Repair {
                     break;
                 }
                 sent += 1;
-                // Else it is gone or damaged since it was listed.
+                // Skip a record that was removed or damaged since it was listed.
                 if let Ok(Some(carried)) = self.replica.carried(&place).await {
                     *bytes += carried.record.len();
                     answer.records.push((place.path, carried));
@@ -152,8 +152,8 @@ impl Repair {
         let later = &given[sent..];
         if !later.is_empty() {
             answer.has_more = true;
-            // The peer is to have these records before it sends its own: else the answer to those would be all of these at
-            // once, however large.
+            // Don't request keys whose local records the peer has yet to receive. Otherwise the response to the peer's
+            // records would contain all of those at once, however large.
             wanted.retain(|path| later.binary_search(path).is_err());
         }
         answer.has_more |= wanted.len() > KEYS_AT_ONCE;

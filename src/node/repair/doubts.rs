@@ -25,22 +25,21 @@ use starling_storage::schema::{MetaKey, parse_record_key, parse_tree_key, vnode_
 use starling_storage::{Batch, CommitError, Doubtful, ReadError, Space, Syncing};
 use starling_types::{KeyPath, VnodeId};
 
-/// Whether a range may hold keys of a vnode: in the spaces of vnodes and their records, each key begins with
-/// the vnode's.
+/// Whether a range may hold keys of a vnode. In the spaces of vnodes and records, the vnode's key is a prefix of each
+/// key.
 fn concerns(doubt: &Doubtful, vnode: VnodeId) -> bool {
     let vnode = vnode_key(vnode);
     let begin_of = |key: &Bytes| key.slice(..key.len().min(vnode.len()));
     (begin_of(&doubt.first)..=begin_of(&doubt.last)).contains(&vnode)
 }
 
-/// See the module's head.
 pub struct Doubts {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
     disk: Arc<Disk>,
     replica: Arc<Replica>,
     ranges: Vec<Doubtful>,
-    /// Some could not be settled.
+    /// Some ranges could not be checked.
     are_open: AtomicBool,
 }
 
@@ -50,7 +49,6 @@ impl Doubts {
         Self { runtime, layout, disk, replica, ranges, are_open: AtomicBool::new(false) }
     }
 
-    /// The doubtful ranges.
     pub fn ranges(&self) -> &[Doubtful] {
         &self.ranges
     }
@@ -67,7 +65,7 @@ impl Doubts {
         if !self.has_doubtful_indexes() {
             return Ok(());
         }
-        tracing::warn!("the indexes of the records were damaged; they are made anew");
+        tracing::warn!("the indexes of the records were damaged; they are being rebuilt");
         let mut batch = Batch::default();
         for space in [Space::Trees, Space::Deletes] {
             batch.delete_range(space, Bytes::new(), BEHIND_ALL);
@@ -84,12 +82,12 @@ impl Doubts {
     /// Checks the doubtful ranges, and quarantines keys or marks vnodes as incomplete. Call this once the
     /// trees are loaded, before the node serves.
     pub async fn settle(&self) -> Result<(), CommitError> {
-        let layout = self.layout.get().expect("a node settles them in a layout");
+        let layout = self.layout.get().expect("the layout is set before doubts are checked");
         let has_indexes = !self.has_doubtful_indexes();
         for doubt in &self.ranges {
             let of_it = layout.own_vnodes().into_iter().filter(|vnode| concerns(doubt, *vnode));
             if matches!(doubt.space, Space::Records | Space::Vnodes | Space::Quarantine) {
-                // What is being taken in is compared by its digests, which may lie in files that are whole.
+                // Incoming vnodes are compared by their digests, which may be intact although the records are not.
                 let coming = layout.next_vnodes().into_iter();
                 let coming =
                     coming.filter(|vnode| layout.is_incoming(*vnode) && concerns(doubt, *vnode));
@@ -115,7 +113,7 @@ impl Doubts {
                 }
                 Space::Hints => {
                     tracing::error!(
-                        "some of what was kept for other nodes is lost; comparing with them mends it"
+                        "some hints are lost; anti-entropy will repair the replicas"
                     );
                 }
                 Space::Meta | Space::Trees | Space::Deletes => {}

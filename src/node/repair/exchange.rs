@@ -10,8 +10,8 @@
 //!   merges; then the records that the peer wants  ─▶  merges; says what it has, if something else
 //! ```
 //!
-//! Records are merged, each under its key's lock. Husks are not in the trees; a record that meets
-//! one is answered with the husk.
+//! Records are merged, each under its key's lock. Husks are not in the trees. A node that receives a record for a
+//! husk's key responds with the husk.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,10 +39,10 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How soon a comparison that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// How soon a comparison is tried again that would repeat work under way.
+/// The delay of a comparison that would duplicate running work.
 const LATER: Duration = Duration::from_secs(1);
 
-/// How long a comparison goes on while others are due: bringing all data to a node that lost it takes hours.
+/// The time slice of a comparison while others are due: refilling a node that lost its data takes hours.
 const TURN: Duration = Duration::from_secs(60);
 
 /// How many parcels are exchanged at once, and how many vnodes each holds at most. While clients
@@ -53,19 +53,19 @@ const VNODES_IN_A_PARCEL: usize = 8;
 /// How many vnodes are compared in one message below the roots.
 const VNODES_AT_ONCE: usize = 128;
 
-/// How many keys are listed in one message; one leaf's are not divided.
+/// How many keys are listed in one message. A leaf is never split.
 pub(super) const KEYS_AT_ONCE: usize = 4_096;
 
 /// How many leaves are listed in one message.
 pub(super) const LEAVES_AT_ONCE: usize = 1_024;
 
-/// The records of one message, in bytes; a single larger one goes alone.
+/// The size limit for the records of one message. A larger record is sent alone.
 pub(super) const RECORD_BYTES: usize = 1 << 20;
 
 /// Why two replicas of a vnode were not made equal.
 pub(super) type Failure = PeerFailure;
 
-/// Compares this node's replicas with each peer's, as it is due.
+/// Compares this node's replicas with each peer's, on schedule.
 pub(super) struct Comparing(pub(super) Arc<Repair>);
 
 impl Recurring for Comparing {
@@ -97,13 +97,13 @@ impl Repair {
         self.proofs.next_due(up).unwrap_or(idle)
     }
 
-    /// Returns why the last failed comparison failed.
+    /// Runs all due comparisons. Returns the last error, if any.
     async fn compare_with_all(self: &Arc<Self>, report: &Report) -> Option<String> {
         let mut failure = None;
         let layout = self.layout.get().expect("only a serving node compares");
         for vnode in self.replica.trees.in_doubt() {
             if let Err(error) = self.replica.remake_tree(vnode).await {
-                tracing::error!(%vnode, %error, "a hash tree could not be made anew");
+                tracing::error!(%vnode, %error, "a hash tree could not be rebuilt");
             }
         }
         for peer in layout.others().filter(|peer| peer.is_up() && self.proofs.is_due(&peer.id)) {
@@ -136,8 +136,8 @@ impl Repair {
         failure
     }
 
-    /// Whether hints are being sent to a node that has just come back: that does most of what a
-    /// comparison would do. Only true for a while, as hints may not get through.
+    /// Whether hints are being delivered to a node that has just returned. They do most of a comparison's work. Only
+    /// true for a while, because the delivery may keep failing.
     pub(super) fn is_brought_hints(&self, node: &NodeId) -> bool {
         let interval = self.runtime.settings.repair.interval;
         self.replica.hints.has_for(node) && self.proofs.was_requested_within(node, interval)
@@ -191,15 +191,15 @@ struct Exchange<'a> {
     pace: Pace,
     moved: Moved,
     begun: Instant,
-    /// Another peer's turn has come before all was exchanged.
+    /// The exchange has yielded to another peer's before it finished.
     has_given_way: bool,
 }
 
-/// What was moved.
+/// The traffic of an exchange.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Moved {
     pub(super) records: u64,
-    /// Hashes, keys and records.
+    /// The total size of hashes, keys and records.
     pub(super) bytes: u64,
 }
 
@@ -238,7 +238,7 @@ impl<'a> Exchange<'a> {
         let (equal, left): (Vec<_>, Vec<_>) =
             leaves.into_iter().partition(|(_, leaves)| leaves.is_empty());
         let mut left = VecDeque::from(left);
-        // What differed there has become equal meanwhile.
+        // Vnodes without differing leaves have become equal meanwhile.
         let mut done: Vec<VnodeId> = equal.into_iter().map(|(vnode, _)| vnode).collect();
         let mut failure = None;
         let (repair, at, peer) = (self.repair, self.at, self.peer);
@@ -254,7 +254,7 @@ impl<'a> Exchange<'a> {
                 together.push(Parcel::new(repair, at, peer).exchange(leaves.collect()));
             }
             let mut bytes = 0;
-            // All parcels end before the rest: a rest in between would hold up the others.
+            // Finish all parcels before pausing: an earlier pause would stall the unfinished ones.
             for delivered in join_all(together).await {
                 match delivered {
                     Ok(delivered) => {
@@ -274,7 +274,7 @@ impl<'a> Exchange<'a> {
             }
         }
         if let Some(why) = failure {
-            tracing::debug!(peer = %self.peer.id, %why, "a vnode could not be brought together yet");
+            tracing::debug!(peer = %self.peer.id, %why, "a vnode could not be synchronized yet");
             if done.is_empty() {
                 return Err(why);
             }
@@ -329,7 +329,6 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Asks a peer.
 pub(super) async fn call(
     repair: &Arc<Repair>,
     at: &StateStamp,
@@ -340,14 +339,14 @@ pub(super) async fn call(
     repair.peers.call_until_stop(at, peer, request, deadline).await
 }
 
-/// Hashes as they are sent.
+/// Encodes hashes for a message.
 fn packed(hashes: &[u64]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(8 * hashes.len());
     hashes.iter().for_each(|hash| bytes.put_u64(*hash));
     bytes.freeze()
 }
 
-/// The reverse of [`packed`]; bytes left over are dropped, and the lists then differ in length.
+/// The reverse of [`packed`]. Trailing bytes are dropped, which shows up as a length mismatch.
 pub(super) fn unpacked(bytes: &Bytes) -> Vec<u64> {
     bytes.chunks_exact(8).map(|mut hash| hash.get_u64()).collect()
 }
@@ -357,7 +356,7 @@ pub(super) fn path_bytes(path: &KeyPath) -> u64 {
     (path.bucket.as_str().len() + 1 + path.key.as_bytes().len()) as u64
 }
 
-/// Nine to eleven tenths of a time, so that nodes do not fall into step.
+/// Adds ±10 % of jitter, so that nodes do not synchronize.
 fn jittered(time: Duration, random: u64) -> Duration {
     time * (900 + (random % 201) as u32) / 1_000
 }

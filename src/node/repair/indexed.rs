@@ -1,4 +1,4 @@
-//! Reads a vnode's records beside the digests that the indexes have for them.
+//! Reads a vnode's records together with their indexed digests.
 
 use bytes::Bytes;
 
@@ -19,19 +19,19 @@ pub(super) struct Indexed {
 }
 
 impl Indexed {
-    /// Whether the record is whole, and the one that the indexes are of.
+    /// Whether the record is intact, and matches its indexed digest.
     pub(super) fn is_right(&self) -> bool {
         Summary::from_stored_bytes(&self.stored)
             .is_ok_and(|summary| TreeEntry::of(&summary).in_tree() == self.digest)
     }
 
-    /// Whether the hash tree has the key. It has no deleted one whose tombstones are purged.
+    /// Whether the hash tree has the key. Husks are not in the tree.
     pub(super) fn is_in_tree(&self) -> bool {
         self.digest.is_some()
     }
 }
 
-/// The next records of a range, as far as they are asked for, and where the range goes on.
+/// Reads the next page of a range. Also returns the remaining range.
 pub(super) async fn read_page(
     (disk, trees): (&Disk, &Trees),
     vnode: VnodeId,

@@ -1,5 +1,5 @@
-//! Keeps replicas equal: compares them (`exchange`, `answers`), removes for good what was deleted on all of
-//! them (`purge`), and looks for damage (`scrub`, and `doubts` at the start).
+//! Keeps replicas equal: compares them (`exchange`, `answers`), purges keys that all of them have deleted (`purge`),
+//! and looks for damage (`scrub`, and `doubts` at startup).
 
 mod answers;
 mod doubts;
@@ -31,7 +31,6 @@ use self::proofs::Proofs;
 use self::purge::Purging;
 use self::scrub::Scrubbing;
 
-/// See the module's head.
 pub struct Repair {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,

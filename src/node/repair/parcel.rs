@@ -1,8 +1,7 @@
-//! Exchanges the leaves in which two replicas differ, those of several vnodes in the same messages.
-//! If few keys of each vnode differ, all vnodes share the cost of a message, a wake-up and an
-//! fsync.
+//! Exchanges the leaves in which two replicas differ. A *parcel* puts several vnodes into the same messages. If few
+//! keys of each vnode differ, the vnodes share the cost of a message, a wake-up and an fsync.
 //!
-//! A vnode that can't be made equal holds up no other.
+//! A vnode that fails does not block the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,13 +27,12 @@ use starling_types::{KeyPath, VnodeId};
 /// ones. The next comparison does the rest. This bounds what a faulty peer can ask for.
 const ROUNDS: usize = 256;
 
-/// How often records are sent in all, if purges overtake them.
+/// The maximum number of attempts to send records that purges overtake.
 const PUSHES: u32 = 3;
 
 /// One leaf of one vnode.
 pub type Leaf = (VnodeId, LeafIndex);
 
-/// See the module's head.
 pub struct Parcel<'a> {
     repair: &'a Arc<Repair>,
     at: StateStamp,
@@ -42,7 +40,7 @@ pub struct Parcel<'a> {
     moved: Moved,
     /// Why these vnodes were not made equal.
     failed: BTreeMap<VnodeId, Failure>,
-    /// Vnodes of which the peer takes no records.
+    /// Vnodes for which the peer accepts no records.
     refused: BTreeSet<VnodeId>,
 }
 
@@ -114,8 +112,8 @@ impl<'a> Parcel<'a> {
         (count, lists)
     }
 
-    /// Exchanges what differs in leaves that are listed in one message. Returns the leaves in which
-    /// more differs, starting with those of which nothing fitted into the answer.
+    /// Exchanges the differences in the leaves of one message. Returns the leaves that still differ, starting with
+    /// those that got no space in the response.
     async fn bring_together(
         &mut self,
         mut lists: Vec<KeysOfVnode>,
@@ -212,7 +210,7 @@ impl<'a> Parcel<'a> {
         differing
     }
 
-    /// Sends records, and merges the different ones that the peer answers with.
+    /// Sends records, and merges any differing records in the peer's response.
     async fn give(&mut self, mut batch: BTreeMap<VnodeId, Records>) -> Result<(), Failure> {
         batch.retain(|vnode, _| !self.refused.contains(vnode));
         let records = batch.values().flatten();
@@ -255,7 +253,7 @@ impl<'a> Parcel<'a> {
     }
 }
 
-/// The different records that the peer has in place of the sent ones.
+/// Pairs the differing records in the peer's response with their keys.
 fn different(sent: Records, met: Vec<Option<Carried>>) -> Records {
     sent.into_iter().zip(met).filter_map(|((path, _), met)| Some((path, met?))).collect()
 }

@@ -13,7 +13,6 @@ use crate::runtime::Runtime;
 use crate::view::PairView;
 use starling_types::{NodeId, VnodeId};
 
-/// See the module's head.
 pub struct Proofs {
     runtime: Arc<Runtime>,
     current: Arc<CurrentLayout>,
@@ -23,13 +22,13 @@ pub struct Proofs {
     pairs: Mutex<BTreeMap<NodeId, Pair>>,
     /// The node that this one compares with now.
     comparing: Mutex<Option<NodeId>>,
-    /// Vnodes without a proof count from here.
+    /// The age of a vnode without a proof counts from this time.
     begun: Instant,
 }
 
 #[derive(Debug, Default)]
 struct Pair {
-    /// When to compare the two next; `None` for now.
+    /// When the next comparison is due; `None` means immediately.
     due: Option<Instant>,
     /// When an immediate comparison was last requested.
     requested: Option<Instant>,
@@ -89,8 +88,8 @@ impl Proofs {
         peers.map(due).min()
     }
 
-    /// Records that both nodes held the same of these vnodes at that moment, or have exchanged all
-    /// that differed then.
+    /// Records that these vnodes were equal on both nodes at time `at`, or that all differences from then have been
+    /// exchanged.
     pub fn proven(&self, node: &NodeId, vnodes: &[VnodeId], at: Instant) {
         self.uncompared.compared(node, vnodes);
         let mut pairs = self.lock();
@@ -168,7 +167,7 @@ impl Proofs {
         Some((shared.len(), oldest.elapsed()))
     }
 
-    /// The pairs, with all comparisons that were requested until now.
+    /// Locks the pairs, and applies all pending requests for comparisons.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Pair>> {
         let mut pairs = self.pairs.lock().unwrap_or_else(PoisonError::into_inner);
         for (node, at) in self.runtime.due.take_comparisons() {

@@ -1,25 +1,24 @@
-//! Purges keys that were deleted on all replicas, so that nothing of them ever comes back
-//! (correctness, section 6).
+//! Purges keys that were deleted on all replicas, in a way that never resurrects them (correctness, section 6).
 //!
 //! ```text
 //! strip    every replica holds exactly this tombstone, long enough: each makes it a husk
 //! check    every replica holds exactly this husk or nothing
-//! fence    every replica promises the next purge number, then goes on to it: what was read under
-//!          the old one is refused from then on; every node confirms that it keeps no hint
+//! fence    every replica promises the next purge number, then adopts it: records that were read under
+//!          the old one are rejected from then on; every node confirms that it keeps no hint
 //! check    once more
 //! delete   each deletes its husk, if it is unchanged, and raises its floor
 //! ```
 //!
-//! Any replica may lead; the primary does so first. A failure ends the round: what was done stays
-//! right, and a later round goes on. While any node is down, nothing is purged: it may keep hints.
+//! Any replica may lead, and the primary tries first. A failure ends the round. Its finished steps stay valid, and a
+//! later round continues. Nothing is purged while any node is down, because that node may keep hints.
 //!
 //! The husks are checked before and after the fence. Every message with an older record of such a
 //! key was read before the fence, so it carries an older number.
 //!
 //! In a shared bucket, the other sites are asked before the strip and before the fence (`purge_sites.rs`).
 //!
-//! A value that has expired goes like a tombstone. The grace counts from its date, or from the record's
-//! last change here if that is later.
+//! An expired value is purged like a tombstone. The grace counts from its expiry, or from the record's last local
+//! update if that is later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,16 +42,16 @@ use starling_storage::schema::{Noted, dated, dated_until, parse_noted_key, undat
 use starling_storage::{KeyRange, ReadError, ScanLimit, Space};
 use starling_types::{KeyPath, PurgeNumber, VnodeId};
 
-/// How long one order may take.
+/// The timeout of one purge request (an *order*).
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many keys of a vnode are purged in one round.
 const KEYS_AT_ONCE: usize = 2_048;
 
-/// How many records are changed at once, and in one batch. Clients that want one of these wait for it.
+/// How many records are updated in one batch. Client requests for these keys wait for the batch.
 pub(super) const CHANGES_AT_ONCE: usize = 64;
 
-/// How many keys an order names. Each is followed by a rest while clients are served.
+/// The number of keys per order. While clients are served, a pause follows each order.
 const KEYS_OF_ORDER: usize = 256;
 
 /// How often a round outbids the numbers of other leaders.
@@ -61,7 +60,7 @@ const BIDS: u32 = 3;
 /// The longest time between two searches for keys to purge.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// How much of the deleted keys is read at once.
+/// The page size for scanning deleted keys.
 const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 /// The keys that one vnode's round is about.
@@ -70,7 +69,7 @@ struct Candidates {
     /// Records that hold only tombstones and expired values.
     tombstones: Vec<PurgeKey>,
     husks: Vec<PurgeKey>,
-    /// Entries in `Space::Deletes` that say when a record changed, which can't be true; with their keys there.
+    /// Entries of `Space::Deletes` with an implausible date, each with its storage key.
     misdated: Vec<(KeyPath, Bytes)>,
 }
 
@@ -117,7 +116,7 @@ impl Recurring for Purging {
         let layout = self.0.layout.get().expect("only a serving node purges");
         let down = layout.others().find(|peer| !peer.is_up());
         let purged = match down {
-            // Nothing is purged without all nodes, so there is no need to look what could be.
+            // A purge needs all nodes, so skip the search while one is down.
             Some(_) => Ok(()),
             None => self.0.purge_all(report).await,
         };
@@ -134,7 +133,7 @@ impl Recurring for Purging {
 }
 
 impl Repair {
-    /// Purges what can be purged, vnode after vnode.
+    /// Purges all eligible keys, vnode by vnode.
     async fn purge_all(self: &Arc<Self>, report: &Report) -> Result<(), ReadError> {
         let mut pace = Pace::new(&self.runtime, 0);
         self.purge_noted(undated(), report, &mut pace).await?;
@@ -150,7 +149,7 @@ impl Repair {
         Ok(())
     }
 
-    /// Purges what can be purged of the records that are noted in a range of `Space::Deletes`.
+    /// Purges the eligible keys in a range of `Space::Deletes`.
     async fn purge_noted(
         self: &Arc<Self>,
         mut range: KeyRange,
@@ -198,7 +197,7 @@ impl Repair {
                 continue;
             }
             let Some(rank) = layout.replicas_of(vnode).local else { continue };
-            // The primary leads first, and the others if it does not get to it.
+            // The primary leads first. The other replicas take over if it does not.
             let patience_ms = grace_ms * u64::from(rank.0);
             let age_ms = time.age_ms(deleted.since_ms.max(from_ms));
             let found = candidates.entry(vnode).or_default();
@@ -225,7 +224,7 @@ impl Repair {
         candidates
     }
 
-    /// One round for one vnode. Returns how many keys are gone here.
+    /// Runs one round for one vnode. Returns the number of keys removed locally.
     async fn purge_vnode(
         self: &Arc<Self>,
         vnode: VnodeId,
@@ -292,7 +291,7 @@ impl Round<'_> {
         Ok(husks)
     }
 
-    /// From now on every replica refuses what was read before, and no node keeps a hint.
+    /// Sets the fence: afterwards every replica rejects records that were read earlier, and no node keeps a hint.
     async fn fence(&self) -> Result<PurgeNumber, Stop> {
         let mut number = self.repair.replica.vnodes.promised_purge(self.vnode).next();
         let mut bids = 0;
@@ -313,7 +312,7 @@ impl Round<'_> {
         }
     }
 
-    /// Asks the replicas for promises. Returns the greatest number that stands against this one.
+    /// Asks the replicas to promise a purge number. Returns the greatest competing number, if any.
     async fn outbid(&self, number: PurgeNumber) -> Result<Option<PurgeNumber>, Stop> {
         let answers = self.all(self.replicas(), PurgeOrder::Promise(number)).await?;
         let against = answers.iter().filter_map(|answer| match answer {
@@ -323,7 +322,7 @@ impl Round<'_> {
         Ok(against.max())
     }
 
-    /// The keys for which every replica confirms or does what is asked.
+    /// Sends an order to every replica. Returns the keys for which all succeeded.
     async fn agreed(
         &mut self,
         order: impl Fn(Vec<PurgeKey>) -> PurgeOrder,

@@ -1,5 +1,5 @@
-//! What a replica does and confirms when another one leads the purge of a vnode. Also what every
-//! node does by itself with deletions whose date can't be true.
+//! A replica's side of each step of a purge. Also corrects implausible dates of deletions, which each node does
+//! locally.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_storage::Space;
 use starling_types::{KeyPath, VnodeId};
 
-/// Changes nothing, and is refused while the key's record is being sent to other replicas.
+/// An edit that changes nothing, and fails while the record is being sent to other replicas.
 struct LookIfIdle<'a> {
     sending: &'a Sending,
     place: Place,
@@ -48,7 +48,8 @@ impl Edit for StripTombstones {
     }
 }
 
-/// From when on a record may be purged, in ms since 1970, if it is this one and has such a date; 0: at any time.
+/// The time from which a record may be purged, in ms since 1970; 0 means any time. `None` if the digest differs, or the
+/// record never expires.
 fn may_go(tree_entry: TreeEntry, digest: u64) -> Option<u64> {
     match tree_entry {
         TreeEntry::Tombstones(held) if held == digest => Some(0),
@@ -99,9 +100,8 @@ impl Repair {
                     .has_no_hints(vnode)
                     .await
                     .map_err(|_| Refusal::StoreFailed)?;
-                // A hint that was sent under this very number may arrive a second time when the key
-                // is gone. Read after the look for hints, because a hint is sent before it is
-                // removed.
+                // A hint that was sent under this same purge number could arrive again after the key is gone. Read this
+                // after checking for hints, because a hint is sent before it is removed.
                 let told = self
                     .replica
                     .hints
@@ -132,7 +132,7 @@ impl Repair {
         Ok(PurgeAnswer::Keys(match order {
             PurgeOrder::Confirm(keys) => {
                 let confirmed = self.confirm(at, vnode, &keys).await;
-                // Whatever `durability` says, what was confirmed must not get lost.
+                // Sync regardless of `durability`: confirmed records must survive a crash.
                 self.disk.store.sync().await.map_err(failed)?;
                 confirmed
             }
@@ -168,7 +168,7 @@ impl Repair {
         }))
     }
 
-    /// Makes an edit of each key's record, so many in one batch. Tells what became of those that are durable now.
+    /// Edits each key's record, in batches. Returns the result of each edit that is now durable.
     async fn edit_each<'a, E: Edit<Refused = Refusal>>(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -205,8 +205,8 @@ impl Repair {
         looked.map(|looked| Some(looked.filter(|it| it.health == Health::Sound)?.before)).collect()
     }
 
-    /// Whether exactly these records are held, for long enough, and are not being sent: such that hold only
-    /// tombstones, and values that expired long enough ago.
+    /// For each key, whether this replica has held exactly this record for long enough, and is not sending it. The
+    /// record may contain only tombstones, and values that expired long enough ago.
     async fn confirm(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -262,7 +262,7 @@ impl Repair {
             .collect())
     }
 
-    /// Whether a record with this tree entry is the one that is meant, and has been deleted for long enough.
+    /// Whether the tree entry matches the digest, and the record has been deleted for long enough.
     async fn is_due(&self, place: &Place, held: TreeEntry, digest: u64) -> bool {
         let (Some(from_ms), Some(key)) = (may_go(held, digest), held.entry_key(place)) else {
             return false;
@@ -270,7 +270,7 @@ impl Repair {
         let Ok(Some(value)) = self.disk.store.get(Space::Deletes, key).await else { return false };
         let Ok(deleted) = Deleted::decode(&value) else { return false };
         let grace_ms = self.layout.grace_ms(&place.path.bucket);
-        // By both clocks: the one that nobody sets may have been started with a wrong date.
+        // Check both clocks: the node's own monotonic time may have started from a wrong date.
         let is_due = self.runtime.shared_ms().saturating_sub(from_ms) >= grace_ms;
         let age_ms = self.runtime.time().age_ms(deleted.since_ms.max(from_ms));
         deleted.digest == digest && is_due && age_ms >= grace_ms
@@ -321,8 +321,7 @@ impl Repair {
         self.replica.vnodes.raise_floors(&floors).await.map_err(|_| Refusal::StoreFailed)
     }
 
-    /// Gives deletions a new date if theirs can't be true, for whatever reason (see `local_time`):
-    /// they would not grow older with the old one.
+    /// Replaces implausible dates of deletions (see `local_time`). With such a date, a deletion would never age.
     pub(super) async fn date_anew(
         self: &Arc<Self>,
         vnode: VnodeId,

@@ -18,13 +18,13 @@ use starling_types::VnodeId;
 /// How often a node without vnodes checks whether it has some.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How many bytes it reads a second at most.
+/// The scrub's read rate limit.
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// How many digests' records it looks up between two rests.
+/// How many digests are checked for a record between two pauses.
 const LOOKED_UP_TOGETHER: usize = 64;
 
-/// What a scrub of one vnode has found.
+/// The findings of one vnode's scrub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Scrubbed {
     records: u64,
@@ -56,7 +56,7 @@ impl Recurring for Scrubbing {
         let vnodes = self.repair.own_vnodes();
         let following = match self.last {
             Some(last) => vnodes.iter().position(|vnode| *vnode > last),
-            // Anywhere, so that a node that is often restarted gets to all of them.
+            // Start at a random vnode, so that a node that often restarts still covers all of them.
             None => (self.repair.runtime.random.u64() as usize).checked_rem(vnodes.len()),
         };
         let place = following.unwrap_or_default();
@@ -147,8 +147,8 @@ impl Repair {
         Ok(())
     }
 
-    /// Looks again at a record in which something seemed wrong, and repairs it. The record may have
-    /// changed between the two looks, so only what is found under the key's lock counts.
+    /// Rechecks a suspect record under its key's lock, and repairs it. The first check took no lock, so it may have
+    /// raced with a write.
     async fn look_again(self: &Arc<Self>, place: &Place) -> Result<Health, ReadError> {
         let (replica, place) = (Arc::clone(&self.replica), place.clone());
         let looking = async move { replica.change(&place, Look, &ChangeTerms::verifying()).await };
@@ -178,7 +178,7 @@ impl Repair {
                 for (key, _) in entries {
                     let Ok((_, _, path)) = parse_tree_key(key) else { continue };
                     let place = Place::new(vnode, path);
-                    // A scan leaves the caches to what clients read.
+                    // Use a scan, which does not evict clients' data from the caches.
                     let only = KeyRange::only(place.key().clone());
                     let there =
                         self.disk.store.scan(Space::Records, only, ScanLimit::ONE).await?.entries;

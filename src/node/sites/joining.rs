@@ -1,7 +1,7 @@
 //! Checks a site before it is added to the cluster, or to a bucket.
 //!
-//! Of two sites that begin to share a bucket, one has to be *new* to it. Otherwise one may hold a value whose deletion the
-//! other has purged.
+//! When two sites begin to share a bucket, one has to be *new* to the bucket. Otherwise one may hold a value whose
+//! deletion the other has purged.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const MOST_URLS: usize = 32;
 
-/// Each change of the cluster state sends all addresses.
+/// The size limit of a site's address. Every update of the cluster state carries all addresses.
 const MOST_ADDRESS_BYTES: usize = 32 << 10;
 
 impl Sharing {
@@ -78,7 +78,7 @@ impl Sharing {
         Ok(cluster)
     }
 
-    /// Refuses a new address that can't read the buckets which are shared already. It would replace one that works.
+    /// Rejects a new address through which the shared buckets can't be read. It would replace a working one.
     async fn check_access(
         &self,
         layout: &Layout,

@@ -1,4 +1,4 @@
-//! Answers other sites. No question changes a key.
+//! Handles the requests of other sites. None of them modifies a key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,10 +28,11 @@ use starling_types::{Bucket, KeyPath, RequestId, SITES_SINCE, VnodeId};
 /// How long a request waits for a change.
 const CHANGES_WAIT: Duration = Duration::from_secs(1);
 
-/// A response takes no more records once they have so many bytes.
+/// A response is full once its records total this many bytes.
 const RESPONSE_BYTES: usize = 4 << 20;
 
-/// Records are read in steps, because their sizes are unknown. Each step has at most so many times the keys read before.
+/// Records are read in steps, because their sizes are unknown. A step is at most this factor times the number of keys
+/// read so far.
 const STEP_GROWTH: usize = 4;
 
 /// A site that is further behind confirms no purge, because the purge would reset its position.

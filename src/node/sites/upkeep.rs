@@ -1,4 +1,4 @@
-//! Once a second, a node learns the notes of the pullers, stores them, and starts the pulls that are its own.
+//! Once a second, fetches and stores the pullers' notes, and starts the pulls that are assigned to this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,7 +78,8 @@ impl SiteUpkeep {
         let is_missing =
             |id: &PullId| node_of(id) == layout.this().id && !self.pullers.contains_key(id);
         let missing: Vec<PullId> = pulls.into_iter().filter(is_missing).collect();
-        // One more node in turn: the puller may be out of reach, or another node may have pulled while this one was cut off.
+        // Also ask one more node, round-robin: the puller may be unreachable, or another node may have pulled while
+        // this one was cut off.
         asked.insert(layout.peers[self.rounds % layout.peers.len()].id.clone());
         let peers = layout
             .others()

@@ -1,7 +1,7 @@
 //! One page of a query in an ordinary bucket (correctness, section 16).
 //!
-//! The nodes' rows only name candidates (`rows.rs`). Each candidate is read at quorum, and that read decides whether the
-//! key matches, and where it comes. So a row that is stale shows nothing that was replaced.
+//! The nodes' index rows only name candidates (`rows.rs`). Each candidate is read at quorum, and that read decides
+//! whether the key matches, and at which position. So a stale row never exposes an overwritten value.
 
 mod rows;
 
@@ -87,7 +87,7 @@ impl Finding<'_> {
         let for_small = room_for(VALUE_BYTES.min(positions.len() * SMALL_BYTES)).await?;
         let matches = Matches { shares: vec![for_small], ..Matches::default() };
         match self.read_keys(matches, positions, FIRST_AT_ONCE).await {
-            // The first value is large. Wait until there is room for it, holding none.
+            // The first value is large. Wait for enough memory, without holding any meanwhile.
             Err(OperationError::Overloaded) => {
                 drop(room_for(runtime.settings.max_value_bytes).await?);
                 self.read_keys(Matches::default(), positions, 1).await
@@ -167,8 +167,8 @@ impl Finding<'_> {
         outcome
     }
 
-    /// The matches up to the last position that the rows vouch for. A key comes where its read puts it, whichever row has
-    /// named it.
+    /// The matches up to the last position for which the rows are complete. A key is sorted by the value that was read,
+    /// not by the row that named it.
     fn page(&self, matches: Matches, mut last: Option<Bytes>) -> FoundPage {
         let IndexRange { positions, order, .. } = self.range;
         let covered = last

@@ -1,4 +1,4 @@
-//! Asks all nodes for their rows, until those that count are a majority of every partition.
+//! Fetches index rows from all nodes, until the usable responses cover a majority of every partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use starling_types::{Level, NodeId};
 
 /// The response of one node.
 enum NodeRows {
-    /// It has sent rows, and may lack some in these vnodes.
+    /// The node has sent rows. They may be incomplete for these vnodes.
     Sent(VnodeSet),
     Building,
     Failed(ReplicaOutcome),
@@ -30,12 +30,12 @@ enum NodeRows {
 #[derive(Default)]
 struct Responses(BTreeMap<NodeId, NodeRows>);
 
-/// The replicas of a partition, and one set of them that needs a majority.
+/// The replicas of a partition, and one quorum that they must meet.
 type SetQuorum = (ReplicaSet, Quorum);
 
 impl Responses {
     fn of(&self, set: &ReplicaSet, replica: ReplicaIndex) -> Option<&NodeRows> {
-        // A node that has taken its own place has the name of a disk that is gone.
+        // A node that has replaced itself has the same name as its lost disk, so skip the lost one.
         Some(set.peer(replica)).filter(|peer| !peer.is_gone()).and_then(|peer| self.0.get(&peer.id))
     }
 
@@ -49,7 +49,7 @@ impl Responses {
         set.indices().filter(|replica| needed.members.has(*replica)).filter(counts).count() as u8
     }
 
-    /// The error for a partition that lacks a majority, whatever the builds do.
+    /// The error for a partition that would lack a majority even if all index builds were finished.
     fn failure(&self, quorum: &SetQuorum) -> FindError {
         let (set, needed) = quorum;
         let mut reports = Reports::new(set);
@@ -109,7 +109,7 @@ impl Finding<'_> {
                 Err(failure) => NodeRows::Failed(failure.outcome()),
             };
             responses.0.insert(node, rows);
-            // Usually the first partition that is left shows that more responses are needed.
+            // Check lazily: usually the first remaining partition already shows that more responses are needed.
             while open.pop_if(|quorum| !is_open(&responses, quorum, false)).is_some() {}
             if open.is_empty() {
                 return Ok(RowPage::merge(pages, self.range.order, self.list.limit));
@@ -121,7 +121,7 @@ impl Finding<'_> {
         })
     }
 
-    /// The sets that reads use, in every partition.
+    /// The read quorums of every partition.
     fn quorums(&self) -> Vec<SetQuorum> {
         let has = |bug| self.coordinator.runtime.instruments.has(bug);
         let level = if has(PlantedBug::OneReplicaQueried) { Level::One } else { Level::Quorum };

@@ -14,14 +14,14 @@ use starling_protocol::listing::{CopyPoint, FoundRecord, MergedPage, merge};
 use starling_protocol::operation::OperationError;
 use starling_types::{Bucket, Key, KeyRange, Level, Order, PartitionId};
 
-/// A replica reads at most so many bytes of records at once.
+/// The maximum bytes of records that a replica reads per request.
 const READ_BYTES: u32 = 4 << 20;
 
 /// Keys with the digests of their records; `None` where replicas differ.
 pub type KeyDigests = Vec<(Key, Option<u64>)>;
 
 impl Coordinator {
-    /// Lists up to `limit` keys at quorum. Also returns where the list goes on; `None` at its end.
+    /// Lists up to `limit` keys at quorum. Also returns the position to resume from; `None` at the end.
     pub async fn list_digests(
         &self,
         layout: &Layout,

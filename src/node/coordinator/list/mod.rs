@@ -1,12 +1,12 @@
 //! Lists the keys of a bucket, page by page.
 //!
-//! A page goes from partition to partition. Replicas answer with all their records of a range, at the level of the
-//! request (`pages.rs`), and the answers are merged (`protocol/listing/`). Where replicas agree on a record, it
-//! stands on as many of them as the level asks for, so later reads at this level find it too. A key on which they
-//! differ is read as a GET reads it, which repairs stale replicas first. Only then are deleted keys left out. After many
-//! deleted keys in a row, the list skips those that follow, as far as the replicas agree on them (`skip.rs`).
+//! A page goes from partition to partition. Replicas return all their records in a range, at the request's consistency
+//! level (`pages.rs`), and the responses are merged (`protocol/listing/`). If the replicas agree on a record, enough of
+//! them store it for later reads at this level to find it too. A key on which they differ is read like a GET, which
+//! repairs stale replicas first. Only then are deleted keys filtered out. After many deleted keys in a row, the list
+//! skips the following deleted keys, as far as the replicas agree on them (`skip.rs`).
 //!
-//! A page ends early if it has looked at many keys, or has used half of its time: the client goes on from there.
+//! A page ends early if it has scanned many keys, or has used half of its time. The client resumes from there.
 
 mod digests;
 mod pages;
@@ -38,34 +38,33 @@ use starling_protocol::view::RecordView;
 use starling_storage::BoxFuture;
 use starling_types::{FeatureLevel, Key, KeyPath, KeyRange, Level, Order, PartitionId, Separator};
 
-/// How many partitions are read at once at first. As long as they have few keys, it becomes four times as many
-/// each time.
+/// The number of partitions in the first read. It quadruples with each read while the partitions have few keys.
 const FIRST_PARTITIONS: u32 = 8;
 
 /// How many partitions are read at once at most.
 const MOST_PARTITIONS: u32 = 512;
 
-/// A replica reads at most so many bytes at once.
+/// The maximum bytes that a replica reads per request.
 const READ_BYTES: u32 = 1 << 20;
 
-/// A page ends once it has looked at so many keys.
+/// A page ends once it has scanned this many keys.
 const MOST_LOOKED_AT: usize = 16_384;
 
-/// A page ends once its values have so many bytes.
+/// A page ends once its values total this many bytes.
 pub(super) const VALUE_BYTES: usize = 2 << 20;
 
-/// How many keys are read at once on which replicas differ, or whose values are large.
+/// The concurrency of single-key reads, which are needed if replicas differ or a value is large.
 const DIFFERING_AT_ONCE: usize = 16;
 
-/// Where a list goes on.
+/// The position at which a list resumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Position {
     partition: u32,
-    /// How far the partition's keys were looked at; `None`: not at all.
+    /// How far the partition has been scanned; `None` if not at all.
     bound: Option<Bytes>,
 }
 
-/// A page under way.
+/// A page that is being filled.
 struct Paging<'a> {
     coordinator: &'a Arc<Coordinator>,
     list: &'a List,
@@ -75,18 +74,18 @@ struct Paging<'a> {
     is_sorted: bool,
     /// `None`: nothing is left.
     at: Option<Position>,
-    /// Whether the page has got any further than the one before.
+    /// Whether this page has advanced past the previous one.
     has_moved: bool,
     next_partitions: u32,
-    /// When it ends with what it has.
+    /// When to return the page even if it is not full.
     until: Instant,
     keys: Vec<ListedKey>,
     looked_at: usize,
-    /// How many keys in a row had no value, up to the last one that was looked at.
+    /// The length of the current run of keys without a value.
     deleted_in_a_row: usize,
     steps: ListSteps,
     value_bytes: usize,
-    /// How many keys are read at once on which replicas differ, or whose values are large.
+    /// Normally `DIFFERING_AT_ONCE`; 1 if memory is short.
     differing_at_once: usize,
     shares: Vec<Share>,
 }
@@ -109,7 +108,7 @@ impl Coordinator {
         loop {
             let mut paging = self.begin_page(&list)?;
             if largest.is_none() {
-                // The page itself is not counted now: beside it, the largest value might never fit.
+                // Reserve no memory for the page this time. Otherwise the largest value might never fit.
                 paging.differing_at_once = 1;
             } else if list.with_values {
                 let bytes = VALUE_BYTES + READ_BYTES as usize;
@@ -118,7 +117,7 @@ impl Coordinator {
             }
             match paging.fill().await {
                 Ok(()) => return Ok(self.end_page(paging)?),
-                // The next value is large. Wait until there is room for it, holding none.
+                // The next value is large. Wait for enough memory, without holding any meanwhile.
                 Err(OperationError::Overloaded) if largest.is_some() => {
                     drop(paging);
                     let bytes = largest.take().unwrap_or_default();
@@ -134,7 +133,7 @@ impl Coordinator {
         let layout = self.layout.serving()?;
         let (state, selection) = (&layout.state, &list.selection);
         let separator = state.features.separator(&selection.bucket).cloned();
-        // The keys of a group lie in one partition, and there they are in order.
+        // A key group is stored in one partition, in key order.
         let of_group = partition_of_group(state, &selection.bucket, &selection.prefix);
         let partitions = match of_group {
             Some(partition) => partition.get()..partition.get() + 1,
@@ -199,7 +198,7 @@ impl Coordinator {
         Ok(ListAnswer { keys, is_sorted, is_stale: false, next, shares, freshness: <_>::default() })
     }
 
-    /// Whether nodes are in the cluster that don't know of lists.
+    /// Whether any node runs a release that does not support lists.
     fn has_old_nodes(&self) -> bool {
         let Some(layout) = self.layout.get() else { return false };
         let needed = FeatureLevel::new(1).message_version();
@@ -208,8 +207,8 @@ impl Coordinator {
             && layout.others().any(|peer| is_old(peer.address()))
     }
 
-    /// Reads a key: what the replicas agree on, or what a GET reads. `begun_ms` is when they were asked, by the
-    /// time that nodes share.
+    /// Uses the record that the replicas agree on, or otherwise reads the key like a GET. `begun_ms` is when the
+    /// replicas were asked, in the nodes' shared time.
     async fn read_listed(
         self: &Arc<Self>,
         layout: &Layout,
@@ -219,7 +218,7 @@ impl Coordinator {
         let path = KeyPath { bucket: list.selection.bucket.clone(), key };
         if let Some(FoundRecord { record, lengths }) = found
             && let Ok(record) = Record::from_stored_bytes(record)
-            // What has expired since, by the clock of a replica, is judged by a read that begins later.
+            // A value that has expired since then, by any replica's clock, needs a new read.
             && !record.expires_between(begun_ms, self.runtime.shared_ms())
         {
             let listed = self.listed(layout, list, &path, (&record, begun_ms), lengths);
@@ -246,8 +245,8 @@ impl Coordinator {
         list.terms.level.unwrap_or(settings.r)
     }
 
-    /// What a list shows of a key; `None` if nothing. Nothing else decides whether a key is shown.
-    /// `lengths` are those of the bodies that the record lacks.
+    /// Builds a key's list entry; `None` if the key is hidden. Only this function decides that. `lengths` has the sizes
+    /// of the bodies omitted from the record.
     fn listed(
         &self,
         layout: &Layout,
@@ -287,7 +286,7 @@ impl Paging<'_> {
             || (self.has_moved && took_long())
     }
 
-    /// Reads on until the page is full. If that fails after a part of it, the page ends there.
+    /// Reads until the page is full. If a read fails after some progress, the page ends there.
     async fn fill(&mut self) -> Result<(), OperationError> {
         let current = &self.coordinator.layout;
         while let Some(position) = self.at.clone().filter(|_| !self.is_full()) {
@@ -295,7 +294,7 @@ impl Paging<'_> {
             let position = self.skip_deleted(&layout, position).await;
             match self.read_on(&layout, position).await {
                 Ok(()) => {}
-                // What was refused for its epoch is asked for again in the new one.
+                // The epoch has changed: retry in the new one.
                 Err(_)
                     if current.is_past(&layout.stamp)
                         && Instant::now() < self.list.terms.deadline => {}
@@ -306,7 +305,7 @@ impl Paging<'_> {
         Ok(())
     }
 
-    /// Reads on in some partitions.
+    /// Reads the next few partitions.
     async fn read_on(
         &mut self,
         layout: &Arc<Layout>,
@@ -331,7 +330,7 @@ impl Paging<'_> {
         Ok(())
     }
 
-    /// What is read of a partition next.
+    /// The next read of a partition.
     fn job(&self, layout: &Layout, bound: Option<Bytes>) -> PageJob {
         let selection = &self.list.selection;
         let range = match bound {
@@ -353,7 +352,7 @@ impl Paging<'_> {
         }
     }
 
-    /// Takes the keys of a partition that have values, as many as have room. Returns whether the partition is done.
+    /// Adds a partition's live keys to the page, as many as fit. Returns whether the partition is done.
     async fn take(
         &mut self,
         layout: &Arc<Layout>,
@@ -386,7 +385,7 @@ impl Paging<'_> {
         let is_done = rest.is_none();
         let next = match rest {
             Some(bound) => {
-                // Where replicas have looked at nothing, the whole range is left.
+                // If the replicas have scanned nothing, the whole range is left.
                 let left = self.range.left_from(bound.clone(), list.selection.order);
                 Some(Position { partition, bound: (left != self.range).then_some(bound) })
             }

@@ -1,6 +1,7 @@
-//! Reads a page of each of some partitions, at the level of a list.
+//! Reads one page from each of several partitions, at the list's consistency level.
 //!
-//! One replica of a partition sends records, the others send digests. For checkpoints all replicas are asked alike.
+//! One replica of a partition sends records, and the others send digests. For checkpoints, all replicas get the same
+//! request.
 
 use std::borrow::Cow;
 
@@ -14,14 +15,14 @@ use starling_protocol::operation::OperationError;
 use starling_protocol::quorum::{Mergeable, Places, RepairMode, Want};
 use starling_types::{Bucket, KeyRange, Level, Order, VnodeId};
 
-/// What is read of each partition.
+/// The range and limits to read in each partition.
 #[derive(Clone, Debug)]
 pub struct PageJob {
     pub bucket: Bucket,
     pub range: KeyRange,
     pub order: Order,
     pub level: Level,
-    /// How much one of the replicas sends of each record.
+    /// The part of each record that one replica sends. The others send digests.
     pub part: Part,
     pub max_records: u32,
     pub max_bytes: u32,
@@ -73,7 +74,7 @@ impl Fetched for Pages {
 }
 
 impl PageJob {
-    /// The page of a replica that has looked at nothing, because earlier partitions have used up the limits.
+    /// An empty page, for a replica that scanned nothing because earlier partitions used up the limits.
     fn unread(&self) -> ListedPage {
         let rest = match self.order {
             Order::Ascending => self.range.start.clone(),

@@ -10,8 +10,8 @@ use starling_protocol::listing::last_common_checkpoint;
 use starling_types::PartitionId;
 
 impl Paging<'_> {
-    /// After many deleted keys in a row, skips those that follow, as far as enough replicas hold the same records.
-    /// Returns where the list goes on.
+    /// After many deleted keys in a row, skips the following ones, as far as enough replicas hold the same records.
+    /// Returns the position to resume from.
     pub(super) async fn skip_deleted(
         &mut self,
         layout: &Arc<Layout>,
@@ -23,12 +23,12 @@ impl Paging<'_> {
         self.deleted_in_a_row = 0;
         let job = PageJob {
             part: Part::Heads,
-            // Release 0.2.0 answers with digests of so many records. No checkpoint is found in them.
+            // Release 0.2.0 responds with digests of this many records, which yield no checkpoint.
             max_records: 1,
             ..self.job(layout, position.bound.clone())
         };
         let set = layout.set_in(&job.bucket, PartitionId::new(position.partition));
-        // If too few replicas answer, the read that follows says so.
+        // If too few replicas respond, the next read reports the error.
         let read = self.coordinator.read_pages(&job, vec![set]).await.unwrap_or_default();
         let Some(Ok(pages)) = read.into_iter().next() else { return position };
         let Some(last) = last_common_checkpoint(&pages) else { return position };

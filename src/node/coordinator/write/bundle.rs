@@ -1,4 +1,4 @@
-//! Writes under way, and the group in which they pass the steps of the driver.
+//! Writes in progress, and the bundle in which they pass through the steps of the driver.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,24 +21,23 @@ use starling_protocol::operation::{OperationError, Reached, WriteAnswer};
 use starling_protocol::quorum::{Mergeable, Places, ReplicaIndex};
 use starling_types::{EXPIRY_SINCE, FeatureLevel, KeyPath, Level, Lifespan};
 
-/// The feature level from which on writes meet, and have an `Idempotency-Key`.
+/// The first feature level at which concurrent writes meet at one replica, and `Idempotency-Key` is supported.
 const MEETING_SINCE: FeatureLevel = FeatureLevel::new(1);
 
-/// How a write has ended.
 pub type WriteOutcome = Result<WriteAnswer, WriteFailure>;
 
-/// Writes that pass the steps together: those of one request, of which no two have one key, or those of a round.
+/// Writes that pass through the steps together: either one request's writes to distinct keys, or the writes of a round.
 pub(super) struct WriteBundle {
     pub coordinator: Arc<Coordinator>,
     pub layout: Arc<Layout>,
     pub terms: CallTerms,
     /// How long the machine had been suspended when the deadline was set.
     pub suspended: Duration,
-    /// Another node has forwarded the writes. That node goes on with those that are not begun here.
+    /// Another node has forwarded the writes. That node retries any write that is not begun here.
     pub is_forwarded: bool,
     /// The next round of the key waits until this is dropped.
     pub ticket: Option<Ticket<WriteRound>>,
-    /// The writes are of one key, and of several requests.
+    /// The writes have the same key, and come from several requests.
     pub is_round: bool,
     pub writes: Vec<Writing>,
 }
@@ -46,17 +45,17 @@ pub(super) struct WriteBundle {
 /// One write under way.
 pub(super) struct Writing {
     pub write: Write,
-    /// W, and whether fallbacks count: as the client asked, or as the bucket is set.
+    /// W, and whether fallbacks count. Both come from the request, or otherwise from the bucket.
     pub level: Level,
     pub is_sloppy: bool,
-    /// Its bucket holds documents.
+    /// The bucket holds documents.
     pub is_document: bool,
     pub set: ReplicaSet,
-    /// `None` once the client is answered.
+    /// `None` once the client has its response.
     pub client: Option<oneshot::Sender<WriteOutcome>>,
     pub search: MinterSearch,
     pub turn: WriteTurn,
-    /// What other replicas hold of the key.
+    /// The heads that the read before the write found on other replicas.
     pub read: Option<Summary>,
     /// How far the read got, if replicas had to be asked.
     pub reached: Option<Reached>,
@@ -64,7 +63,7 @@ pub(super) struct Writing {
     pub setback: Option<Setback>,
     /// Set while the write is in a round that another write leads.
     pub joined: Option<Box<JoinedRequest>>,
-    /// How many rounds it has left without being minted.
+    /// How many rounds this write has dropped out of without being minted.
     pub left_rounds: u8,
     pub session_retries: SessionRetries,
 }
@@ -72,58 +71,58 @@ pub(super) struct Writing {
 /// The search for a replica that mints a write.
 #[derive(Default)]
 pub(super) struct MinterSearch {
-    /// The replica whose turn it is.
+    /// The replica that is currently being tried.
     pub minter: Option<ReplicaIndex>,
     /// Replicas that have provably not begun the write.
     pub passed: Places,
-    /// What those replicas said.
+    /// The outcomes of the replicas in `passed`.
     pub reports: Option<Reports>,
-    /// The last refusal that another replica might not have given.
+    /// The last error that was specific to one replica.
     pub refusal: Option<Box<OperationError>>,
-    /// The minter was told the cluster state.
+    /// The minter was sent the cluster state.
     pub was_taught: bool,
-    /// What the minter's clock showed when it refused the write as too late, in ms since 1970.
+    /// The minter's clock when it rejected the write as too late, in ms since 1970.
     pub clock_ms: Option<u64>,
 }
 
 /// The turn of a write (`node/replica/turns.rs`).
 #[derive(Debug, Default)]
 pub(super) enum WriteTurn {
-    /// The write needs none, or nobody could give it one.
+    /// The write needs no turn, or no replica could grant one.
     #[default]
     None,
-    /// This node gave it. Dropping it ends the turn.
+    /// This node granted the turn. Dropping the guard ends it.
     Own { _turn: OwnTurn },
-    /// This replica was asked for it.
+    /// The turn was requested from this replica.
     Asked(ReplicaIndex),
-    /// This replica gave it. The turn ends when the write arrives there.
+    /// This replica granted the turn. It ends when the write arrives there.
     Given(ReplicaIndex),
 }
 
-/// Whether the record that the mint reads under the key's lock is a part of the read before the write.
+/// Whether the local record counts toward the read before the write. The mint reads that record under the key's lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OwnRecord {
-    /// The level is met without it.
+    /// The level is met without the local record.
     NotCounted,
     Counted,
-    /// It was counted once, and turned out to be damaged or incomplete.
+    /// The local record was counted once, and turned out to be damaged or incomplete.
     Distrusted,
 }
 
-/// Why a write leaves its group before it is minted.
+/// Why a write leaves its bundle before it is minted.
 #[derive(Debug)]
 pub(super) enum Setback {
-    /// It has to wait for a turn, for memory or for a slow replica. It goes on in a group of its own.
+    /// The write has to wait for a turn, for memory or for a slow replica. It continues in its own bundle.
     MustWait,
-    /// It starts again in this epoch, perhaps with another minter.
+    /// The write restarts in this epoch, perhaps with another minter.
     Again,
-    /// It was refused in a round, perhaps because of an earlier write that may still fail. It starts again.
+    /// The write was rejected in a round, perhaps because of an earlier write that may still fail. It restarts.
     LeftRound,
-    /// Its bucket takes no writes in this epoch.
+    /// The bucket accepts no writes in this epoch.
     Closed,
-    /// No replica can mint it, and its level is `any`.
+    /// No replica can mint the write, and its level is `any`.
     NoMinter,
-    /// This very write was done before.
+    /// An earlier attempt of this write was already applied.
     Done(Receipt),
     Failed(Box<OperationError>),
 }
@@ -190,7 +189,7 @@ impl WriteBundle {
         Ok(level)
     }
 
-    /// Another group of the same request.
+    /// Creates another bundle for the same request.
     pub fn with(&self, writes: Vec<Writing>) -> Self {
         Self {
             coordinator: Arc::clone(&self.coordinator),
@@ -203,7 +202,7 @@ impl WriteBundle {
         }
     }
 
-    /// Goes on in the epoch of another layout.
+    /// Moves the bundle to the epoch of another layout.
     pub fn move_to(&mut self, layout: Arc<Layout>) {
         for writing in &mut self.writes {
             writing.set = layout.replica_set(writing.path());
@@ -214,7 +213,7 @@ impl WriteBundle {
         self.layout = layout;
     }
 
-    /// Whether writes meet at one replica (correctness, section 2). Those of release 0.1.0 do not.
+    /// Whether concurrent writes meet at one replica (correctness, section 2). In release 0.1.0 they do not.
     pub fn writes_meet(&self) -> bool {
         self.layout.state.features.level() >= MEETING_SINCE
     }
@@ -239,7 +238,7 @@ impl WriteBundle {
         Some(self.coordinator.session_token(&self.layout, writing.path(), &known, now_ms))
     }
 
-    /// Only a write that is alone may wait. Two groups that waited could each hold a turn that the other one needs.
+    /// Only a single write may wait. Two waiting bundles could deadlock, each holding a turn that the other needs.
     pub fn may_wait(&self) -> bool {
         self.writes.len() == 1
     }
@@ -250,7 +249,7 @@ impl Writing {
         &self.write.mutation.path
     }
 
-    /// Whether it has to find the versions that its session has seen.
+    /// Whether the write has to find the versions that its session has seen.
     pub fn has_demand(&self) -> bool {
         self.write.terms.freshness.of_key().is_some()
     }
@@ -273,7 +272,7 @@ impl Writing {
         self.search.minter == self.set.local
     }
 
-    /// Answers the client, unless it is answered. The client may have hung up: the write goes on regardless.
+    /// Responds to the client, at most once. The write continues even if the client has disconnected.
     pub fn answer(&mut self, outcome: WriteOutcome) {
         if let Some(client) = self.client.take() {
             drop(client.send(outcome));

@@ -56,7 +56,7 @@ impl WriteBundle {
         }
     }
 
-    /// Reads the whole records of the group's one key at its level, and merges them into this node's.
+    /// Reads the whole records of the bundle's only key at the write's level, and merges them into the local record.
     pub(super) async fn fetch_lacking(&mut self) -> Result<(), Setback> {
         let (coordinator, writing) = (&self.coordinator, &self.writes[0]);
         let (path, set) = (writing.path(), &writing.set);
@@ -134,7 +134,7 @@ impl WriteEdit<'_> {
             }
             opened => opened,
         }?;
-        // The receipts of the round may push out those that its later writes look for.
+        // Look up replays first: the round's new receipts may evict the receipts that its later writes need.
         let look_up = |write: &Result<_, _>| draft.replay(write.as_ref().ok()?).ok()?;
         let replays: Vec<Option<Replay>> = writes.iter().map(look_up).collect();
         let apply = |((writing, write), replay): ((_, Result<_, _>), Option<Replay>)| {
@@ -182,7 +182,7 @@ impl WriteEdit<'_> {
 }
 
 impl NewVersion {
-    /// The context for the token of a write of a document.
+    /// The context for the token that a document write returns.
     pub(super) fn document_cover(
         &self,
         outcome: &DocumentOutcome,

@@ -1,4 +1,5 @@
-//! Who mints a write, and how the write gets there (correctness, section 2, "Writes meet" and "Who mints otherwise").
+//! Chooses a write's minter, and forwards the write there (correctness, section 2, "Writes meet" and "Who mints
+//! otherwise").
 //!
 //! A write is minted once. So the next replica is tried only if the one before has provably not begun the write: nothing
 //! reached its connection, or it refused before minting. In every other case the client is told that the write may have
@@ -70,8 +71,8 @@ impl WriteBundle {
         Ok(())
     }
 
-    /// The first live replica if the write needs it, otherwise this node. Only the node that took the write from its
-    /// client goes on to later replicas, so a write never goes in a circle.
+    /// The first live replica if the write needs it, otherwise this node. Only the node that received the client's
+    /// request tries later replicas, so forwarding never loops.
     fn next_minter(&self, writing: &Writing) -> Option<ReplicaIndex> {
         let set = &writing.set;
         let is_untried =
@@ -91,7 +92,7 @@ impl WriteBundle {
         self.coordinator.candidates(set).into_iter().find(is_untried)
     }
 
-    /// Takes the writes of one minter out of the group, unless all writes have the same minter.
+    /// Splits one minter's writes off into a new bundle. `None` if all writes have the same minter.
     pub(super) fn split_off_minter(&mut self) -> Option<Self> {
         let first = self.writes.first()?.minter();
         let mut others = self.writes.iter().map(Writing::minter);
@@ -101,7 +102,7 @@ impl WriteBundle {
         Some(self.with(writes))
     }
 
-    /// Has the minter do the writes. Answers those that it has begun, or may have.
+    /// Forwards the writes to the minter. Responds to the client for each write that the minter has begun, or may have.
     pub(super) async fn forward(&mut self) {
         let mut calls = Calls::new(&self.coordinator.peers, self.terms.clone(), self.writes.len());
         let is_too_late = self.coordinator.runtime.is_too_late(self.terms.deadline, self.suspended);
@@ -126,7 +127,7 @@ impl WriteBundle {
         if !self.writes_meet() {
             return Request::Write(Box::new(write));
         }
-        // By the minter's clock, if that is known to be ahead.
+        // Use the minter's clock if it is known to be ahead.
         let now_ms = writing.search.clock_ms.unwrap_or_else(|| runtime.shared_ms());
         let left = self.terms.deadline.saturating_duration_since(Instant::now());
         let deadline_ms = now_ms.saturating_add(left.as_millis() as u64);
@@ -176,8 +177,8 @@ impl WriteBundle {
         }
     }
 
-    /// Level `any` when no replica can mint: mints here under an actor that is used only once, and keeps the record as a
-    /// hint for the first replica that is back. The write has seen what its token covers, or nothing.
+    /// Handles level `any` when no replica can mint: mints here with a single-use actor, and keeps the record as a hint
+    /// for the first replica that returns. The write's context comes from its token, or is empty.
     pub(super) async fn keep_as_hint(mut self) {
         let outcome = self.mint_as_hint(&self.writes[0]).await;
         let is_unbegun = outcome.as_ref().is_err_and(|failure| failure.is_unbegun);
@@ -303,7 +304,7 @@ fn may_be_kept_as_hint(Writing { write, level, set, .. }: &Writing) -> bool {
         && write.lifespan != Lifespan::Kept
 }
 
-/// What to report of a replica that has refused a write, if another replica may do the write.
+/// The outcome to report for a replica that has rejected a write. `None` if no other replica should be tried.
 fn outcome_if_passed(error: &OperationError) -> Option<ReplicaOutcome> {
     match error {
         OperationError::DiskFull { .. } => Some(ReplicaOutcome::DiskFull),

@@ -23,8 +23,8 @@ use starling_protocol::causality::{
 use starling_protocol::operation::{EtagSet, OperationError, Reached, ReplicaOutcome, Seen};
 use starling_types::{ATTEMPTS_SINCE, Lifespan, NodeId, VnodeId};
 
-/// How many times a write holds the record's bytes until replicas have taken them: as read, as stored, in the store's
-/// log, and in messages.
+/// How many copies of the record a write holds until the replicas have it: as read, as stored, in the store's log, and
+/// in messages.
 const HELD_BY_WRITE: usize = 4;
 
 /// A new version, whose batch is on its way to the disk.
@@ -34,30 +34,30 @@ pub(super) struct NewVersion {
     pub vnode: VnodeId,
     /// The record with the new version.
     pub record: Box<Record>,
-    /// The same in its stored form.
+    /// `record` in its stored form.
     pub stored: Carried,
-    /// The versions that it replaces, found here or by the read before it.
+    /// The replaced versions, found locally or by the read before the write.
     pub replaced: Vec<Dot>,
     /// The replicas for which the write's own batch keeps a hint.
     pub hinted: Vec<NodeId>,
-    /// The memory reserved for what it holds, if that is much.
+    /// The memory reserved for the record, if it is large.
     pub share: Option<Share>,
     /// Set in a document bucket.
     pub document: Option<DocumentOutcome>,
     _sending: SendGuard,
 }
 
-/// The edit that a write makes of the record here.
+/// A write's edit of the local record.
 pub(super) struct WriteEdit<'a> {
     pub bundle: &'a WriteBundle,
     /// One write, or the edits of a document's round.
     pub writings: &'a [Writing],
-    /// The time by which values have expired and receipts are old, in ms since 1970.
+    /// The time for expiry checks of values and receipts, in ms since 1970.
     pub now_ms: u64,
     pub reserved: &'a mut Reserved,
 }
 
-/// What a write needs beside its new version.
+/// The resources and results of a write, apart from its new version.
 #[derive(Default)]
 pub(super) struct Reserved {
     share: Growing,
@@ -71,7 +71,7 @@ pub(super) struct Reserved {
 pub(super) enum MintError {
     /// This replica refused.
     Refused(Refusal),
-    /// There is no memory for what the write would hold.
+    /// There is not enough memory for the write's copies of the record.
     NoRoom,
     /// The record here was counted in the read before the write, but it may lack acknowledged data.
     NotWhole,
@@ -104,7 +104,7 @@ impl WriteBundle {
                 Ok(changed) => {
                     minted.push(self.new_version(&self.writes[index], changed, reserved))
                 }
-                // Later writes may push a receipt out of the record, so one that was found is never given up.
+                // Use a found receipt at once, even in a round: later writes may evict it from the record.
                 Err(done @ MintError::Setback(Setback::Done(_))) => {
                     self.take_mint_error(index, done)
                 }
@@ -121,7 +121,7 @@ impl WriteBundle {
         (minted, committing)
     }
 
-    /// Changes the records. A change that is alone waits for what it lacks, and the key's lock is free meanwhile.
+    /// Updates the records. A single update waits for missing memory or data, without holding the key's lock.
     async fn change_records(
         &mut self,
         together: usize,
@@ -165,7 +165,8 @@ impl WriteBundle {
         }
     }
 
-    /// Gives a document's new version to each write that is part of it, from this one on. The others leave the round.
+    /// Gives a document's new version to each write that contributed to it, starting at `first`. The other writes leave
+    /// the round.
     fn share_version(
         &mut self,
         first: usize,
@@ -316,7 +317,7 @@ impl Edit for WriteEdit<'_> {
 }
 
 impl<'a> WriteEdit<'a> {
-    /// The write; of a round of edits, the first one.
+    /// The write, or the first write of a round of edits.
     pub fn writing(&self) -> &'a Writing {
         &self.writings[0]
     }
@@ -327,7 +328,7 @@ impl<'a> WriteEdit<'a> {
         let bytes = values.map(|value| value.body.len()).sum();
         let (held, room) =
             (here.value_bytes() + bytes, &self.bundle.coordinator.runtime.memory.writes);
-        // Each write of a round holds a copy of the record, so a large record takes only the first.
+        // Each write of a round holds a copy of the record, so only the first write may proceed if the record is large.
         let is_later =
             self.bundle.is_round && !std::ptr::eq(self.writing(), &self.bundle.writes[0]);
         if held > SMALL_BYTES
@@ -338,7 +339,7 @@ impl<'a> WriteEdit<'a> {
         Ok(bytes)
     }
 
-    /// What this replica holds, and what the read before the write has found.
+    /// The local heads, merged with the result of the read before the write.
     fn known(&self, here: &Record) -> Summary {
         let mut known = Summary::from(here);
         if let Some(read) = &self.writing().read {
@@ -347,7 +348,7 @@ impl<'a> WriteEdit<'a> {
         known
     }
 
-    /// What the write has seen.
+    /// The write's context.
     fn seen(&self, here: &Record) -> Context {
         let mut seen = self.writing().write.mutation.seen.without_a_read();
         if self.writing().write.mutation.seen == Seen::OwnRead {
@@ -359,7 +360,7 @@ impl<'a> WriteEdit<'a> {
         seen
     }
 
-    /// What the writer knew. Equal values are shown as one only if that hides no lost update.
+    /// Classifies the write by the writer's knowledge. Equal values are shown as one only if that hides no lost update.
     fn origin(&self) -> Origin {
         let mutation = &self.writing().write.mutation;
         match (mutation.conditions.is_empty(), mutation.seen.is_told()) {
@@ -370,7 +371,8 @@ impl<'a> WriteEdit<'a> {
         }
     }
 
-    /// Whether a repeated write is sure not to replace an attempt of its own: that would have had a receipt here.
+    /// Whether a retried write is certain not to replace its own earlier attempt, because that attempt would have left
+    /// a receipt here.
     fn knew_replaced(&self, here: &Record, seen: &Context) -> bool {
         self.writing().write.intent.is_some()
             && self.origin() != Origin::Plain
@@ -378,13 +380,13 @@ impl<'a> WriteEdit<'a> {
             && self.known(here).context().covers(seen)
     }
 
-    /// The date of the last change that this replica or the read before the write knows of.
+    /// The last modification time, from the local record and the read before the write.
     fn modified_s(&self, here: &Record) -> Option<u64> {
         let read = self.writing().read.as_ref().and_then(|read| read.modified(self.now_ms));
         here.modified(self.now_ms).into_iter().chain(read).map(|modified| modified.dated_s).max()
     }
 
-    /// From when on the new value counts as deleted, in ms since 1970; 0: never.
+    /// The new value's expiry, in ms since 1970; 0 means never.
     fn expires_ms(&self, here: &Record, seen: &Context) -> u64 {
         let write = &self.writing().write;
         let known = (write.lifespan == Lifespan::Kept).then(|| self.known(here));
@@ -434,7 +436,8 @@ impl<'a> WriteEdit<'a> {
         Err(OperationError::TooManySiblings { count, context, reached, epoch })
     }
 
-    /// What the client of a refused write is told: the token of these versions, and who has answered the read.
+    /// The details for the error of a rejected write: the token of these versions, and the replicas that responded to
+    /// the read.
     pub fn told(&self, versions: &Summary) -> (String, Reached) {
         let WriteBundle { coordinator, layout, .. } = self.bundle;
         let cover = token_cover_for_get(versions, coordinator.runtime.instruments.token_room());

@@ -6,12 +6,13 @@
 //!                 └─ elsewhere ─▶ probe ─▶ forward
 //! ```
 //!
-//! Writes pass these steps as a [`WriteBundle`], with one message for each node and one commit. A write that can't go on
-//! gets a [`Setback`] and leaves its group, so that it holds up no other write. It then fails, or starts again in a new
-//! group. A PUT is a group of one, unless it has to wait for its key: the writes that wait then share a *round*.
+//! Writes pass through these steps as a [`WriteBundle`], with one message for each node and one commit. A write that
+//! can't proceed gets a [`Setback`] and leaves its bundle, so that it blocks no other write. It then fails, or restarts
+//! in a new bundle. A PUT is a bundle of one, unless it has to wait for its key: the waiting writes then share a
+//! *round*.
 //!
-//! Each group runs in its own task. A client that hangs up changes nothing, and sends that the client did not wait for go
-//! on until the deadline.
+//! Each bundle runs in its own task, so a client's disconnect does not cancel it. Sends that the client did not wait
+//! for continue until the deadline.
 
 mod bundle;
 mod document;
@@ -47,11 +48,11 @@ use starling_storage::BoxFuture;
 /// How long after its deadline a client's write may still report why it failed.
 const ANSWER_MARGIN: Duration = Duration::from_millis(100);
 
-/// The same for a forwarded write. Its sender waits only a little longer than the deadline.
+/// The margin for a forwarded write. Its sender waits only a little longer than the deadline.
 const FORWARDED_MARGIN: Duration = Duration::from_millis(5);
 
 impl Coordinator {
-    /// Writes keys for one request of a client, no key twice.
+    /// Writes distinct keys for one client request.
     pub async fn write_all(
         self: &Arc<Self>,
         writes: Vec<Write>,
@@ -80,7 +81,7 @@ impl Coordinator {
             Err(failure) if failure.is_unbegun && self.layout.is_past(at) => {
                 Err(Refusal::StaleEpoch)
             }
-            // That error is never sent between nodes.
+            // `Overloaded` is never sent between nodes.
             Err(failure) if matches!(*failure.error, OperationError::Overloaded) => {
                 Err(Refusal::TooLate)
             }
@@ -89,7 +90,8 @@ impl Coordinator {
         self.coordinate(&layout, writes, true).await.into_iter().map(told).collect()
     }
 
-    /// Starts a group, and waits for the outcome of each write. It comes in time, unless a disk does not answer.
+    /// Starts a bundle, and waits for the outcome of each write. The outcomes arrive by the deadline, unless a disk
+    /// hangs.
     async fn coordinate(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -191,7 +193,7 @@ impl WriteBundle {
         self.part_with_setbacks();
     }
 
-    /// Takes the writes with a setback out of the group, and sends each on its way. None of them was minted.
+    /// Removes the writes with a setback from the bundle, and handles each setback. None of these writes was minted.
     fn part_with_setbacks(&mut self) {
         if self.writes.iter().all(|writing| writing.setback.is_none()) {
             return;
@@ -206,7 +208,7 @@ impl WriteBundle {
         let tasks = &self.coordinator.runtime.tasks;
         let (mut again, mut later) = (Vec::new(), Vec::new());
         for mut writing in leaving {
-            match writing.setback.take().expect("it left for a setback") {
+            match writing.setback.take().expect("only writes with a setback were removed") {
                 Setback::Done(receipt) => {
                     let (bundle, scope) = self.alone(writing);
                     tasks.spawn(scope.run(bundle.answer_retried(receipt)));
@@ -228,7 +230,8 @@ impl WriteBundle {
         }
     }
 
-    /// A write whose session is ahead starts again after a pause. It has given up its turn, so it holds up no other write.
+    /// Fails a write, or retries it after a pause if its session is ahead. It has released its turn, so it blocks no
+    /// other write.
     fn fail_or_retry(&self, mut writing: Writing, error: OperationError) {
         let is_ahead = matches!(error, OperationError::SessionAhead(_)) && writing.is_minted_here();
         let Some(pause) =

@@ -1,10 +1,10 @@
-//! What a write does before it is minted: it takes its turn, and reads what it replaces (correctness, section 2, "Writes
-//! meet").
+//! The steps before the mint: a write takes its turn, and reads the versions that it replaces (correctness, section 2,
+//! "Writes meet").
 //!
-//! The key's first live replica gives the turns, so of two writes at once the second sees the first. A plain write asks
-//! that replica for its turn and for what it holds. If the replica dies or hangs meanwhile, the next one is asked: it
-//! was not to write anything. A write with a condition or an `Idempotency-Key` is minted by that replica, and takes its
-//! turn there.
+//! The key's first live replica grants the turns, so the second of two concurrent writes sees the first. A plain write
+//! asks that replica for a turn and for its heads. If the replica dies or hangs, the next one is asked. That is safe,
+//! because the request writes nothing. A write with a condition or an `Idempotency-Key` is minted by the first live
+//! replica, and takes its turn there.
 
 use std::time::Duration;
 
@@ -22,13 +22,13 @@ use starling_protocol::operation::{OperationError, Seen};
 use starling_protocol::quorum::{Mergeable, Places, Quorum, RepairMode, ReplicaIndex};
 use starling_types::Lifespan;
 
-/// How often to look whether a replica that was asked for a turn is still live.
+/// How often to check whether a replica that was asked for a turn is still live.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a request to end a turn may take. The turn ends by itself a little later.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The most time that is kept for the way back of a refusal.
+/// The maximum time reserved for an error to travel back to the forwarding node.
 const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
 /// Calls for turns, by write and replica.
@@ -109,7 +109,8 @@ impl WriteBundle {
         giver.is_some()
     }
 
-    /// Takes one answer, or passes over the replicas that are no longer live. Returns how many writes have stopped asking.
+    /// Handles one response, or skips the replicas that are no longer live. Returns how many writes have stopped
+    /// waiting for a turn.
     async fn hear_givers(&mut self, calls: &mut Option<TurnCalls>) -> usize {
         let open = calls.as_mut().expect("a replica was asked");
         let Some(((index, giver), answer)) = open.next_until(Instant::now() + LOOK_EVERY).await
@@ -141,7 +142,7 @@ impl WriteBundle {
         1
     }
 
-    /// Ends the turns of writes that leave the group, and forgets what they have read.
+    /// Ends the turns of writes that leave the bundle, and discards their read results.
     pub(super) fn end_turns(&self, leaving: &mut [Writing]) {
         let terms = CallTerms { deadline: Instant::now() + END_TIMEOUT, ..self.terms.clone() };
         let mut calls = Calls::new(&self.coordinator.peers, terms, leaving.len());
@@ -155,11 +156,12 @@ impl WriteBundle {
         calls.finish_elsewhere(|(), _| {});
     }
 
-    /// Reads the heads of each key at the write's own level, if the write has no context or depends on what is there.
+    /// Reads the heads of each key at the write's own level, if the write has no context or depends on the stored
+    /// state.
     ///
-    /// This node's record counts without being read here: the mint reads it under the key's lock. The replica that gave
-    /// the turn has told what it holds. Often these two are enough. A write with a demand counts neither, because the read has to see
-    /// every record to tell whether the demand is covered.
+    /// This node's record counts without being read here: the mint reads it under the key's lock. The replica that
+    /// granted the turn has already sent its heads. Often these two are enough. A write with a demand counts neither,
+    /// because the read has to see every record to tell whether the demand is covered.
     pub(super) async fn read_before(&mut self) {
         for writing in &mut self.writes {
             if writing.own_record != OwnRecord::Distrusted {

@@ -19,7 +19,7 @@ const JUST_NOW: Duration = Duration::from_millis(2);
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 impl WriteBundle {
-    /// Passes over the group's minter if it stops being live before it responds to a probe.
+    /// Skips the bundle's minter if it stops being live before it responds to a probe.
     pub(super) async fn probe_minter(&mut self) {
         if self.is_minter_silent().await {
             self.writes.iter_mut().for_each(|it| it.pass_minter(ReplicaOutcome::Timeout, None));

@@ -1,7 +1,7 @@
 //! The queue of each key: writes that arrive while one is under way wait here, and form the next round.
 //!
-//! The queue only gathers writes. Turns and the key's lock put them in order, so a round that has waited too long may
-//! simply begin beside the one before.
+//! The queue only gathers writes. Turns and the key's lock order them, so a round that has waited too long may run
+//! concurrently with the previous one.
 
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -106,7 +106,7 @@ impl<R> Ticket<R> {
         self.woken.is_some()
     }
 
-    /// Waits until the rounds before have ended, at most until this time.
+    /// Waits for the earlier rounds to end, but not beyond `until`.
     pub async fn wait(&mut self, until: Instant) {
         if let Some(woken) = self.woken.take() {
             drop(timeout_at(until, woken).await);
@@ -127,7 +127,7 @@ impl<R> Drop for Ticket<R> {
     fn drop(&mut self) {
         let mut queues = lock(&self.queues);
         let Some(queue) = queues.by_key.get_mut(&self.path) else { return };
-        // A round that was never closed: its task has ended with the node.
+        // A round is left unclosed only if its task was cancelled at shutdown.
         let abandoned = queue.take(self.number);
         if queue.running == self.number {
             match queue.waiting.first_mut() {

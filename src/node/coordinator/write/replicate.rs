@@ -1,7 +1,8 @@
 //! Sends minted writes to their replicas, while this node makes its own copies durable.
 //!
-//! Each client is answered as soon as the level is reached or out of reach. An answer counts acknowledgements of one epoch
-//! only. If the epoch passes first, the same records are sent again in the new epoch; they are never minted again.
+//! Each client gets its response as soon as the level is reached or has become unreachable. Only acknowledgements from
+//! one epoch count. If the epoch changes first, the same records are resent in the new epoch; they are never minted
+//! again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,16 +29,16 @@ use starling_protocol::operation::{
 use starling_protocol::quorum::{Places, Put, PutProgress, ReplicaIndex};
 use starling_types::{KeyPath, NodeId, PurgeNumber};
 
-/// The sends of a group in one epoch.
+/// The sends of a bundle in one epoch.
 struct Sends<'a> {
     bundle: &'a mut WriteBundle,
-    /// One for each write of the group, and so is `copies`.
+    /// One entry for each write of the bundle, like `copies`.
     versions: &'a mut [NewVersion],
-    /// The earlier writes of a round. The record of the group's one write has them too, so they end as it does.
+    /// The earlier writes of a round. The last write's record includes them, so they share its outcome.
     earlier: &'a mut Vec<(Writing, NewVersion)>,
     copies: Vec<Copies>,
     calls: Calls<SendCall>,
-    /// The epoch is that of the mint, so the mint's batch is this node's copy.
+    /// The writes were minted in this epoch, so the mint's batch is this node's copy.
     is_first: bool,
     /// How many clients wait.
     unanswered: usize,
@@ -73,7 +74,7 @@ struct WriteEnd {
     is_late: bool,
 }
 
-/// This node's copy of all writes of a group.
+/// This node's copy of all writes of a bundle.
 struct OwnCopy {
     /// `None` once the batch has ended.
     committing: Option<Committing>,
@@ -81,8 +82,8 @@ struct OwnCopy {
 }
 
 impl WriteBundle {
-    /// Returns when every send has ended, and hints are kept for the replicas that did not take a write. If the node
-    /// stops, it waits only for the clients' answers and for its own copy.
+    /// Returns when every send has ended, and hints are stored for the replicas that missed a write. If the node stops,
+    /// waits only until the clients have their responses and the local copy is stored.
     pub(super) async fn replicate(
         &mut self,
         mut versions: Vec<NewVersion>,
@@ -125,7 +126,7 @@ impl WriteBundle {
         }
     }
 
-    /// Keeps hints for replicas that did not take a write, and for which no fallback keeps it.
+    /// Stores hints for replicas that missed a write, unless a fallback has it.
     async fn keep_hints(
         &self,
         path: &KeyPath,
@@ -174,7 +175,7 @@ impl<'a> Sends<'a> {
         let (writing, version) = (&self.bundle.writes[write], &mut self.versions[write]);
         let set = &writing.set;
         if set.vnode != version.vnode {
-            // Purge numbers belong to one vnode. The replicas of the other vnode tell theirs.
+            // Purge numbers are per vnode. The replicas of the new vnode will report their own.
             version.stored.purge = PurgeNumber::default();
         }
         let mut fallbacks = VecDeque::new();
@@ -267,12 +268,12 @@ impl<'a> Sends<'a> {
         }
     }
 
-    /// Where the record comes from that is sent after a purge has overtaken the first send. `None`: this node no longer
-    /// has a copy to read again.
+    /// The source of the record to resend after a purge has overtaken the first send. `None` if this node no longer has
+    /// a copy to reread.
     fn source_after_purge(&self, call: SendCall) -> Option<RecordSource> {
         let set = &self.bundle.writes[call.write].set;
-        // A purge of an own vnode began after the mint, so it did not cover the write. And nothing of a partition is
-        // purged while former holders still have data of it.
+        // A purge of a local vnode began after the mint, so it did not cover the write. Also, a partition is not purged
+        // while former holders still have its data.
         let has_moved = set.vnode != self.versions[call.write].vnode;
         if set.is_here(call.replica)
             || (has_moved && self.bundle.layout.state.has_former(set.vnode.partition))
@@ -293,7 +294,7 @@ impl<'a> Sends<'a> {
         self.calls.run(call, async move {
             let taken =
                 reach.give(&terms.at, (&peer, vnode), source, records, terms.deadline).await?;
-            // The record that was read again holds the write or what replaced it, unless this node's copy has failed.
+            // The reread record contains the write or a later version, unless the local commit has failed.
             let has_seen = |(_, taken): &(KeyPath, Carried)| {
                 Summary::from_stored_bytes(&taken.record).is_ok_and(|it| it.context().contains(dot))
             };
@@ -301,7 +302,7 @@ impl<'a> Sends<'a> {
         });
     }
 
-    /// Notes how a send has ended. Sends that end after the client's answer are only noted.
+    /// Records the result of a send. After the client has its response, the result no longer affects it.
     fn count(&mut self, write: usize, replica: ReplicaIndex, sent: Result<(), PeerFailure>) {
         let Copies { put, reports, .. } = &mut self.copies[write];
         reports
@@ -379,7 +380,7 @@ impl<'a> Sends<'a> {
         })
     }
 
-    /// The token for the writer. It covers what the writer has seen with this write, and nothing else.
+    /// The token for the writer. It covers exactly this write and the versions that the writer has seen.
     fn context(&self, writing: &Writing, version: &NewVersion, session: Option<&str>) -> String {
         let WriteBundle { coordinator, layout, .. } = &*self.bundle;
         let instruments = &coordinator.runtime.instruments;

@@ -44,7 +44,8 @@ pub(super) fn refuse_known<E: Entry>(
 }
 
 impl WriteBundle {
-    /// Answers the group's one write, which was done before. A failure leaves open whether the write will stay.
+    /// Responds to the bundle's only write, which is a retry. After a failure it is unknown whether the write will
+    /// survive.
     pub(super) async fn answer_retried(mut self, receipt: Receipt) {
         // The value is stored already. Its memory is free for the read.
         self.writes[0].write.mutation.content = Content::Tombstone;
@@ -98,7 +99,7 @@ impl WriteBundle {
     ) -> Result<Found<ReadRecord>, OperationError> {
         let (coordinator, set) = (&self.coordinator, &*writing.counted_set(&self.layout));
         let mut quorums = coordinator.read_quorums(set, writing.level);
-        // Other reads are content with what a fallback shows. This one needs the fallback to keep the write.
+        // For other reads, a fallback's response is enough. This read also needs the fallback to store the write.
         let repair = if writing.is_sloppy { RepairMode::Async } else { RepairMode::Blocking };
         let mut share = Growing::default();
         let found = loop {
@@ -116,7 +117,7 @@ impl WriteBundle {
             if found.finished.merged.record.context().contains(receipt.dot) {
                 break found;
             }
-            // The replicas that have answered lack the write, and agree. Next time all that are up are asked.
+            // The responding replicas all lack the write. Ask every live replica next time.
             tokio::time::sleep(PAUSE).await;
             for quorum in &mut quorums {
                 let up = set.indices().filter(|at| quorum.members.has(*at) && set.is_up(*at));
@@ -134,7 +135,7 @@ impl WriteBundle {
         Err(OperationError::LevelNotReached { reached, maybe_applied, context })
     }
 
-    /// Sends the record to all replicas that lack it, or has fallbacks keep it for them. False if one is left without.
+    /// Sends the record to all replicas that lack it, or to fallbacks for them. False if that fails for any replica.
     async fn give_to_lacking(
         &self,
         writing: &Writing,

@@ -4,9 +4,9 @@
 //! queue ─▶ turn and read, by the leader ─▶ mint each write, in one batch ─▶ replicate the last record
 //! ```
 //!
-//! The result is that of the same writes one after the other. Each is minted on the record that the one before has left,
-//! and its response is made from its own record. A write that can't go on leaves the round, and starts again.
-//! The edits of a document become one version instead (`document.rs`).
+//! The result is the same as running the writes in sequence. Each is minted on the record that the previous one left,
+//! and its response is built from its own record. A write that can't proceed leaves the round, and restarts. The edits
+//! of a document become one version instead (`document.rs`).
 
 use std::time::Duration;
 
@@ -25,19 +25,21 @@ use starling_protocol::operation::Seen;
 use starling_telemetry::{RunningStep, Scope};
 use starling_types::Level;
 
-/// The most writes of a round. A record has to keep the receipts of all of them.
+/// The maximum number of writes in a round. A record has to keep the receipts of all of them.
 const MOST_WRITES: usize = MOST_RECEIPTS / 2;
 
-/// The largest value that joins a round. With the value that it replaces, it needs no share of the memory.
+/// The largest value that joins a round. Even together with the value that it replaces, it is too small to need a
+/// memory reservation.
 const MOST_VALUE_BYTES: usize = SMALL_BYTES / 2;
 
-/// A write that has left so many rounds goes on alone. Then no other write can make it start again.
+/// A write that has dropped out of this many rounds continues alone, so that other writes can't starve it.
 const MOST_LEFT_ROUNDS: u8 = 2;
 
 /// The longest wait for earlier rounds. A write also waits for at most a tenth of its time.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// A round has the earliest deadline of its writes. Theirs differ from the leader's by at most this part of its time.
+/// A round uses the earliest deadline of its writes. So a follower's deadline may differ from the leader's by at most
+/// the leader's remaining time divided by this number.
 const DEADLINES_WITHIN: u32 = 100;
 
 /// The writes that have joined a leader.
@@ -49,7 +51,7 @@ pub(in crate::coordinator) struct WriteRound {
     followers: Vec<Follower>,
 }
 
-/// All that decides which replicas a write asks, and when it is done.
+/// The settings that determine which replicas a write asks, and when it is done.
 #[derive(PartialEq)]
 struct RoundKind {
     at: StateStamp,
@@ -96,14 +98,15 @@ impl Round for WriteRound {
 }
 
 impl WriteBundle {
-    /// Queues a write that may share a round. Returns `None` if it has joined one, whose leader goes on with it.
+    /// Queues a write that may share a round. Returns `None` if it has joined one; that round's leader then completes
+    /// it.
     pub(super) fn enter_queue(self) -> Option<Self> {
         let [writing] = &self.writes[..] else { return Some(self) };
         let mutation = &writing.write.mutation;
         let is_large = mutation.content.value().is_some_and(|it| it.body.len() > MOST_VALUE_BYTES);
         // The edits of a round share a version. The context of a PUT must not cover other writes.
         let is_plain_edit = writing.write.kind == WriteKind::Edit && mutation.seen == Seen::OwnRead;
-        // A refused condition would tell its client of a write that may still fail.
+        // A failed condition could reveal an earlier write of the round that may still fail.
         if writing.left_rounds >= MOST_LEFT_ROUNDS
             || is_large
             || writing.has_demand()
@@ -136,7 +139,8 @@ impl WriteBundle {
         self.terms.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Waits for the earlier rounds of the key, takes the turn and reads. Afterwards the group has all writes of the round.
+    /// Waits for the earlier rounds of the key, takes the turn and reads. Afterwards the bundle has all writes of the
+    /// round.
     ///
     /// The round is closed before its read begins. Otherwise a write could miss one that was acknowledged before it began.
     pub(super) async fn begin_round(&mut self) {
@@ -195,14 +199,14 @@ impl WriteBundle {
         self.writes[last.unwrap_or(0)].turn = turn;
     }
 
-    /// Starts a write again that has left a round.
+    /// Restarts a write that has left a round.
     pub(super) fn start_again(&self, mut writing: Writing) {
         writing.left_rounds += 1;
         let (bundle, scope) = self.alone(writing);
         self.coordinator.runtime.tasks.spawn(scope.run(async { bundle.start() }));
     }
 
-    /// A group of this write alone, with its own deadline, and the scope of its own request.
+    /// Creates a bundle with only this write and its own deadline. Also returns the scope of its request.
     pub(super) fn alone(&self, mut writing: Writing) -> (Self, Scope) {
         let scope = writing.joined.take().map_or_else(Scope::present, |request| request.scope);
         let terms = writing.write.terms.of_calls(self.terms.at);

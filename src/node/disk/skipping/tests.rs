@@ -1,4 +1,4 @@
-//! What is skipped is what the store holds, whatever is written meanwhile.
+//! Checks that skipping matches the store's content under concurrent writes.
 
 use std::cell::RefCell;
 
@@ -17,7 +17,7 @@ use starling_types::{
 
 const NOW_MS: u64 = 1_000_000;
 
-/// What becomes of a key.
+/// The state that a key is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Live,
@@ -37,16 +37,16 @@ enum Change {
     DropAll,
 }
 
-/// When a batch is queued, visible and ended, and when a list reads.
+/// The timing of a batch relative to a list's read.
 #[derive(Clone, Copy, Debug)]
 enum Moments {
-    /// All of it before the list reads.
+    /// Queued and visible before the list reads.
     Before,
     /// Queued before, visible after.
     QueuedBefore,
     /// Queued before; visible right after the list has read.
     EndsMeanwhile,
-    /// All of it right after the list has read, before it remembers anything.
+    /// Queued and visible right after the list has read, before it caches anything.
     Meanwhile,
     /// Queued right after the list has read, and visible later.
     BeginsMeanwhile,
@@ -103,7 +103,7 @@ impl Tested {
         commit.expect("at once").expect("applied");
     }
 
-    /// Skips, and does something once the first page was read.
+    /// Skips, and calls `meanwhile` after the first page was read.
     fn skip(&self, range: &KeyRange, order: Order, meanwhile: impl FnOnce()) -> Vec<Skipped> {
         let meanwhile = RefCell::new(Some(meanwhile));
         let read = |range, order, limit| {
@@ -117,7 +117,7 @@ impl Tested {
         self.runs.skip(read, skipping).now_or_never().expect("at once")
     }
 
-    /// A change whose batch ends at some time while a list reads.
+    /// Applies an update concurrently with a list, with the given timing.
     fn change(&mut self, change: Change, moments: Moments, range: &KeyRange, order: Order) {
         let batch = self.batch(change);
         let written = Written::by(&batch);
@@ -158,7 +158,7 @@ impl Tested {
         }
     }
 
-    /// All deleted records before the first one that has a value, with their sums: read one by one.
+    /// The oracle: reads all deleted records before the first live one, with their sums.
     fn expected(&self, range: &KeyRange, order: Order) -> Vec<Skipped> {
         let mut entries = self.store.entries(Space::Records);
         entries.retain(|(key, _)| range.contains(key));
@@ -217,9 +217,10 @@ fn ranges() -> impl Strategy<Value = (KeyRange, Order)> {
 }
 
 proptest! {
-    /// Each checkpoint has the sum of the records before it, and the last one stands before the first value.
+    /// Each checkpoint has the sum of the records up to it, and the last checkpoint is just before the first live
+    /// value.
     #[test]
-    fn what_is_skipped_is_what_the_store_holds(
+    fn skipped_records_match_the_store_under_concurrent_writes(
         steps in collection::vec((changes(), moments(), ranges()), 1..80),
         looks in collection::vec(ranges(), 1..6),
     ) {

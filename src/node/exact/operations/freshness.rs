@@ -8,7 +8,8 @@ use starling_peer::messages::{ExactPage, ExactQuery};
 use starling_protocol::operation::{ExactFailure, OperationError};
 
 impl BucketCall<'_> {
-    /// Reads one member if the request allows that and the member has the demand. Otherwise the leader serves.
+    /// Reads from one member if the request allows that and the member has the demanded revision. Otherwise the leader
+    /// serves.
     pub(super) async fn query_fresh(
         &mut self,
         query: ExactQuery,
@@ -45,7 +46,8 @@ impl BucketCall<'_> {
         Ok(page)
     }
 
-    /// A session sees an expiry only once it has a revision. Otherwise a node with a slower clock could show the value again.
+    /// A session sees an expiry only once the expiry has a revision. Otherwise a node with a slower clock could show
+    /// the value again.
     fn may_show(&self, page: &ExactPage, proven: u64) -> bool {
         let has_expired = || page.keys.iter().any(|(_, state)| self.has_expired(state));
         page.revision >= proven.max(self.seen_revision())

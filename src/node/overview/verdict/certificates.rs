@@ -6,10 +6,10 @@ use crate::view::Severity;
 use starling_types::NodeId;
 
 const HOW: &str =
-    "Nodes take up the new files without a restart. One that was invited needs another invitation.";
+    "Nodes load the new files without a restart. An invited node needs another invitation.";
 const RENEW: &str = "starling cert node NAME --address HOST --force";
 
-/// Those that keep nodes apart already.
+/// Reports expired certificates, which already block connections.
 pub fn expired(facts: &Facts) -> Option<Finding> {
     let expired: Vec<NodeId> = facts.expired().cloned().collect();
     let act = match &expired[..] {
@@ -28,7 +28,7 @@ pub fn expired(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("How", HOW, Some(RENEW.into())))
 }
 
-/// The first that will.
+/// Reports the certificate that expires next.
 pub fn expires(facts: &Facts) -> Option<Finding> {
     let valid = facts.certificates.iter().filter(|(_, seconds)| *seconds > 0);
     let (node, seconds) = valid.min_by_key(|(_, seconds)| *seconds)?;

@@ -1,4 +1,4 @@
-//! Situations of exact buckets.
+//! Findings about exact buckets.
 
 use super::losses::{AT_RISK, NEWEST};
 use super::troubles::{REFILLED, SEND_LOST_AWAY};
@@ -14,7 +14,7 @@ impl GroupFacts {
     }
 }
 
-/// Each copy may lack writes that another one has.
+/// Reports diverged copies: each may lack writes that another one has.
 pub fn disputed(facts: &Facts) -> Option<Finding> {
     let GroupFacts { bucket, differing, offers, .. } =
         facts.groups.iter().find(|it| it.is_disputed())?;

@@ -1,68 +1,68 @@
-//! What a verdict is made of.
+//! The inputs of a verdict.
 
 use starling_peer::messages::{ExactTrouble, StartStage};
 use starling_protocol::index::{BuildState, DeclaredIndex};
 use starling_protocol::pull::PullNote;
 use starling_types::{Bucket, NodeId, SiteName, TokenId};
 
-/// The cluster as one node knows it. What is empty, or `None`, is not the case.
+/// The cluster as one node knows it. An empty or `None` field means that the situation does not apply.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// The names of all nodes that hold data or vote, the node that looks first.
+    /// The names of all nodes that hold data or vote, this node first.
     pub nodes: Vec<NodeId>,
-    /// Why it can't tell how the others are.
+    /// Why this node's view of its peers is not reliable yet.
     pub unready: Option<String>,
-    /// Where clients reach the others, those that are up first.
+    /// The client addresses of the other nodes, live ones first.
     pub elsewhere: Vec<String>,
     /// The nodes that are down and may come back.
     pub down: Vec<Away>,
-    /// Nodes that run with an empty disk, and wait for the place that they had.
+    /// Nodes that run with an empty disk, and wait to replace themselves.
     pub emptied: Vec<NodeId>,
     /// Nodes that run on an older copy of their data directory, and don't serve yet.
     pub restored: Vec<NodeId>,
     /// Nodes that call from a new address, at which they don't answer.
     pub moved: Vec<(NodeId, String)>,
-    /// Nodes whose names another process has, too, which waits to be taken in.
+    /// Nodes whose name is also used by a second process that waits to join.
     pub namesakes: Vec<NodeId>,
-    /// Nodes that were given up in a forced recovery, and still have their places.
+    /// Nodes that were declared lost in a forced recovery, and are still in the ring.
     pub given_up: Vec<NodeId>,
     /// How many copies are left.
     pub copies: CopiesLeft,
-    /// The most damaged records that a node could not replace yet.
+    /// The highest count of unrepaired records on any node.
     pub damaged_keys: u64,
     /// Keys of which no replica has an undamaged record.
     pub lost_keys: u64,
-    /// Nodes that have raised alarms, and the kinds of these.
+    /// Nodes that have raised alarms, with the kinds of alarm.
     pub alarms: Vec<(NodeId, Vec<String>)>,
     /// Nodes whose disks have no room.
     pub full: Vec<NodeId>,
     /// Nodes whose disks fail or hang.
     pub failing: Vec<NodeId>,
-    /// The change of the layout that is under way.
+    /// The running transition.
     pub change: Option<Change>,
-    /// Nodes that take in what other nodes have too few copies of.
+    /// Nodes that are receiving under-replicated data.
     pub filling: Vec<NodeId>,
-    /// Some partitions have fewer places in the layout than copies are wanted.
+    /// Some partitions have fewer than N replicas in the layout.
     pub has_too_few_places: bool,
-    /// How many nodes are lacking for that, also once the running change has ended.
+    /// How many more nodes are needed for N replicas, after the running transition.
     pub nodes_lacking: usize,
     /// Pairs of nodes that are up and were not compared for long.
     pub uncompared: Vec<(NodeId, NodeId)>,
-    /// Nodes that turn requests away.
+    /// Nodes that are shedding load.
     pub overloaded: Vec<NodeId>,
     /// Nodes that want to join.
     pub candidates: Vec<NodeId>,
     /// Nodes that did not answer lately.
     pub suspects: Vec<NodeId>,
-    /// Nodes that are up and for which others keep writes.
+    /// Live nodes for which other nodes keep hints.
     pub catching_up: Vec<NodeId>,
-    /// Nodes that serve whoever reaches them, from other machines too.
+    /// Nodes that accept unauthenticated requests from other machines.
     pub open: Vec<NodeId>,
-    /// A node, and another one that does not take the contexts which it hands out.
+    /// A node, and another one that rejects its context tokens.
     pub at_odds: Option<(NodeId, NodeId)>,
-    /// Nodes whose certificates expire soon, and in how many seconds: none are left where one has expired.
+    /// Nodes whose certificates expire soon, with the seconds left. Zero or less means expired.
     pub certificates: Vec<(NodeId, i64)>,
-    /// Nodes that are up and say nothing of themselves.
+    /// Live nodes that have sent no status.
     pub silent: Vec<NodeId>,
     /// Nodes that run and do not serve yet. Most of them are also in `down`.
     pub starting: Vec<(NodeId, StartStage)>,
@@ -70,11 +70,11 @@ pub struct Facts {
     pub wrong_clocks: Vec<(NodeId, i64)>,
     /// Nodes whose disks are slow, and how long a sync takes, in ms.
     pub slow_disks: Vec<(NodeId, u64)>,
-    /// What the nodes say is unfinished in exact buckets.
+    /// The unsettled states that nodes report for exact buckets.
     pub exact: Vec<(Bucket, ExactTrouble)>,
     /// All exact buckets.
     pub groups: Vec<GroupFacts>,
-    /// Pairs of nodes that are up, and of which one does not reach the other.
+    /// Pairs of live nodes in which one can't reach the other.
     pub dead_links: Vec<(NodeId, NodeId)>,
     /// Tokens that expire soon.
     pub expiring_tokens: Vec<ExpiringToken>,
@@ -109,7 +109,7 @@ pub struct UnreadyIndex {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DifferingLimit {
     pub name: String,
-    /// Each value with its nodes, the least first.
+    /// Each value with its nodes, in ascending order.
     pub values: Vec<(u64, Vec<NodeId>)>,
 }
 
@@ -119,15 +119,15 @@ pub struct GroupFacts {
     pub bucket: Bucket,
     /// Most of its voters run.
     pub has_majority: bool,
-    /// They run, but dead links keep them from electing a leader.
+    /// The voters run, but dead links keep them from electing a leader.
     pub is_cut_apart: bool,
-    /// Its voters that are down.
+    /// The voters that are down.
     pub down: Vec<NodeId>,
-    /// The nodes that have committed other writes than the leader.
+    /// The nodes whose committed writes diverge from the leader's.
     pub differing: Vec<NodeId>,
     /// The copies between which an operator has to choose.
     pub offers: Vec<OfferedCopy>,
-    /// It refuses writes, because too few nodes have it.
+    /// The bucket rejects writes, because too few nodes have it.
     pub lacks_copies: bool,
     /// A member that runs lacks writes.
     pub is_catching_up: bool,
@@ -157,35 +157,35 @@ pub struct ExpiringToken {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Away {
     pub node: NodeId,
-    /// For how long, where that is known.
+    /// The downtime, if known.
     pub seconds: Option<u64>,
 }
 
 /// How many copies are live, over all tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopiesLeft {
-    /// How many partitions there are, each once a table.
+    /// The number of partitions, summed over all tables.
     pub partitions: u32,
-    /// Those that have too few live copies for a quorum.
+    /// Partitions with too few live copies for a quorum.
     pub without_quorum: u32,
-    /// Others that refuse writes, because too few of the nodes are up that will hold them after the change.
+    /// Other partitions that reject writes, because too few of their replicas after the transition are up.
     pub blocked: u32,
-    /// Others that refuse writes, because too few of the disks with their copies take any.
+    /// Other partitions that reject writes, because too few of their replicas have a writable disk.
     pub unwritable: u32,
     /// The fewest live copies of a partition, and how many it should have.
     pub fewest: (u8, u8),
-    /// Nodes that are down, of which each alone brings back all quorums.
+    /// Down nodes, any one of which would restore all quorums.
     pub rescuers: Vec<NodeId>,
 }
 
-/// A change of the layout.
+/// A running transition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     pub joining: Vec<NodeId>,
     pub leaving: Vec<NodeId>,
     /// Nodes that are down and waited for.
     pub waits_for: Vec<NodeId>,
-    /// The new layout is in effect, and nodes drop what they held before.
+    /// The new layout is in effect, and former holders are dropping their data.
     pub is_ending: bool,
     pub partitions_done: u32,
     pub partitions_total: u32,

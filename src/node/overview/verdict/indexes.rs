@@ -1,11 +1,12 @@
-//! Situations of indexes.
+//! Findings about indexes.
 
 use super::words::list;
 use super::{Facts, Finding, UnreadyIndex};
 use crate::view::Severity;
 use starling_protocol::index::BuildState;
 
-/// Every known caller reads the verdict, so it does not name the keys. A query does.
+/// Reports a failed unique index. Every authenticated caller can read the verdict, so only a query names the
+/// conflicting keys.
 pub fn failed(facts: &Facts) -> Option<Finding> {
     let UnreadyIndex { bucket, index, .. } =
         facts.indexes.iter().find(|it| matches!(it.state, BuildState::Failed(..)))?;

@@ -6,7 +6,7 @@ use super::{Facts, Finding, UNREACHED};
 use crate::view::Severity;
 use starling_types::NodeId;
 
-/// The data is there, but too few copies of it are.
+/// The data exists, but has too few copies.
 pub(super) const AT_RISK: &str = "Data is at risk.";
 
 pub(super) const NEWEST: &str =
@@ -19,7 +19,7 @@ pub fn not_ready(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("Open", facts.elsewhere(), None))
 }
 
-/// Whether this node sees too few others to say that they are down.
+/// Whether this node sees so few peers that it may be the one that is cut off.
 fn is_cut_off(facts: &Facts) -> bool {
     facts.copies.without_quorum > 0 && 2 * facts.down.len() >= facts.nodes.len()
 }
@@ -33,7 +33,7 @@ pub fn cut_off(facts: &Facts) -> Option<Finding> {
     let act = format!("{this} sees {seen} of {all} nodes: is it cut off?");
     let finding = Finding::new(Severity::Bad, "cut-off", UNREACHED, act).because(refused(facts));
     let open =
-        format!("{} If one of them sees more, mend the network of {this}.", facts.elsewhere());
+        format!("{} If one of them sees more, repair the network of {this}.", facts.elsewhere());
     Some(start(finding.advise("Open", open, None), "If not", facts))
 }
 
@@ -48,7 +48,7 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
     let are_emptied_next = are_emptied_to_blame(facts) && facts.given_up.is_empty();
     let act = match (&rescuers[..], &down[..], &facts.filling[..]) {
         ([], [], []) if are_emptied_next => {
-            format!("Give {} back what they held.", list(&facts.emptied, "and"))
+            format!("Refill {} from the other nodes.", list(&facts.emptied, "and"))
         }
         ([], [], []) => "Replace the nodes that are lost.".into(),
         ([], [], filling) => {
@@ -66,7 +66,7 @@ pub fn no_quorum(facts: &Facts) -> Option<Finding> {
         let text = "The other nodes are no majority. Run this through one of them, and then follow the status.";
         finding = finding.advise("First", text, Some(recover_without_emptied(facts)));
     } else if are_emptied_next {
-        let text = "The others fill them again. What only the lost disks had is lost.";
+        let text = "The others fill them again. Data that was only on the lost disks is gone.";
         finding = finding.advise("Do", text, Some(take_back(&facts.emptied, " --accept-loss")));
     }
     Some(start(finding, "Now", facts))
@@ -80,13 +80,13 @@ fn recover_without_emptied(facts: &Facts) -> String {
     format!("starling cluster recover --survivors {} --lost {} --yes", names(false), names(true))
 }
 
-/// Whether data can't be reached for no other reason than that nodes run with empty disks.
+/// Whether data is unreachable only because nodes run with empty disks.
 pub(super) fn are_emptied_to_blame(facts: &Facts) -> bool {
     let is_only_that = facts.down.is_empty() && facts.filling.is_empty();
     facts.copies.without_quorum > 0 && is_only_that && !facts.emptied.is_empty()
 }
 
-/// What is refused, and who is away.
+/// Describes which requests fail, and which nodes are down.
 fn refused(facts: &Facts) -> String {
     let copies = &facts.copies;
     let share = 100.0 * f64::from(copies.without_quorum) / f64::from(copies.partitions.max(1));
@@ -125,7 +125,7 @@ pub fn writes_blocked(facts: &Facts) -> Option<Finding> {
     };
     let finding = Finding::new(Severity::Bad, "writes-blocked", "Writes are refused.", act);
     let why = format!(
-        "For {}, too few of the nodes are up that will hold them after the change.",
+        "For {}, too few of their future replicas are up.",
         count(u64::from(facts.copies.blocked), "partition")
     );
     let abort = Some("starling cluster abort".into());
@@ -157,7 +157,7 @@ pub fn damaged_keys(facts: &Facts) -> Option<Finding> {
         let act = format!("{} {has} no undamaged copy.", count(facts.lost_keys, "key"));
         let why =
             "Requests for them are refused, and all other keys are served. The logs name them.";
-        let accept = "Write them anew with the header `Starling-Context: none`, or accept the loss: they then read as \
+        let accept = "Write them again with the header `Starling-Context: none`, or accept the loss: they then read as \
                       if never written.";
         let command = Some("starling cluster repair --accept-loss".into());
         return Some(of(act).because(why).advise("Decide", accept, command));

@@ -1,4 +1,4 @@
-//! Situations of one machine: a node that starts, a slow disk, a wrong clock, a dead link, other limits.
+//! Findings about one machine: a starting node, a slow disk, a wrong clock, a dead link, differing limits.
 
 use super::words::{are, list, milliseconds};
 use super::{DifferingLimit, Facts, Finding, UNREACHED};
@@ -32,12 +32,12 @@ fn starting(facts: &Facts) -> Option<Finding> {
     })
 }
 
-/// The same, if only starting nodes keep data from being reached.
+/// Reports starting nodes if they are the only reason that data is unreachable.
 pub fn quorum_is_starting(facts: &Facts) -> Option<Finding> {
     starting(facts).filter(|_| facts.waits_for_starts())
 }
 
-/// The same in all other cases.
+/// Reports starting nodes in all other cases.
 pub fn node_starting(facts: &Facts) -> Option<Finding> {
     starting(facts).filter(|_| !facts.waits_for_starts())
 }

@@ -1,7 +1,7 @@
-//! Is all data safe, and what is there to do? The one place that works it out.
+//! Computes the verdict: whether all data is safe, and what the operator should do.
 //!
-//! Each situation is a function that says what there is to say of it, or nothing. They stand in the order in which they
-//! matter: the first that says something makes the sentence, the others are told as well.
+//! Each situation is a function that returns a finding if it applies. They are ordered by importance. The first finding
+//! becomes the verdict's sentence, and the others are listed after it.
 
 mod certificates;
 mod exact;
@@ -26,28 +26,27 @@ pub use facts::{
 use crate::view::{AdviceView, Severity, VerdictView};
 use starling_types::NodeId;
 
-/// What is said of the data where it is safe.
 const SAFE: &str = "All data is safe.";
 
-/// What is said of it where too few nodes are reached.
+/// The data's status if too few nodes are reachable.
 const UNREACHED: &str = "Data can't be reached.";
 
-/// What is said of it while there are fewer nodes than copies are wanted.
+/// The data's status while there are fewer nodes than N.
 const TOO_FEW: &str = "Too few copies.";
 
-/// What there is to say of a situation.
+/// The report about one situation.
 struct Finding {
     severity: Severity,
     code: &'static str,
-    /// What it means for the data.
+    /// The status of the data.
     data: &'static str,
-    /// What to do, or what goes on.
+    /// The action to take, or the current activity.
     act: String,
     why: String,
     advice: Vec<AdviceView>,
 }
 
-/// All situations but that of a healthy cluster, the worst first.
+/// All situations except a healthy cluster, the worst first.
 const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     losses::not_ready,
     certificates::expired,
@@ -94,20 +93,20 @@ const SITUATIONS: &[fn(&Facts) -> Option<Finding>] = &[
     topology::catching_up,
 ];
 
-/// What the facts mean.
+/// Computes the verdict from the facts.
 pub fn verdict(facts: &Facts) -> VerdictView {
     let mut findings = SITUATIONS.iter().filter_map(|situation| situation(facts));
     let mut first = findings.next().unwrap_or_else(|| healthy(facts));
     topology::put_abort_first(&mut first.advice, facts);
     exact::name_unreached(&mut first, facts);
-    // Nothing else is known then.
+    // If the first finding is `Unknown`, the others are unreliable.
     let others: Vec<Finding> =
         findings.take_while(|_| first.severity != Severity::Unknown).collect();
     let worst = others.iter().map(|finding| finding.severity).chain([first.severity]).max();
     let mut also: Vec<String> = others.into_iter().map(|finding| finding.beside(facts)).collect();
     if !facts.silent.is_empty() && facts.unready.is_none() {
         let silent = words::list(&facts.silent, "and");
-        also.push(format!("No word of its own state from {silent}: an older release, or busy."));
+        also.push(format!("No status from {silent}: busy, or on an older release."));
     }
     if !facts.open.is_empty() && facts.unready.is_none() {
         let open = words::list(&facts.open, "and");
@@ -142,13 +141,13 @@ impl Finding {
         self
     }
 
-    /// Adds something that can be done.
+    /// Adds a suggested action.
     fn advise(mut self, label: &str, text: impl Into<String>, command: Option<String>) -> Self {
         self.advice.push(AdviceView { label: label.into(), text: text.into(), command });
         self
     }
 
-    /// How it is told beside something worse. That the data is safe goes without saying, or is not true.
+    /// The text for a secondary finding. It omits the data's default status, which would be redundant or wrong.
     fn beside(self, facts: &Facts) -> String {
         let act = self.act.replace(", nothing to do", "");
         if self.data == facts.data() { act } else { format!("{} {act}", self.data) }
@@ -156,7 +155,7 @@ impl Finding {
 }
 
 impl Facts {
-    /// What is said of the data where nothing worse is the case.
+    /// The data's default status, if no finding has a worse one.
     fn data(&self) -> &'static str {
         if self.has_too_few_places { TOO_FEW } else { SAFE }
     }
@@ -167,7 +166,7 @@ impl Facts {
         expired.map(|(node, _)| node)
     }
 
-    /// The nodes that are down, but for those that run and are only kept apart by expired certificates.
+    /// The nodes that are down, except running nodes that are only cut off by expired certificates.
     fn stopped(&self) -> Vec<NodeId> {
         let has_expired = |node: &NodeId| self.expired().any(|expired| expired == node);
         if self.nodes.first().is_some_and(has_expired) {
@@ -177,7 +176,7 @@ impl Facts {
         down.filter(|node| !has_expired(node)).cloned().collect()
     }
 
-    /// Whether nodes are down only for expired certificates.
+    /// Whether nodes count as down only because of expired certificates.
     fn is_kept_apart(&self) -> bool {
         !self.down.is_empty() && self.stopped().is_empty()
     }
@@ -198,7 +197,7 @@ impl Facts {
         self.nodes.first().map_or("this node", |node| node.as_str())
     }
 
-    /// Where else to ask.
+    /// Lists the other nodes that the operator can ask.
     fn elsewhere(&self) -> String {
         match &self.elsewhere[..] {
             [] => "No other node is known.".into(),
@@ -206,7 +205,7 @@ impl Facts {
         }
     }
 
-    /// Who is down, and for how long.
+    /// Describes which nodes are down, and for how long.
     fn away(&self) -> String {
         let away = self.down.iter().map(|Away { node, seconds }| match seconds {
             Some(seconds) => format!("{node} has been down for {}.", words::span(*seconds)),

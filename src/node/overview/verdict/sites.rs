@@ -7,7 +7,7 @@ use starling_protocol::pull::PullTrouble;
 
 const WARN_AFTER_MS: u64 = 60_000;
 
-/// This site can't speak for writes that only the other one has.
+/// This site can't vouch for writes that only the other site has.
 const MAY_DIFFER: &str = "Sites may differ.";
 
 const STATUS: &str = "starling site status";

@@ -1,4 +1,4 @@
-//! One test for each situation of the table, and for what is told beside it.
+//! One test for each entry of `SITUATIONS`, and tests for secondary findings.
 
 use super::{Away, Change, CopiesLeft, ExpiringToken, Facts, verdict};
 use crate::view::{Severity, VerdictView};
@@ -9,7 +9,7 @@ fn ids(numbers: impl IntoIterator<Item = u32>) -> Vec<NodeId> {
     numbers.into_iter().map(|i| NodeId::new(&format!("node-{i}")).expect("valid")).collect()
 }
 
-/// So many nodes, seen from the first, of which nothing bad is known.
+/// A healthy cluster of `nodes` nodes, as node-1 sees it.
 fn well(nodes: u32) -> Facts {
     let copies = CopiesLeft { partitions: 1_024, fewest: (3, 3), ..CopiesLeft::default() };
     let elsewhere = ids(2..=nodes).iter().map(|id| format!("{id} (host:7070)")).collect();
@@ -42,7 +42,7 @@ fn check(facts: &Facts, severity: Severity, code: &str, sentence: &str) -> Verdi
     verdict
 }
 
-/// Some partitions have one copy left, of which node-1 has seen so many nodes.
+/// A cluster in which the nodes in `away` are down, and some partitions have one copy left.
 fn without_quorum(nodes: u32, away: impl IntoIterator<Item = u32>, rescuers: &[u32]) -> Facts {
     let mut facts = Facts { down: down(away), ..well(nodes) };
     facts.copies.without_quorum = 300;
@@ -59,7 +59,7 @@ fn all_is_well() {
 }
 
 #[test]
-fn those_who_were_given_up_are_sent_away_by_a_command() {
+fn the_verdict_gives_a_command_that_removes_lost_nodes() {
     for emptied in [Vec::new(), ids([2, 3])] {
         let facts = Facts { given_up: ids([2, 3]), emptied, ..without_quorum(3, [], &[]) };
         let sentence = "Data is at risk. Replace the nodes that are lost.";
@@ -70,9 +70,9 @@ fn those_who_were_given_up_are_sent_away_by_a_command() {
 }
 
 #[test]
-fn nodes_that_have_lost_their_disks_together_get_their_places_together() {
+fn nodes_that_lost_their_disks_are_replaced_by_one_command() {
     let facts = Facts { emptied: ids([1, 2]), ..without_quorum(5, [], &[]) };
-    let sentence = "Data is at risk. Give node-1 and node-2 back what they held.";
+    let sentence = "Data is at risk. Refill node-1 and node-2 from the other nodes.";
     let said = check(&facts, Severity::Bad, "no-quorum", sentence);
     let places = "--replace node-1=node-1 --replace node-2=node-2";
     let command = format!("starling cluster apply {places} --accept-loss --yes");
@@ -88,14 +88,14 @@ fn nodes_that_have_lost_their_disks_together_get_their_places_together() {
 }
 
 #[test]
-fn a_node_that_refuses_the_contexts_of_another_is_told_of() {
+fn a_node_that_rejects_context_tokens_of_another_is_reported() {
     let [one, other] = [1, 3].map(|i| ids([i]).remove(0));
     let said = verdict(&Facts { at_odds: Some((one, other)), ..well(3) });
     assert!(said.also[0].starts_with("node-3 refuses the contexts that clients have from node-1"));
 }
 
 #[test]
-fn a_node_that_starts_knows_nothing_yet() {
+fn a_starting_node_gives_an_unknown_verdict() {
     let unready = Some("waiting to hear from node-2".into());
     let facts = Facts { unready, suspects: ids([2]), ..well(3) };
     let sentence = "Not known. node-1 is starting: open another node.";
@@ -109,7 +109,7 @@ fn a_node_that_sees_no_majority_may_be_cut_off_itself() {
     let facts = without_quorum(5, [2, 3, 4, 5], &[]);
     let sentence = "Data can't be reached. node-1 sees 1 of 5 nodes: is it cut off?";
     let said = check(&facts, Severity::Bad, "cut-off", sentence);
-    assert!(said.advice[0].text.contains("mend the network of node-1"), "{said:?}");
+    assert!(said.advice[0].text.contains("repair the network of node-1"), "{said:?}");
     assert!(said.also.is_empty(), "{said:?}");
     let sentence = "Data can't be reached. node-1 sees 1 of 3 nodes: is it cut off?";
     check(&without_quorum(3, [2, 3], &[2, 3]), Severity::Bad, "cut-off", sentence);
@@ -124,17 +124,17 @@ fn data_without_a_quorum_is_at_risk() {
     assert!(said.why.contains("node-4 has been down for 3 min."), "{said:?}");
     let commands = said.advice.iter().filter(|advice| advice.command.is_some());
     assert_eq!(commands.count(), 0, "never rebuild or replace first: {said:?}");
-    // No single one is enough.
+    // No single node restores all quorums.
     let sentence = "Data is at risk. Start node-2, node-4 and node-5 now.";
     check(&without_quorum(9, [2, 4, 5], &[]), Severity::Bad, code, sentence);
-    // Two of three have lost something.
+    // Two of three nodes have lost data.
     let facts = Facts { filling: ids([2, 3]), ..without_quorum(3, [], &[]) };
     let sentence = "Data is at risk. node-2 and node-3 must be filled first: stop no node.";
     check(&facts, Severity::Bad, code, sentence);
 }
 
 #[test]
-fn a_change_that_blocks_writes_is_told_as_that() {
+fn a_transition_that_blocks_writes_is_reported() {
     let stuck = Change { waits_for: ids([2]), ..change([2, 3]) };
     let mut facts = Facts { change: Some(stuck), ..well(1) };
     facts.copies.blocked = 7;
@@ -157,7 +157,7 @@ fn damaged_keys_without_another_copy_are_at_risk() {
 }
 
 #[test]
-fn an_alarm_leads_to_the_log() {
+fn an_alarm_refers_the_operator_to_the_log() {
     let alarms = vec![(ids([3]).remove(0), vec!["corrupt-record".into(), "wrong-tree".into()])];
     let sentence = "Data may be at risk. node-3 raised an alarm.";
     let said = check(&Facts { alarms, ..well(3) }, Severity::Warn, "alarm", sentence);
@@ -179,7 +179,7 @@ fn a_disk_that_takes_no_writes_is_named() {
 }
 
 #[test]
-fn a_node_that_is_down_is_to_be_started_again() {
+fn a_restart_is_advised_for_a_down_node() {
     let mut facts = Facts { down: down([4]), ..well(5) };
     facts.copies.fewest = (2, 3);
     let sentence = "All data is safe. Start node-4 again.";
@@ -187,7 +187,7 @@ fn a_node_that_is_down_is_to_be_started_again() {
     assert!(said.why.contains("at least 2 of its 3 copies"), "{said:?}");
     let replace = "starling cluster apply --replace node-4=NEW --dead node-4 --yes";
     assert_eq!(said.advice[2].command.as_deref(), Some(replace));
-    // The change waits for it as well.
+    // The transition waits for that node as well.
     let stuck = Change { waits_for: ids([4]), ..change([6]) };
     let said = verdict(&Facts { change: Some(stuck), ..facts });
     assert_eq!(said.also, ["The change waits for node-4."]);
@@ -203,7 +203,7 @@ fn a_second_node_of_the_same_name_is_no_reason_to_replace_the_first() {
 }
 
 #[test]
-fn a_node_that_runs_is_not_to_be_started() {
+fn no_restart_is_advised_for_a_running_node() {
     let down = || Facts { down: vec![Away { node: ids([3]).remove(0), seconds: None }], ..well(3) };
     let moved = Facts { moved: vec![(ids([3]).remove(0), "10.0.0.9:7071".into())], ..down() };
     let sentence = "All data is safe. node-3 runs at 10.0.0.9:7071, and is not reached there: check the network.";
@@ -215,7 +215,7 @@ fn a_node_that_runs_is_not_to_be_started() {
 }
 
 #[test]
-fn a_lost_node_is_to_be_replaced() {
+fn replacement_is_advised_for_a_lost_node() {
     let sentence = "All data is safe. Give node-4 back its place: its disk was lost.";
     let said =
         check(&Facts { emptied: ids([4]), ..well(5) }, Severity::Warn, "node-lost", sentence);
@@ -226,7 +226,7 @@ fn a_lost_node_is_to_be_replaced() {
 }
 
 #[test]
-fn a_change_that_is_stuck_names_the_node() {
+fn a_stuck_transition_names_the_blocking_node() {
     let mut stuck = Change { waits_for: ids([6]), ..change([6]) };
     let sentence = "All data is safe. The change waits for node-6.";
     for (is_ending, command) in
@@ -251,7 +251,7 @@ fn while_a_node_is_filled_no_other_may_stop() {
 }
 
 #[test]
-fn a_change_that_runs_needs_nobody() {
+fn a_running_transition_needs_no_action() {
     let code = "change-running";
     let facts = Facts { change: Some(change([6])), ..well(5) };
     let sentence = "All data is safe. node-6 is joining, nothing to do.";
@@ -274,7 +274,7 @@ fn a_change_that_runs_needs_nobody() {
 }
 
 #[test]
-fn too_few_nodes_make_too_few_copies_whatever_else_is_told() {
+fn too_few_copies_are_reported_together_with_any_other_finding() {
     let mut facts = Facts { has_too_few_places: true, nodes_lacking: 2, ..well(1) };
     facts.copies.fewest = (1, 3);
     let sentence = "Too few copies. Add 2 more nodes.";
@@ -292,11 +292,11 @@ fn nodes_that_do_not_compare_may_differ() {
     let sentence = "Copies may differ. node-1 can't compare with node-3.";
     let facts = Facts { uncompared, ..well(3) };
     let said = check(&facts, Severity::Warn, "not-compared", sentence);
-    assert!(said.why.ends_with("So it is with 1 more pair."), "{said:?}");
+    assert!(said.why.ends_with("The same applies to 1 more pair."), "{said:?}");
 }
 
 #[test]
-fn expired_certificates_are_named_in_place_of_the_nodes_that_they_keep_apart() {
+fn expired_certificates_are_reported_instead_of_down_nodes() {
     let ending = |ends: &[(u32, i64)]| -> Vec<(NodeId, i64)> {
         ends.iter().map(|(node, seconds)| (ids([*node]).remove(0), *seconds)).collect()
     };
@@ -304,19 +304,19 @@ fn expired_certificates_are_named_in_place_of_the_nodes_that_they_keep_apart() {
     let facts = Facts { certificates: ending(&[(1, 20 * day), (3, 9 * day)]), ..well(3) };
     let sentence = "All data is safe. Renew the certificate of node-3: it expires in 9 days.";
     check(&facts, Severity::Warn, "certificate-expires", sentence);
-    // The others don't reach it, though it runs.
+    // node-3 runs, but the others can't connect to it.
     let expired = ending(&[(3, -day), (1, day)]);
     let facts = Facts { certificates: expired, down: down([3]), ..well(3) };
     let sentence = "All data is safe. Renew the certificate of node-3: it has expired.";
     let said = check(&facts, Severity::Warn, "certificate-expired", sentence);
     assert_eq!(said.also, ["Renew the certificate of node-1: it expires in 24 h."]);
-    // All were made on the same day.
+    // All certificates were issued on the same day.
     let certificates = ending(&[(1, 0), (2, 0), (3, 0)]);
     let facts = Facts { certificates, ..without_quorum(3, [2, 3], &[2, 3]) };
     let sentence = "Data can't be reached. Renew the certificates of node-1, node-2 and node-3: they have expired.";
     let said = check(&facts, Severity::Bad, "certificate-expired", sentence);
     assert!(said.also.is_empty(), "{said:?}");
-    // Another one is down besides.
+    // Another node is really down.
     let facts = Facts { certificates: ending(&[(3, -1)]), down: down([2, 3]), ..well(5) };
     assert_eq!(verdict(&facts).also, ["Start node-2 again."]);
 }
@@ -328,7 +328,7 @@ fn an_overloaded_node_is_named() {
 }
 
 #[test]
-fn what_passes_by_itself_is_told_calmly() {
+fn transient_situations_have_low_severity() {
     let sentence = "All data is safe. node-6 waits to be taken in.";
     let said =
         check(&Facts { candidates: ids([6]), ..well(5) }, Severity::Info, "candidate", sentence);
@@ -341,7 +341,7 @@ fn what_passes_by_itself_is_told_calmly() {
 }
 
 #[test]
-fn the_rest_is_told_too_the_worst_first() {
+fn secondary_findings_are_listed_worst_first() {
     let facts = Facts {
         down: down([4]),
         candidates: ids([6]),
@@ -353,7 +353,7 @@ fn the_rest_is_told_too_the_worst_first() {
     assert_eq!(said.sentence, "All data is safe. Start node-4 again.");
     assert_eq!(said.also[..2], ["node-6 waits to be taken in.", "node-3 is catching up."]);
     assert!(said.also[2].contains("node-2"), "{said:?}");
-    // That data is safe is not told beside something worse.
+    // A secondary finding does not claim that the data is safe.
     let facts = Facts { candidates: ids([6]), ..without_quorum(5, [2, 4], &[2, 4]) };
     assert_eq!(verdict(&facts).also, ["node-6 waits to be taken in."]);
 }
@@ -373,7 +373,7 @@ fn while_a_transition_runs_the_first_command_aborts_it() {
 }
 
 #[test]
-fn a_node_that_is_starting_is_not_to_be_started() {
+fn no_restart_is_advised_for_a_starting_node() {
     let starting = |stage| vec![(ids([3]).remove(0), stage)];
     let facts = Facts { down: down([3]), starting: starting(StartStage::Opening), ..well(3) };
     let sentence = "All data is safe. node-3 is opening its data, nothing to do.";
@@ -421,7 +421,7 @@ fn a_token_that_expires_is_renewed_and_then_revoked() {
         Facts { expiring_tokens: vec![ExpiringToken { is_renewed: true, ..token }], ..well(3) };
     let revoke = "starling token revoke 00000000000000ab";
     assert_eq!(verdict(&facts).advice[0].command.as_deref(), Some(revoke));
-    // Scripts must not miss it behind a harmless first sentence.
+    // Scripts must see the warning even if the first sentence is harmless.
     let said = verdict(&Facts { change: Some(change([4])), ..facts });
     assert_eq!((said.severity, said.worst), (Severity::Info, Some(Severity::Warn)));
 }

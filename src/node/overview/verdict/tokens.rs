@@ -4,7 +4,7 @@ use super::words::{count, span};
 use super::{ExpiringToken, Facts, Finding};
 use crate::view::Severity;
 
-/// The first that will.
+/// Reports the token that expires next.
 pub fn expires(facts: &Facts) -> Option<Finding> {
     let first = facts.expiring_tokens.iter().min_by_key(|token| token.seconds)?;
     let ExpiringToken { id, name, seconds, is_renewed } = first;

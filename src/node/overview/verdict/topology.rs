@@ -1,4 +1,4 @@
-//! Situations that pass by themselves, and changes of the layout.
+//! Findings about transitions, and about situations that resolve themselves.
 
 use super::words::{are, list, size, span};
 use super::{Change, Facts, Finding};
@@ -30,7 +30,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
     let act = format!("The change waits for {names}.");
     let finding = Finding::new(Severity::Warn, "change-stuck", facts.data(), act);
     let why = format!(
-        "{names} {} down. Requests are answered all the while.",
+        "{names} {} down. Requests are still served.",
         are(change.waits_for.len())
     );
     let finding =
@@ -38,7 +38,7 @@ pub fn stuck(facts: &Facts) -> Option<Finding> {
     Some(match change.is_ending {
         true => finding.advise(
             "It never will",
-            "Say so, and nobody waits for it to drop what it held before.",
+            "Declare it dead, so that the cluster no longer waits for it to drop its old data.",
             Some(format!("starling cluster apply --dead {id} --yes")),
         ),
         false if change.joining.contains(id) => finding.advise(
@@ -73,7 +73,7 @@ pub fn running(facts: &Facts) -> Option<Finding> {
     let joining: Vec<_> =
         change.joining.iter().filter(|node| !facts.filling.contains(node)).cloned().collect();
     let act = match (&joining[..], &change.leaving[..]) {
-        // What is to be said of it was said.
+        // Another finding already reports this transition.
         ([], []) if !change.joining.is_empty() => return None,
         _ if change.is_ending => "A change is ending".into(),
         ([], []) => "Data is moving".into(),
@@ -81,7 +81,7 @@ pub fn running(facts: &Facts) -> Option<Finding> {
         (joining, _) => format!("{} {} joining", list(joining, "and"), are(joining.len())),
     };
     let act = format!("{act}, nothing to do.");
-    let why = format!("{} Requests are answered all the while.", progress(change));
+    let why = format!("{} Requests are still served.", progress(change));
     Some(Finding::new(Severity::Info, "change-running", facts.data(), act).because(why))
 }
 
@@ -101,11 +101,11 @@ pub fn dropping(facts: &Facts) -> Option<Finding> {
 
 fn progress(change: &Change) -> String {
     if change.is_ending {
-        return "Nodes drop what they held before.".into();
+        return "Former holders are dropping their data.".into();
     }
     let Change { partitions_done: done, partitions_total: total, .. } = change;
     if *total == 0 {
-        return "It begins just now.".into();
+        return "It has just begun.".into();
     }
     let eta = change.eta_seconds.map_or_else(String::new, |s| format!(", about {} to go", span(s)));
     format!("{done} of {total} partitions are copied ({}){eta}.", size(change.bytes_moved))
@@ -142,6 +142,6 @@ pub fn catching_up(facts: &Facts) -> Option<Finding> {
     }
     let act =
         format!("{} {} catching up, nothing to do.", list(&facts.catching_up, "and"), are(count));
-    let why = "Other nodes bring it the writes that it missed.";
+    let why = "Other nodes are delivering the writes that it missed.";
     Some(Finding::new(Severity::Info, "catching-up", facts.data(), act).because(why))
 }

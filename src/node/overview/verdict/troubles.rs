@@ -9,7 +9,7 @@ use starling_types::NodeId;
 pub fn writes_refused(facts: &Facts) -> Option<Finding> {
     let (nodes, what, text) = match (&facts.full[..], &facts.failing[..]) {
         ([], []) => return None,
-        // That was said already.
+        // `losses::disks_full` already reports this.
         _ if facts.copies.unwritable > 0 => return None,
         ([], failing) => {
             (failing, "look at", "It fails or hangs: its log says how. Reads of its data go on.")
@@ -38,7 +38,7 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     let act = format!("Start {} again.", list(&down, "and"));
     let (fewest, wanted) = facts.copies.fewest;
     let why = format!(
-        "{} Requests are answered all the same: every partition has at least {fewest} of its {wanted} copies.",
+        "{} Requests are still served: every partition has at least {fewest} of its {wanted} copies.",
         facts.away()
     );
     let replace = format!("starling cluster apply --replace {id}=NEW --dead {id} --yes");
@@ -59,7 +59,7 @@ pub fn node_down(facts: &Facts) -> Option<Finding> {
     Some(finding.advise("It is gone for good", new, Some(replace)))
 }
 
-/// A node that runs elsewhere, and can't be called there.
+/// Reports a node that has a new address, but is unreachable there.
 pub fn node_moved(facts: &Facts) -> Option<Finding> {
     let (id, address) = facts.moved.first()?;
     let act = format!("{id} runs at {address}, and is not reached there: check the network.");
@@ -103,22 +103,22 @@ pub fn same_name(facts: &Facts) -> Option<Finding> {
     Some(finding.because(why))
 }
 
-/// Gives the places of nodes to others that were given up in a forced recovery.
+/// The command that reassigns the partitions of nodes that a forced recovery has declared lost.
 pub(super) const SEND_LOST_AWAY: &str = "starling cluster apply --accept-loss --yes --wait";
-/// What comes of that.
+/// Describes the effect of `SEND_LOST_AWAY`.
 pub(super) const REFILLED: &str = "All partitions get their copies again.";
 
-/// Gives nodes that have lost their disks the places that they had.
+/// The command with which nodes that have lost their disks replace themselves.
 pub(super) fn take_back(emptied: &[NodeId], more: &str) -> String {
     let places: Vec<String> = emptied.iter().map(|id| format!("--replace {id}={id}")).collect();
     format!("starling cluster apply {}{more} --yes", places.join(" "))
 }
 
-/// Nodes whose places are held by nobody, and that no start brings back.
+/// Reports nodes whose data is gone, so that a restart does not help.
 pub fn node_lost(facts: &Facts) -> Option<Finding> {
     let of = |act: String| Finding::new(Severity::Warn, "node-lost", facts.data(), act);
     if let Some(id) = facts.emptied.first() {
-        // That was said already.
+        // A finding in `losses` already reports this.
         if are_emptied_to_blame(facts) {
             return None;
         }
@@ -145,7 +145,7 @@ pub fn node_lost(facts: &Facts) -> Option<Finding> {
         list(given_up, "and"),
         if given_up.len() == 1 { "it is" } else { "they are" }
     );
-    let why = "The others went on without a majority, and still keep the places of the lost.";
+    let why = "After the forced recovery, partitions are still assigned to the lost nodes.";
     Some(of(act).because(why).advise("Do", REFILLED, Some(SEND_LOST_AWAY.into())))
 }
 
@@ -157,12 +157,12 @@ pub fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     let (fewest, wanted) = facts.copies.fewest;
     let risk = match fewest {
         0 | 1 => "If a disk is lost, so is data.",
-        _ => "So data outlives fewer lost disks than it is meant to.",
+        _ => "The data survives fewer disk failures than intended.",
     };
     let why = format!("There are {fewest} of {wanted} copies. {risk}");
     let finding = Finding::new(Severity::Warn, "too-few-nodes", TOO_FEW, act).because(why);
     let command = Some("starling cluster apply --join NAME --yes".into());
-    Some(finding.advise("How", "Start a node with `--join`, and take it in.", command))
+    Some(finding.advise("How", "Start a node with `--join`, and add it to the cluster.", command))
 }
 
 pub fn not_compared(facts: &Facts) -> Option<Finding> {
@@ -170,7 +170,7 @@ pub fn not_compared(facts: &Facts) -> Option<Finding> {
     let act = format!("{one} can't compare with {other}.");
     let more = match facts.uncompared.len() - 1 {
         0 => String::new(),
-        more => format!(" So it is with {}.", count(more as u64, "more pair")),
+        more => format!(" The same applies to {}.", count(more as u64, "more pair")),
     };
     let why = format!(
         "Both are up, and their copies were not proven to be the same for more than ten minutes.{more}"
@@ -199,6 +199,6 @@ pub fn overloaded(facts: &Facts) -> Option<Finding> {
     );
     let why = "Clients get 429 for a part of their requests. Those that try again after a pause lose nothing.";
     let finding = Finding::new(Severity::Warn, "overloaded", facts.data(), act).because(why);
-    let finding = finding.advise("Spread", "Have clients use all nodes alike.", None);
+    let finding = finding.advise("Spread", "Spread the clients evenly over all nodes.", None);
     Some(finding.advise("Grow", "Add nodes, or faster disks.", None))
 }

@@ -1,8 +1,8 @@
-//! Lists, times and sizes as people say them.
+//! Formats lists, durations and sizes for people.
 
 use std::fmt::Display;
 
-/// So many names are said; of longer lists, the first of them and the number of the others.
+/// The maximum number of names in a list. A longer list shows its first names, and counts the rest.
 const MOST_NAMES: usize = 4;
 
 /// `a`, `a and b`, `a, b and c`, `a, b, c and 9 others`.
@@ -40,7 +40,7 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
-/// The same for a time that may be short.
+/// Like `span`, for a duration that may be under two seconds.
 pub fn milliseconds(ms: u64) -> String {
     if ms < 2_000 { format!("{ms} ms") } else { span(ms.saturating_add(500) / 1_000) }
 }
@@ -61,7 +61,7 @@ mod tests {
     use starling_types::NodeId;
 
     #[test]
-    fn lists_are_read_aloud_and_long_ones_are_cut() {
+    fn lists_use_a_conjunction_and_long_ones_are_truncated() {
         let nodes: Vec<NodeId> =
             (1..=12).map(|i| NodeId::new(&format!("node-{i}")).expect("valid")).collect();
         assert_eq!(list(&nodes[..1], "and"), "node-1");
