@@ -118,7 +118,7 @@ async fn a_node_starts_although_an_index_is_damaged() {
     damaged.write_all(&[0x5a; 4]).expect("written");
     cluster.launch(0);
     cluster.wait_ready().await;
-    assert!(cluster.nodes[0].log().contains("made anew"), "{}", cluster.nodes[0].log());
+    assert!(cluster.nodes[0].log().contains("are being rebuilt"), "{}", cluster.nodes[0].log());
     for key in 0..FEW {
         let found = cluster.ask(0, Request::get(format!("/v1/kv/b/{key}"))).await;
         assert!(found.expect(200).body == value(key, 0), "key {key}");

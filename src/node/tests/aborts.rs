@@ -1,4 +1,4 @@
-//! What becomes of nodes, and of what they hold, when a change of the ring is aborted.
+//! The effect of an aborted transition on nodes and their data.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::Phase;
 use crate::operation::ChangeRequest;
 use starling_types::Level;
 
-/// Cuts node 4 off from some nodes, so that it can't receive what it is to hold.
+/// Cuts node 4 off from some nodes, so that it can't receive its vnodes.
 fn keep_from_receiving(world: &World, nodes: &[usize]) {
     for i in nodes {
         let slow = Duration::from_secs(30);
@@ -16,9 +16,9 @@ fn keep_from_receiving(world: &World, nodes: &[usize]) {
     }
 }
 
-/// Its machine came back by itself while another node was to take its place.
+/// The dead node's machine comes back while another node is replacing it.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_called_dead_serves_again_once_that_change_is_aborted() {
+async fn a_node_declared_dead_serves_again_once_the_transition_is_aborted() {
     let keys = keys(40);
     let mut world = three_and_a_candidate(&keys).await;
     world.crash(3);
@@ -33,7 +33,7 @@ async fn a_node_that_was_called_dead_serves_again_once_that_change_is_aborted() 
     world.start_candidate(3, false).await;
     let refuses = |world: &World| {
         let phase = world.member(3).node.runtime.phase.borrow();
-        matches!(&*phase, Phase::Refusing(why) if why.contains("given this node up"))
+        matches!(&*phase, Phase::Refusing(why) if why.contains("declared this node lost"))
     };
     world.within(30, "it learns that it was given up", refuses).await;
     world.member(1).node.cluster.topology.abort().await.expect("one runs");
@@ -74,9 +74,9 @@ async fn a_join_that_is_repeated_does_not_advise_to_empty_the_node() {
     assert!(refused.contains("already") && !refused.contains("empty"), "{refused}");
 }
 
-/// What it kept alone would be lost with it.
+/// An abort would lose a write that only the joining node has.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_only_joins_acknowledges_no_write_that_it_alone_has() {
+async fn a_joining_node_acknowledges_no_write_that_it_alone_has() {
     let keys = keys(10);
     let world = three_and_a_candidate(&keys).await;
     world.change(1, join(4)).await.expect("it fits");

@@ -1,4 +1,4 @@
-//! Forced recovery, where a majority is lost.
+//! Forced recovery after the loss of a majority.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -54,7 +54,7 @@ fn recovery_of(world: &World, request: &RecoverRequest) -> Recovery {
     Recovery { state: world.state(1).recovered(lost), survivors }
 }
 
-/// A node's answer to a recovery.
+/// A node's response to a recovery request.
 async fn recovering(world: &World, i: usize, recovery: &Recovery) -> Result<(), String> {
     match world.member(i).node.cluster.recovery.answer_recover(recovery.clone()).await {
         Ok(Answer::Recovering(kept)) => kept,
@@ -64,7 +64,7 @@ async fn recovering(world: &World, i: usize, recovery: &Recovery) -> Result<(), 
 
 /// A starting node first has to retire its actors and to build its trees.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_starting_begins_no_recovery_that_would_have_it_serve() {
+async fn a_starting_node_begins_no_recovery_that_would_make_it_serve() {
     let mut world = World::new(5).started().await;
     world.settle().await;
     let request = RecoverRequest { survivors: [id(1)].into(), lost: (2..=5).map(id).collect() };
@@ -84,7 +84,7 @@ async fn a_node_that_is_starting_begins_no_recovery_that_would_have_it_serve() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recovery_that_a_survivor_can_not_keep_stops_nobody() {
+async fn a_recovery_that_a_survivor_cannot_store_stops_no_node() {
     let mut world = World::new(5).started().await;
     for i in 2..=5 {
         world.crash(i);
@@ -101,7 +101,7 @@ async fn a_recovery_that_a_survivor_can_not_keep_stops_nobody() {
 
 /// The two recoveries meet at node 2, the first node that both name as a survivor.
 #[tokio::test(start_paused = true)]
-async fn of_two_operators_of_whom_one_counts_the_other_as_lost_one_has_their_way() {
+async fn one_of_two_recoveries_wins_if_one_declares_the_others_node_lost() {
     let mut world = World::new(7).started().await;
     for i in 4..=7 {
         world.crash(i);
@@ -118,7 +118,7 @@ async fn of_two_operators_of_whom_one_counts_the_other_as_lost_one_has_their_way
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_operators_who_count_differently_one_has_their_way() {
+async fn one_of_two_recoveries_with_different_survivors_wins() {
     let mut world = World::new(7).started().await;
     for i in 4..=7 {
         world.crash(i);
@@ -136,9 +136,9 @@ async fn of_two_operators_who_count_differently_one_has_their_way() {
     assert_eq!(world.state(1), world.state(2));
 }
 
-/// As while a forced recovery waits for another survivor.
+/// The node is suspended, as it is while a forced recovery waits for another survivor.
 #[tokio::test(start_paused = true)]
-async fn what_was_found_while_a_node_did_not_serve_is_mended_once_it_does() {
+async fn damage_found_while_a_node_is_suspended_is_repaired_when_it_resumes() {
     let world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -156,9 +156,9 @@ async fn what_was_found_while_a_node_did_not_serve_is_mended_once_it_does() {
     world.within(30, "it is mended", is_mended).await;
 }
 
-/// Node 2 is given up while node 3 still fetches from it what it has lost.
+/// Node 2 is declared lost while node 3 is still fetching its missing data from it.
 #[tokio::test(start_paused = true)]
-async fn what_a_replica_that_is_being_mended_lacks_counts_as_lost_with_the_others() {
+async fn data_that_an_incomplete_replica_lacks_counts_as_lost_with_the_other_replicas() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -182,7 +182,7 @@ async fn what_a_replica_that_is_being_mended_lacks_counts_as_lost_with_the_other
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_given_up_is_told_so() {
+async fn a_node_that_was_declared_lost_is_told_so() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(2);
@@ -194,12 +194,12 @@ async fn a_node_that_was_given_up_is_told_so() {
     world.start_candidate(3, false).await;
     let is_told = |world: &World| {
         let phase = world.member(3).node.runtime.phase.borrow();
-        matches!(&*phase, Phase::Starting(why) | Phase::Refusing(why) if why.contains("given this node up"))
+        matches!(&*phase, Phase::Starting(why) | Phase::Refusing(why) if why.contains("declared this node lost"))
     };
     world.within(30, "it is told", is_told).await;
 }
 
-/// Of five nodes only node 1 is left, and keeps a recovery that node 2, the other survivor, has never heard of.
+/// Leaves only node 1 of five nodes. It stores a recovery that node 2, the other survivor, has never received.
 async fn leave_one_of_two_survivors(world: &mut World, is_restarted: bool) -> RecoverRequest {
     let two = RecoverRequest { survivors: [id(1), id(2)].into(), lost: (3..=5).map(id).collect() };
     let recovery = recovery_of(world, &two);
@@ -251,9 +251,9 @@ async fn a_recovery_whose_other_survivor_is_lost_too_is_followed_by_another_one(
     }
 }
 
-/// Nodes 1 and 2 keep a recovery and wait for node 3, until they do without it.
+/// Nodes 1 and 2 store a recovery and wait for node 3. Then they recover without it.
 #[tokio::test(start_paused = true)]
-async fn a_survivor_that_the_others_have_given_up_meanwhile_is_told_so() {
+async fn a_survivor_that_was_declared_lost_meanwhile_is_told_so() {
     let mut world = World::new(7).started().await;
     world.settle().await;
     let three =
@@ -278,12 +278,12 @@ async fn a_survivor_that_the_others_have_given_up_meanwhile_is_told_so() {
     world.network.rejoin(&isolated);
     let is_told = |world: &World| {
         let phase = world.member(3).node.runtime.phase.borrow();
-        matches!(&*phase, Phase::Refusing(why) if why.contains("given this node up"))
+        matches!(&*phase, Phase::Refusing(why) if why.contains("declared this node lost"))
     };
     world.within(30, "it is told", is_told).await;
 }
 
-/// Node 2 was down when the recovery ended, and node 3, which could confirm it, is lost since.
+/// Node 2 was down when the recovery ended. Node 3, which could confirm the recovery, has since been lost.
 #[tokio::test(start_paused = true)]
 async fn a_survivor_that_was_away_follows_the_others_without_asking_all_of_them() {
     let mut world = World::new(7).started().await;
@@ -295,7 +295,7 @@ async fn a_survivor_that_was_away_follows_the_others_without_asking_all_of_them(
         world.crash(i);
     }
     world.settle().await;
-    // Node 2 needs this long for each question, and the others once for its answer.
+    // The delay applies to each request of node 2, but only once to the other nodes, which await its response.
     let slow = Duration::from_secs(2);
     for i in [1, 3] {
         world.network.delay(&address(2), &address(i), slow..=slow);
@@ -318,7 +318,7 @@ async fn a_survivor_that_was_away_follows_the_others_without_asking_all_of_them(
 
 /// Node 1 waits for node 2 in a recovery; meanwhile the others are back, and take writes.
 #[tokio::test(start_paused = true)]
-async fn nodes_that_were_wrongly_called_lost_are_not_given_up_behind_their_backs() {
+async fn nodes_wrongly_declared_lost_are_not_silently_removed() {
     for is_restarted in [false, true] {
         let mut world = World::new(5).started().await;
         world.settle().await;
@@ -345,9 +345,9 @@ async fn nodes_that_were_wrongly_called_lost_are_not_given_up_behind_their_backs
     }
 }
 
-/// It only takes longer than the others to confirm.
+/// The survivor is merely slower to confirm than the others.
 #[tokio::test(start_paused = true)]
-async fn a_survivor_that_answers_is_not_given_up_in_a_further_recovery() {
+async fn a_responsive_survivor_is_not_declared_lost_in_a_further_recovery() {
     let mut world = World::new(5).started().await;
     world.settle().await;
     let two = RecoverRequest { survivors: [id(1), id(2)].into(), lost: (3..=5).map(id).collect() };
@@ -365,7 +365,7 @@ async fn a_survivor_that_answers_is_not_given_up_in_a_further_recovery() {
     world.within(30, "they go on", |world| world.serves(1) && world.serves(2)).await;
 }
 
-/// Its last stop was a power cut, and the others are lost.
+/// The survivor's last stop was a power cut, and the other nodes are lost.
 #[tokio::test(start_paused = true)]
 async fn a_sole_survivor_that_lacks_data_goes_on_with_what_it_has() {
     let mut world = World::new(3).started().await;
