@@ -17,10 +17,10 @@ use serde_json::value::RawValue;
 use super::edits::EditBody;
 use super::siblings::Sibling;
 
-/// The most operations of a batch.
+/// The maximum number of operations in a batch.
 pub const MOST_OPERATIONS: usize = 1_000;
 
-/// The most bytes that the names and texts of a value's metadata have together.
+/// The maximum size of a value's metadata, names and values together.
 pub const MOST_META_BYTES: usize = 4 * 1024;
 
 /// Operations on keys. Each is done on its own, unless the batch is atomic.
@@ -30,25 +30,25 @@ pub struct Batch<'a> {
     /// All operations take effect at one moment and in their order, or none does. They have to be in one exact bucket.
     #[serde(default)]
     pub atomic: bool,
-    /// Those on one key are done in their order, all others at the same time.
+    /// Operations on the same key run in order. All others run concurrently.
     #[serde(borrow, deserialize_with = "read_operations")]
     #[schemars(length(max = MOST_OPERATIONS))]
     pub operations: Vec<BatchOperation<'a>>,
 }
 
-/// One operation of a batch. What it has in common with a request for a single key means the same.
+/// One operation of a batch. The fields mean the same as in a request for a single key.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchOperation<'a> {
-    /// What is done.
+    /// The kind of operation.
     pub method: BatchMethod,
     /// The namespace.
     #[serde(borrow)]
     pub bucket: Cow<'a, str>,
-    /// The key, as it is: nothing in it is decoded. This or `key64`.
+    /// The key, without any encoding. Set either this or `key64`.
     #[serde(borrow, default)]
     pub key: Option<Str<'a>>,
-    /// The base64url of the key, for one that is no text.
+    /// The key in base64url, for binary keys.
     #[serde(borrow, default)]
     pub key64: Option<Str<'a>>,
     /// The value's bytes. A PUT has one of `value`, `text` and `json`.
@@ -58,7 +58,7 @@ pub struct BatchOperation<'a> {
     /// A value that is a text, stored as UTF-8.
     #[serde(borrow, default)]
     pub text: Option<Str<'a>>,
-    /// A value that is JSON, stored byte for byte as it stands here.
+    /// A JSON value, stored byte for byte as sent.
     #[serde(borrow, default, deserialize_with = "read_json")]
     #[schemars(with = "serde_json::Value")]
     pub json: Option<&'a RawValue>,
@@ -66,13 +66,14 @@ pub struct BatchOperation<'a> {
     #[serde(borrow, default)]
     #[schemars(with = "EditBody")]
     pub edit: Option<&'a RawValue>,
-    /// The value's type. Where it is absent, a `json` has `application/json`, and a `text` `text/plain; charset=utf-8`.
+    /// The value's media type. Defaults to `application/json` for `json`, and to `text/plain; charset=utf-8` for
+    /// `text`.
     #[serde(borrow, default)]
     pub content_type: Option<Str<'a>>,
     /// How the value is encoded: stored and returned verbatim.
     #[serde(borrow, default)]
     pub content_encoding: Option<Str<'a>>,
-    /// What other requests have in `Starling-Meta-` headers.
+    /// User metadata, like the `Starling-Meta-` headers of other requests.
     #[serde(default)]
     pub meta: Option<BTreeMap<String, String>>,
     /// The `Starling-Context` of a write.
@@ -87,7 +88,7 @@ pub struct BatchOperation<'a> {
     /// Entity tags with their quotes, or `*`.
     #[serde(borrow, default)]
     pub if_none_match: Option<Str<'a>>,
-    /// Names the write, so that it has no second effect where it is sent again.
+    /// Identifies the write, so that a retry has no second effect.
     #[serde(borrow, default)]
     pub idempotency_key: Option<Str<'a>>,
     /// The `Starling-Sender` of a write.
@@ -98,7 +99,7 @@ pub struct BatchOperation<'a> {
     pub session: Option<Str<'a>>,
 }
 
-/// What an operation does.
+/// The kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 #[schemars(inline)]
@@ -113,7 +114,7 @@ pub enum BatchMethod {
     Post,
 }
 
-/// A text that stays where it was read, unless it has escapes.
+/// A string that borrows from the input, unless it has escapes.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Str<'a>(#[serde(borrow)] pub Cow<'a, str>);
@@ -145,7 +146,7 @@ fn read_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>
     <&RawValue>::deserialize(from).map(Some)
 }
 
-/// Reads an object. What serde derives would also take a list of its fields in their order.
+/// Reads an object only. Serde's derived code would also accept an array of the fields.
 pub fn read_object<'de, T, D>(from: D) -> Result<T, D::Error>
 where
     T: Deserialize<'de>,
@@ -209,25 +210,25 @@ where
     from.deserialize_seq(Operations)
 }
 
-/// What is said of a batch with more than [`MOST_OPERATIONS`].
+/// The error message for a batch with more than [`MOST_OPERATIONS`].
 pub const TOO_MANY: &str =
     "a batch has at most 1,000 operations; send the others in a batch of their own";
 
-/// An error with the place of its operation in the list.
+/// Prefixes an error with the index of its operation.
 pub fn at_index(index: usize, error: &dyn fmt::Display) -> String {
     format!("operation {} (operations[{index}]): {error}", index + 1)
 }
 
-/// What became of the operations of a batch.
+/// The results of a batch.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BatchResults<'a> {
-    /// How many of them have a status from 400 up.
+    /// The number of results with a status of 400 or above.
     pub failed: usize,
     /// In the order of the operations.
     pub results: Vec<OperationResult<'a>>,
 }
 
-/// What became of one operation, with the status that a request of its own would have had.
+/// The result of one operation, with the status that it would have had as a single request.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
@@ -238,7 +239,7 @@ pub enum OperationResult<'a> {
     Found(FoundValue<'a>),
     /// A GET found several versions.
     Siblings(FoundSiblings<'a>),
-    /// A write was done, or a GET found what the client has already.
+    /// A write succeeded, or a GET found the value unmodified.
     Done(DoneOperation<'a>),
 }
 
@@ -246,18 +247,18 @@ pub enum OperationResult<'a> {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct FailedOperation<'a> {
-    /// From 400 up.
+    /// The HTTP status, 400 or above.
     pub status: u16,
-    /// Names the error for programs.
+    /// The machine-readable error code.
     pub code: Cow<'a, str>,
-    /// What to do.
+    /// The cause of the error, and how to fix it.
     pub detail: Cow<'a, str>,
-    /// Whether the write may be there all the same.
+    /// Whether the write may have been applied despite the error.
     pub maybe_applied: bool,
     /// When to try again, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<u16>,
-    /// The token of what is there now, or of the write that may be there.
+    /// The context token of the current value, or of the write that may have been applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context: Option<Cow<'a, str>>,
     /// The token for the session's next request.
@@ -271,12 +272,12 @@ pub struct FailedOperation<'a> {
     /// With `not-unique`: the index that has refused the write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<Cow<'a, str>>,
-    /// The entity tag of what is there now.
+    /// The entity tag of the current value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<Cow<'a, str>>,
 }
 
-/// What an operation left or found.
+/// The result of a successful write, or of a GET whose value is unmodified.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct DoneOperation<'a> {
@@ -285,7 +286,7 @@ pub struct DoneOperation<'a> {
     /// The version that was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Where one version stands.
+    /// The entity tag, if the key has a single version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<String>,
     /// The token for the next write.
@@ -298,7 +299,7 @@ pub struct DoneOperation<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,
-    /// How many versions stand side by side.
+    /// The number of concurrent versions.
     pub siblings: usize,
     /// When the key expires, if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -308,7 +309,7 @@ pub struct DoneOperation<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u64")]
     pub revision: Option<u64>,
-    /// Whether the write had been done before; where the operation has an `idempotency_key`.
+    /// With `idempotency_key`: whether the write had already been applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
     /// For an edit: the incremented numbers, by their paths.
@@ -323,12 +324,12 @@ pub struct DoneOperation<'a> {
 pub struct FoundValue<'a> {
     /// 200.
     pub status: u16,
-    /// Which key.
+    /// The key.
     #[serde(flatten)]
     pub key: KeyName<'a>,
     /// The version's public name.
     pub version: String,
-    /// As a GET has it.
+    /// The entity tag, as a GET returns it.
     pub etag: String,
     /// The token for the next write.
     pub context: Cow<'a, str>,
@@ -340,7 +341,7 @@ pub struct FoundValue<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,
-    /// 1: it stands alone.
+    /// Always 1.
     pub siblings: usize,
     /// When it was written.
     #[schemars(extend("format" = "date-time"))]
@@ -354,11 +355,11 @@ pub struct FoundValue<'a> {
     pub revision: Option<u64>,
     /// The length of the value.
     pub bytes: usize,
-    /// As it was stored.
+    /// The stored media type.
     pub content_type: Cow<'a, str>,
-    /// As it was stored.
+    /// The stored content encoding.
     pub content_encoding: Option<Cow<'a, str>>,
-    /// As it was stored.
+    /// The stored user metadata.
     pub meta: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     /// The value.
     #[schemars(extend("contentEncoding" = "base64"))]
@@ -371,14 +372,14 @@ pub struct FoundValue<'a> {
 pub struct FoundSiblings<'a> {
     /// 300.
     pub status: u16,
-    /// Which key.
+    /// The key.
     #[serde(flatten)]
     pub key: KeyName<'a>,
-    /// `null`: each has its own.
+    /// Always `null`; see `versions`.
     pub version: Option<String>,
-    /// As a GET has it.
+    /// The entity tag, as a GET returns it.
     pub etag: String,
-    /// The token that stands for all of them: a write with it replaces them.
+    /// The context token that covers all siblings. A write with it replaces them.
     pub context: Cow<'a, str>,
     /// The token for the session's next request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -388,40 +389,40 @@ pub struct FoundSiblings<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u32")]
     pub staleness: Option<u32>,
-    /// How many there are.
+    /// The number of concurrent versions.
     pub siblings: usize,
-    /// When the latest of them was written.
+    /// When the latest sibling was written.
     #[schemars(extend("format" = "date-time"))]
     pub modified: String,
-    /// When the last of them expires; `null`: never.
+    /// When the last sibling expires; `null`: never.
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,
-    /// `null`: each has its own.
+    /// Always `null`; see `versions`.
     pub bytes: Option<u64>,
-    /// `null`: each has its own.
+    /// Always `null`; see `versions`.
     pub content_type: Option<String>,
-    /// `null`: each has its own.
+    /// Always `null`; see `versions`.
     pub content_encoding: Option<String>,
-    /// Empty: each has its own.
+    /// Always empty; see `versions`.
     pub meta: BTreeMap<String, String>,
-    /// One or more of them have a value.
+    /// The siblings. At least one has a value.
     pub versions: Vec<Sibling>,
 }
 
-/// A key as JSON names it.
+/// A key in JSON.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum KeyName<'a> {
-    /// One that is UTF-8.
+    /// A UTF-8 key.
     #[serde(rename = "key")]
     Text(Cow<'a, str>),
-    /// The base64url of any other.
+    /// Any other key, in base64url.
     #[serde(rename = "key64")]
     Base64(String),
 }
 
 impl<'a> KeyName<'a> {
-    /// The name of a key.
+    /// Chooses the JSON form for `key`.
     pub fn of(key: &'a [u8]) -> Self {
         match std::str::from_utf8(key) {
             Ok(text) => Self::Text(text.into()),

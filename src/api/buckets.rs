@@ -18,7 +18,7 @@ use starling_types::{Bucket, IndexName, Level, NodeId, Separator, SiteName, Ttl}
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Buckets")]
 pub struct BucketsView<Policy = Resolve> {
-    /// By their names.
+    /// The buckets, by name.
     pub buckets: BTreeMap<Bucket, ListedBucket<Policy>>,
 }
 
@@ -26,7 +26,7 @@ pub struct BucketsView<Policy = Resolve> {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ListedBucket")]
 pub struct ListedBucket<Policy = Resolve> {
-    /// Its properties.
+    /// The bucket's properties.
     #[serde(flatten)]
     pub properties: BucketView<Policy>,
     /// Only with `all`.
@@ -34,7 +34,7 @@ pub struct ListedBucket<Policy = Resolve> {
     pub contents: Option<BucketContents>,
 }
 
-/// How much a bucket holds, without its replicas.
+/// The size of a bucket, counting each key once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct BucketContents {
@@ -46,29 +46,29 @@ pub struct BucketContents {
     pub estimated: bool,
 }
 
-/// A bucket's properties. A node has a [`Resolve`] as the `Policy`; commands take any text, which may be a policy of a
-/// later release.
+/// A bucket's properties. Nodes use [`Resolve`] as the `Policy`. Commands use a string, because a later release may add
+/// policies.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Bucket", description = "A bucket's properties")]
 pub struct BucketView<Policy = Resolve> {
     /// How many replicas its keys have.
     #[schemars(range(min = 1, max = 16))]
     pub n: u8,
-    /// R where a request names none.
+    /// The default consistency level of reads.
     pub r: LevelView,
-    /// W where a request names none.
+    /// The default consistency level of writes.
     pub w: LevelView,
-    /// What a read does with concurrent versions.
+    /// How reads resolve concurrent versions.
     pub resolve: Policy,
-    /// Whether fallbacks may stand in for replicas where a request does not say.
+    /// Whether fallbacks may stand in for replicas by default.
     pub sloppy: bool,
     /// Whether clients can follow its changes.
     #[serde(default)]
     pub changes: bool,
-    /// How long values live that are written without a `ttl`; absent: without end.
+    /// The default `ttl` of values. Absent: they never expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Ttl>,
-    /// What ends the group of a key; absent where keys are in no groups.
+    /// The separator that ends a key group's prefix. Absent if the bucket has no key groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub group_by: Option<String>,
@@ -81,7 +81,7 @@ pub struct BucketView<Policy = Resolve> {
     /// Whether it was declared. Absent: it was not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub declared: bool,
-    /// Its indexes, by their names. Absent: it has none.
+    /// The indexes, by name. Absent if there are none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, IndexView>")]
     pub indexes: BTreeMap<IndexName, IndexView>,
@@ -89,7 +89,7 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: BTreeMap<IndexName, IndexState>,
-    /// Its limits. Absent: it has none.
+    /// The bucket's limits. Absent if there are none.
     #[serde(default, skip_serializing_if = "LimitValues::is_empty")]
     pub limits: LimitValues,
     /// The size that counts towards `stored_bytes`, up to 20 s old. Absent without that limit, and until the size is known.
@@ -141,7 +141,7 @@ pub struct GroupView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct GroupMemberView {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
     /// Whether it counts towards the majority.
     pub role: MemberRole,
@@ -149,7 +149,7 @@ pub struct GroupMemberView {
     pub up: bool,
 }
 
-/// The part of a member in its group.
+/// The role of a member in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -197,7 +197,7 @@ impl From<Level> for LevelView {
     }
 }
 
-/// A bucket's new properties; what is absent is the default.
+/// A bucket's new properties. Omitted ones get their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct BucketChange {
@@ -205,52 +205,52 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u8", range(min = 1, max = 16))]
     pub n: Option<u8>,
-    /// R where a request names none.
+    /// The default consistency level of reads.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(serialize_with = "write_level", deserialize_with = "read_level")]
     #[schemars(with = "LevelView")]
     pub r: Option<Level>,
-    /// W where a request names none.
+    /// The default consistency level of writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(serialize_with = "write_level", deserialize_with = "read_level")]
     #[schemars(with = "LevelView")]
     pub w: Option<Level>,
-    /// What a read does with concurrent versions.
+    /// How reads resolve concurrent versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Resolve")]
     pub resolve: Option<Resolve>,
-    /// Whether fallbacks may stand in for replicas where a request does not say.
+    /// Whether fallbacks may stand in for replicas by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub sloppy: Option<bool>,
-    /// Whether clients can follow its changes. Left out: as it is.
+    /// Whether clients can follow its changes. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub changes: Option<bool>,
-    /// How long values live that are written without a `ttl`.
+    /// The default `ttl` of values.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Ttl")]
     pub ttl: Option<Ttl>,
-    /// What ends the group of a key, 1 to 8 bytes: keys that agree up to and including it lie together, in order.
-    /// `null`: no groups. Left out: as it is. Can change only while the bucket is empty.
+    /// The separator of key groups, 1 to 8 bytes. Keys with the same prefix up to and including it are stored together,
+    /// in order. `null`: no groups. Unchanged if omitted. Can change only while the bucket is empty.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Separator>")]
     pub group_by: Option<Option<Separator>>,
-    /// Whether all keys share one history, with true compare-and-set and atomic batches. Left out: as it is. Can change
+    /// Whether all keys share one history, with true compare-and-set and atomic batches. Unchanged if omitted. Can change
     /// only while the bucket is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub exact: Option<bool>,
-    /// Whether its values are JSON objects whose concurrent edits merge. Left out: as it is. Can change only while the
+    /// Whether its values are JSON objects whose concurrent edits merge. Unchanged if omitted. Can change only while the
     /// bucket is empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub documents: Option<bool>,
-    /// Whether it is declared. Left out: as it is.
+    /// Whether it is declared. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub declared: Option<bool>,
-    /// All its indexes, by their names. Left out: as they are.
+    /// All its indexes, by their names. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "IndexesShape")]
     pub indexes: Option<Value>,
@@ -258,11 +258,11 @@ pub struct BucketChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "BTreeMap<String, IndexState>")]
     pub index_states: Option<BTreeMap<IndexName, IndexState>>,
-    /// All its limits. Left out: as they are.
+    /// All its limits. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<LimitsPatch>")]
     pub limits: Option<Option<LimitsPatch>>,
-    /// All other sites that share it. A removed site can't return. Left out: as they are.
+    /// All other sites that share it. A removed site can't return. Unchanged if omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<SiteName>")]
     pub sites: Option<BTreeSet<SiteName>>,
@@ -272,8 +272,8 @@ pub struct BucketChange {
     pub used_bytes: Option<u64>,
 }
 
-/// A change of some of a bucket's properties (RFC 7396): what is absent stays as it is, and `null` returns a property to
-/// its default.
+/// A merge patch of a bucket's properties (RFC 7396). Omitted properties are unchanged, and `null` restores the
+/// default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct BucketPatch {
@@ -281,19 +281,19 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<u8>", range(min = 1, max = 16))]
     pub n: Option<Option<u8>>,
-    /// R where a request names none.
+    /// The default consistency level of reads.
     #[serde(skip_serializing_if = "Option::is_none", with = "present_level")]
     #[schemars(with = "Option<LevelView>")]
     pub r: Option<Option<Level>>,
-    /// W where a request names none.
+    /// The default consistency level of writes.
     #[serde(skip_serializing_if = "Option::is_none", with = "present_level")]
     #[schemars(with = "Option<LevelView>")]
     pub w: Option<Option<Level>>,
-    /// What a read does with concurrent versions.
+    /// How reads resolve concurrent versions.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Resolve>")]
     pub resolve: Option<Option<Resolve>>,
-    /// Whether fallbacks may stand in for replicas where a request does not say.
+    /// Whether fallbacks may stand in for replicas by default.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub sloppy: Option<Option<bool>>,
@@ -301,12 +301,12 @@ pub struct BucketPatch {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<bool>")]
     pub changes: Option<Option<bool>>,
-    /// How long values live that are written without a `ttl`.
+    /// The default `ttl` of values.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Ttl>")]
     pub ttl: Option<Option<Ttl>>,
-    /// What ends the group of a key, 1 to 8 bytes: keys that agree up to and including it lie together, in order.
-    /// `null`: no groups. Can change only while the bucket is empty.
+    /// The separator of key groups, 1 to 8 bytes. Keys with the same prefix up to and including it are stored together,
+    /// in order. `null`: no groups. Can change only while the bucket is empty.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     #[schemars(with = "Option<Separator>")]
     pub group_by: Option<Option<Separator>>,
@@ -393,7 +393,7 @@ impl From<BucketChange> for BucketPatch {
     }
 }
 
-/// A level that is there, even if it is `null`.
+/// Reads and writes a level, and distinguishes `null` from an absent field.
 mod present_level {
     use super::{Deserializer, Level, Serializer, read_level, write_level};
 
@@ -411,7 +411,7 @@ mod present_level {
     }
 }
 
-/// A field that is there, even if it is `null`.
+/// Reads a field as `Some` even if it is `null`, to distinguish it from an absent one.
 pub(super) fn read_present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {

@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{Bucket, NodeId};
 
-/// The most bytes of a file that one response has.
+/// The maximum number of file bytes in one response.
 pub const PIECE_BYTES: u64 = 4 << 20;
 
-/// A hold that has lasted since it began.
+/// A hold that has not been interrupted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Hold")]
 pub struct HoldView {
-    /// The node that holds.
+    /// The node that has the hold.
     pub node: NodeId,
-    /// Its cluster.
+    /// The id of the node's cluster.
     pub cluster_id: String,
     /// The version of its cluster state.
     pub epoch: u64,
@@ -30,7 +30,7 @@ pub struct CheckpointView {
     pub tables: Vec<SavedTable>,
     /// All exact buckets of the cluster.
     pub groups: Vec<SavedGroup>,
-    /// Its files; null while the node computes their hashes.
+    /// The checkpoint's files; null while the node computes their hashes.
     pub manifest: Option<Manifest>,
 }
 
@@ -50,7 +50,7 @@ pub struct SavedTable {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct SavedGroup {
-    /// Which bucket.
+    /// The bucket's name.
     pub bucket: Bucket,
     /// The id of its group.
     pub id: String,
@@ -84,9 +84,9 @@ pub struct Manifest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct SavedFile {
-    /// Its name.
+    /// The file's name.
     pub name: String,
-    /// Its length.
+    /// The file's size.
     pub bytes: u64,
     /// The hash of its name and content, in hex.
     pub hash: String,

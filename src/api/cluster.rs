@@ -9,7 +9,7 @@ use super::verdict::VerdictView;
 use starling_protocol::cluster::TransitionPhase;
 use starling_types::NodeId;
 
-/// The cluster, as far as the node that answers knows.
+/// The cluster, as the responding node sees it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Cluster")]
 pub struct ClusterView {
@@ -25,18 +25,18 @@ pub struct ClusterView {
     pub replication_factor: u8,
     /// How many partitions the ring has.
     pub partitions: u32,
-    /// The node that answers.
+    /// The responding node.
     pub this_node: NodeId,
-    /// All of them, in the order of their ids.
+    /// All nodes, sorted by id.
     pub nodes: Vec<NodeView>,
     /// The running transition.
     pub transition: Option<TransitionView>,
-    /// Partitions with fewer replicas in the layout than N, that of the cluster or of some bucket.
+    /// Partitions with fewer replicas in the layout than the cluster's N, or than some bucket's N.
     pub under_replicated: u32,
-    /// What all nodes support. It rises after an upgrade, and never falls.
+    /// The feature level that all nodes support. It rises after an upgrade, and never falls.
     #[serde(default)]
     pub feature_level: u8,
-    /// The rise of the feature level that the nodes' releases allow.
+    /// The pending upgrade, if the nodes' releases allow a higher feature level.
     #[serde(default)]
     pub upgrade: Option<UpgradeView>,
     /// Whether all data is safe, and what to do.
@@ -48,7 +48,7 @@ pub struct ClusterView {
     /// The same for each other N that some bucket has.
     #[serde(default)]
     pub bucket_copies: Vec<CopiesView>,
-    /// What a write may store, as the answering node is set; null if it did not say.
+    /// The size limits of the responding node; null if it did not report them.
     #[serde(default)]
     pub limits: Option<LimitsView>,
     /// Whether only buckets with properties of their own take writes.
@@ -83,7 +83,7 @@ pub struct LastBackupView {
     pub age_seconds: u64,
 }
 
-/// The largest that a key may hold.
+/// The size limits of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct LimitsView {
@@ -103,11 +103,11 @@ pub struct UpgradeView {
     pub feature_level: u8,
     /// The oldest release that can run once it is finished.
     pub release_needed: String,
-    /// What it waits for; null while that is not known yet.
+    /// The reason why the upgrade is waiting; null if not known yet.
     pub waiting_for: Option<String>,
-    /// For how many seconds nodes can still go back to the release before, once all are upgraded.
+    /// The seconds left to roll back to the previous release, once all nodes are upgraded.
     pub hold_seconds: Option<u64>,
-    /// Nodes that can't go back any more.
+    /// Nodes that can no longer be rolled back.
     pub without_way_back: Vec<NodeId>,
 }
 
@@ -115,43 +115,43 @@ pub struct UpgradeView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct NodeView {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
-    /// Its zone.
+    /// The node's zone.
     pub zone: String,
-    /// Where clients reach it, where that is known (the node tells it with the first contact).
+    /// The address for clients, if known. A node announces it on first contact.
     pub http: Option<String>,
     /// Where peers reach it.
     pub peer: String,
-    /// Its weight.
+    /// The node's weight.
     pub weight: f64,
-    /// What the failure detector thinks of it.
+    /// A node's state according to the failure detector.
     pub state: NodeState,
-    /// Its part in the layout.
+    /// A node's role in the layout.
     pub role: NodeRole,
     /// How many replicas of partitions it holds, over all tables.
     #[schemars(with = "u64")]
     pub vnodes: usize,
-    /// The version it runs, where that is known.
+    /// The release that it runs, if known.
     pub software: Option<String>,
-    /// Since when it is in its state, as this node saw it (RFC 3339); null if that has not changed.
+    /// When the responding node saw `state` change (RFC 3339); null if it has not changed.
     #[serde(default)]
     pub since: Option<String>,
     /// Whether every partition keeps a quorum if this node stops now.
     #[serde(default)]
     pub may_stop: bool,
-    /// Whether its callers need a token: `off`, `warn` or `enforce`; null if it did not say.
+    /// Whether its callers need a token: `off`, `warn` or `enforce`; null if not reported.
     #[serde(default)]
     pub auth: Option<String>,
-    /// What it last said of itself; null if it said nothing.
+    /// The last status that the node reported; null if there is none.
     #[serde(default)]
     pub status: Option<StatusView>,
-    /// Whether it speaks TLS on both its ports; null if it said nothing.
+    /// Whether it uses TLS on both ports; null if not reported.
     #[serde(default)]
     pub tls: Option<bool>,
 }
 
-/// What the failure detector thinks of a node.
+/// A node's state according to the failure detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -162,7 +162,7 @@ pub enum NodeState {
     Suspect,
     /// It has not answered for so long that requests are not sent to it.
     Down,
-    /// Only a later release knows it.
+    /// A value from a later release.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,
@@ -180,20 +180,20 @@ impl NodeState {
     }
 }
 
-/// A node's part in the layout.
+/// A node's role in the layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum NodeRole {
     /// It holds replicas, and votes.
     Member,
-    /// It is taking in its replicas.
+    /// The node is receiving its replicas.
     Joining,
-    /// It is giving its replicas away.
+    /// The node is handing its replicas over.
     Leaving,
-    /// It wants to join, and was not applied yet.
+    /// The node has asked to join, and no applied plan includes it yet.
     Candidate,
-    /// Only a later release knows it.
+    /// A value from a later release.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,
@@ -207,7 +207,7 @@ pub struct TransitionView {
     pub from_layout: u64,
     /// The version of the tables after it.
     pub to_layout: u64,
-    /// How far it is.
+    /// The phase of a transition.
     pub phase: PhaseView,
     /// Partitions that move.
     pub partitions_total: u32,
@@ -217,11 +217,11 @@ pub struct TransitionView {
     pub bytes_moved: u64,
     /// Estimated seconds that are left, at the present rate.
     pub eta_seconds: Option<u64>,
-    /// What it waits for.
+    /// The reasons why the transition is waiting.
     pub waiting_for: Vec<String>,
 }
 
-/// How far a transition is.
+/// The phase of a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
@@ -232,7 +232,7 @@ pub enum PhaseView {
     Switch,
     /// The new layout is in effect, and nodes drop what they held before.
     Finish,
-    /// Only a later release knows it.
+    /// A value from a later release.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,
@@ -263,11 +263,11 @@ pub struct RingView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct PartitionView {
-    /// Its index.
+    /// The partition's index.
     pub id: u32,
-    /// Its first token, 16 hex digits.
+    /// The first token, 16 hex digits.
     pub start: String,
-    /// Its last token, 16 hex digits.
+    /// The last token, 16 hex digits.
     pub end: String,
     /// The primary first.
     pub replicas: Vec<NodeId>,

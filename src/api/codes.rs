@@ -6,7 +6,7 @@ use http::StatusCode;
 
 pub use table::ABOUT;
 
-/// Names an error for programs; stable.
+/// A stable, machine-readable error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Code {
     /// The bucket's name breaks the rules.
@@ -27,13 +27,13 @@ pub enum Code {
     NotExact,
     /// Anything else that is wrong with a request.
     InvalidRequest,
-    /// It is not known who calls.
+    /// The caller is not authenticated.
     Unauthenticated,
     /// The caller lacks the right.
     Forbidden,
     /// The bucket is over its quota.
     QuotaExceeded,
-    /// The invitation has brought a node in already.
+    /// The invitation was already used.
     InvitationUsed,
     /// The invitation is too old.
     InvitationExpired,
@@ -71,7 +71,7 @@ pub enum Code {
     BucketNotEmpty,
     /// The cluster takes writes only in declared buckets.
     BucketUndeclared,
-    /// A token can't be made or revoked beside those there are.
+    /// Creating or revoking the token conflicts with the existing tokens.
     TokenConflict,
     /// The request breaks a rule of sharing buckets.
     SiteConflict,
@@ -93,7 +93,7 @@ pub enum Code {
     NoTransition,
     /// A node that was declared dead still answers.
     NodeAlive,
-    /// The node has not what it takes to make certificates.
+    /// The node lacks the certificate authority's certificates or key.
     NoAuthority,
     /// A condition did not hold.
     PreconditionFailed,
@@ -137,20 +137,20 @@ pub enum Code {
     Internal,
 }
 
-/// What is said about a code.
+/// The description of an error code.
 #[derive(Debug)]
 pub struct About {
-    /// Which code.
+    /// The error code.
     pub code: Code,
     /// The code's text.
     pub name: &'static str,
-    /// The status it is answered with.
+    /// The HTTP status.
     pub status: StatusCode,
-    /// A few words for people.
+    /// A short, human-readable summary.
     pub title: &'static str,
-    /// When it is answered.
+    /// When the error occurs.
     pub meaning: &'static str,
-    /// What the client can do.
+    /// Advice for the client.
     pub what_to_do: &'static str,
     /// `Retry-After`, in seconds.
     pub retry_after_seconds: Option<u16>,

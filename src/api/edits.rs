@@ -32,6 +32,6 @@ pub struct EditBody {
 /// The response to an edit.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Edited {
-    /// The incremented numbers as the replica saw them, by their paths. Only in an exact bucket is each given out once.
+    /// The incremented numbers as the replica saw them, by path. They are unique only in an exact bucket.
     pub counters: BTreeMap<String, i64>,
 }

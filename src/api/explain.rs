@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::NodeId;
 
-/// Where a key lies, and what each replica holds.
+/// A key's location in the ring, and the versions on each replica.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Explain")]
 pub struct ExplainView {
@@ -29,9 +29,9 @@ pub struct ExplainReplica {
     pub reachable: bool,
     /// Whether it may lack acknowledged data.
     pub incomplete: bool,
-    /// What it holds; `null` where it did not answer.
+    /// The versions that the replica holds; `null` if it did not respond.
     pub versions: Option<Vec<ExplainVersion>>,
-    /// The hash of the key's leaf in its tree, 16 hex digits; `null` where there is none.
+    /// The hash of the key's leaf in its tree, 16 hex digits; `null` if there is none.
     pub leaf_hash: Option<String>,
     /// Hints that are kept for it, as far as this node knows.
     pub hints: u64,
@@ -41,7 +41,7 @@ pub struct ExplainReplica {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct ExplainVersion {
-    /// Its public name.
+    /// The version's public name.
     pub version: String,
     /// Whether it is a tombstone.
     pub deleted: bool,

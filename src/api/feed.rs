@@ -15,7 +15,7 @@ pub struct ChangesView {
     pub next: String,
     /// This page begins a copy of all keys that have values. The copy ends with `caught_up`.
     pub reset: bool,
-    /// Nothing more is there.
+    /// There are no further changes at the moment.
     pub caught_up: bool,
 }
 
@@ -49,7 +49,7 @@ pub struct DeletedKeyView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub key: Option<String>,
-    /// In place of `key`, the base64url of a key that is no UTF-8.
+    /// Replaces `key` if the key is not UTF-8: the key in base64url.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub key64: Option<String>,

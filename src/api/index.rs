@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What answers here, and where to go on.
+/// The server's name and release, and links to the main routes.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Index {
     /// `starling`.

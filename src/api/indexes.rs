@@ -40,7 +40,7 @@ pub enum IndexState {
     Ready,
     /// It is unique, and its build has found two keys with the same values. It enforces nothing.
     Failed,
-    /// Only a later release knows it.
+    /// A value from a later release.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,

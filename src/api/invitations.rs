@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{NodeId, Serial};
 
-/// Whom to invite.
+/// A request to invite a node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewInvitation {
@@ -17,38 +17,38 @@ pub struct NewInvitation {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Invitation")]
 pub struct InvitationView {
-    /// Its number, 16 hex digits.
+    /// The invitation's id, 16 hex digits.
     pub id: String,
     /// The node that it is for.
     pub node: NodeId,
     /// Until when it can be redeemed (RFC 3339).
     pub expires: String,
-    /// What `starling server --invitation -` reads. It is told only here.
+    /// The secret for `starling server --invitation -`. It is returned only once.
     pub invitation: String,
 }
 
-/// What an invited node asks for.
+/// An invited node's request for a certificate.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Redemption {
-    /// Its public key: a SubjectPublicKeyInfo in DER, as base64.
+    /// The node's public key: a SubjectPublicKeyInfo in DER, as base64.
     pub key: String,
     /// Where clients reach it: names and IP addresses.
     pub addresses: Vec<String>,
-    /// The signature of both by the invitation, as base64.
+    /// The signature of `key` and `addresses`, made with the invitation, as base64.
     pub signature: String,
 }
 
-/// What an invited node is given.
+/// The certificates for an invited node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Certified {
-    /// Its certificate, in PEM.
+    /// The node's certificate, in PEM.
     pub certificate: String,
     /// The certificates of the cluster's authority, in PEM.
     pub authority: String,
 }
 
-/// The certificates that no longer count.
+/// The revoked certificates.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Revoked")]
 pub struct RevokedView {
@@ -56,12 +56,12 @@ pub struct RevokedView {
     pub revoked: Vec<RevokedCertificate>,
 }
 
-/// One of them.
+/// A revoked certificate.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct RevokedCertificate {
-    /// Its serial number.
+    /// The certificate's serial number.
     pub serial: Serial,
-    /// From when on it would not count anyway (RFC 3339): then it is forgotten.
+    /// When this entry is removed, because the certificate has expired by then (RFC 3339).
     pub forgotten: String,
 }

@@ -12,7 +12,7 @@ use super::siblings::Sibling;
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Keys")]
 pub struct KeysView {
-    /// Those that have values. There may be few or none while `next` says that there is more.
+    /// The keys that have values. A page may be short or empty even if `next` is set.
     pub keys: Vec<KeyView>,
     /// Whether the keys of all pages are in the order of their bytes.
     pub sorted: bool,
@@ -28,31 +28,31 @@ pub struct KeyView {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub key: Option<String>,
-    /// In place of `key`, the base64url of a key that is no UTF-8.
+    /// Replaces `key` if the key is not UTF-8: the key in base64url.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub key64: Option<String>,
-    /// The version's public name; `null` where there are siblings.
+    /// The version's public name; `null` if there are siblings.
     pub version: Option<String>,
-    /// As GET sends it.
+    /// The entity tag, as a GET returns it.
     pub etag: String,
-    /// The token that stands for all that is shown: a write with it replaces that.
+    /// The context token. A write with it replaces all versions shown.
     pub context: String,
-    /// How many versions stand side by side.
+    /// The number of concurrent versions.
     pub siblings: usize,
-    /// When the latest of them was written.
+    /// When the latest version was written.
     #[schemars(extend("format" = "date-time"))]
     pub modified: String,
-    /// When the key expires; `null` where it does not.
+    /// When the key expires; `null` if it does not.
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,
-    /// The length of the value; `null` where there are siblings.
+    /// The length of the value; `null` if there are siblings.
     pub bytes: Option<u64>,
-    /// As it was stored; `null` where there are siblings.
+    /// The stored media type; `null` if there are siblings.
     pub content_type: Option<String>,
-    /// As it was stored.
+    /// The stored content encoding.
     pub content_encoding: Option<String>,
-    /// What was stored with it in `Starling-Meta-` headers, without that prefix.
+    /// The stored `Starling-Meta-` headers, without that prefix.
     pub meta: BTreeMap<String, String>,
     /// In an exact bucket: the revision of the write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,10 +68,10 @@ pub struct KeyView {
     pub value: Option<String>,
 }
 
-/// The last line of a list that is sent a key a line.
+/// The last line of a list that is streamed with one key per line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EndOfKeys<'a> {
-    /// Where to go on after an error; `null`: these were all keys.
+    /// The cursor to resume from after an error; `null` if the list is complete.
     pub next: Option<String>,
     /// With a session: the token that covers all pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]

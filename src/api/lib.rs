@@ -1,7 +1,7 @@
-//! The JSON of the HTTP API: each body that a request or an answer has, defined once. A node fills these types in,
-//! `http` sends and describes them, and the commands read them.
+//! The JSON bodies of the HTTP API's requests and responses, each defined once. A node fills these types in, `http`
+//! sends and describes them, and the commands read them.
 //!
-//! Nodes and commands can be of different releases, so answers are read leniently. Unknown fields are ignored, a field
+//! Nodes and commands can be of different releases, so responses are read leniently. Unknown fields are ignored, a field
 //! that 0.1.0 does not have gets `#[serde(default)]`, and enums have `Unknown` for the values of later releases. Requests
 //! are read strictly: a node refuses what it does not know.
 //!
@@ -39,7 +39,7 @@ pub mod top;
 pub mod topology;
 pub mod verdict;
 
-/// The released name of [`topology`].
+/// The name of [`topology`] in earlier releases.
 pub use topology as changes;
 
 /// Shows an enum's value as it is in JSON.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::NodeId;
 
-/// What a node logs.
+/// A node's log filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Log")]
 pub struct LogView {

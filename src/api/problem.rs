@@ -1,4 +1,4 @@
-//! Errors as the API tells them (RFC 9457), and the pages about them.
+//! Error responses (RFC 9457), and the pages that explain them.
 
 use std::borrow::Cow;
 
@@ -13,24 +13,24 @@ use starling_types::NodeId;
 /// Why a request was not done: a problem document (RFC 9457).
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Problem<'a> {
-    /// `/errors/<code>`, which can be read.
+    /// `/errors/<code>`, the page that explains the error.
     #[serde(default)]
     pub r#type: Cow<'a, str>,
-    /// A few words for people.
+    /// A short, human-readable summary.
     #[serde(default)]
     pub title: Cow<'a, str>,
-    /// The status of the answer.
+    /// The HTTP status.
     #[serde(default)]
     pub status: u16,
-    /// What to do.
+    /// The cause of the error, and how to fix it.
     pub detail: Cow<'a, str>,
-    /// Names the error for programs.
+    /// The machine-readable error code.
     #[schemars(extend("enum" = code_names()))]
     pub code: Cow<'a, str>,
     /// Names the request in logs.
     #[serde(default)]
     pub request_id: Cow<'a, str>,
-    /// With all errors of writes: whether it may be there all the same.
+    /// For writes: whether the write may have been applied despite the error.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub maybe_applied: Option<bool>,
@@ -50,11 +50,11 @@ pub struct Problem<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub index: Option<Cow<'a, str>>,
-    /// Of an atomic batch whose condition failed: how many operations it has.
+    /// For an atomic batch whose condition failed: the number of its operations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "usize")]
     pub failed: Option<usize>,
-    /// Of such a batch: 412 for each operation whose condition failed, and 424 for the others.
+    /// For such a batch: 412 for each operation whose condition failed, and 424 for the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<FailedOperation<'_>>")]
     pub results: Option<Vec<FailedOperation<'a>>>,
@@ -68,7 +68,7 @@ fn code_names() -> Vec<&'static str> {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct ReplicaView {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
     /// How it answered.
     #[schemars(with = "ReplicaOutcome")]
@@ -81,17 +81,17 @@ impl From<&ReplicaReport> for ReplicaView {
     }
 }
 
-/// What an error means, and what to do.
+/// The explanation of an error code.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorPage {
-    /// Names the error for programs.
+    /// The machine-readable error code.
     pub code: Cow<'static, str>,
-    /// The status it is answered with.
+    /// The HTTP status.
     pub status: u16,
-    /// A few words for people.
+    /// A short, human-readable summary.
     pub title: Cow<'static, str>,
-    /// When it is answered.
+    /// When the error occurs.
     pub meaning: Cow<'static, str>,
-    /// What the client can do.
+    /// Advice for the client.
     pub what_to_do: Cow<'static, str>,
 }

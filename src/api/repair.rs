@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{Bucket, NodeId};
 
-/// How far a node's replicas agree with others, and what it keeps for them.
+/// The anti-entropy state and the hints of the responding node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Repair")]
 pub struct RepairView {
@@ -18,18 +18,18 @@ pub struct RepairView {
     pub hints: Vec<HintsView>,
     /// Every other node that shares vnodes with this one.
     pub pairs: Vec<PairView>,
-    /// The same of every node that has said it lately, this one included.
+    /// The same for every node that has reported recently, including this one.
     #[serde(default)]
     pub nodes: Vec<NodeRepairView>,
 }
 
-/// How far one node's replicas agree with others, and what it keeps for them.
+/// The anti-entropy state and the hints of one node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct NodeRepairView {
-    /// The node that says so.
+    /// The reporting node.
     pub node: NodeId,
-    /// How long ago it did.
+    /// The age of the report.
     pub age_seconds: u64,
     /// The hints that it keeps.
     pub hints: Vec<HintsView>,
@@ -45,13 +45,13 @@ pub struct HintsView {
     pub target: String,
     /// The number of hints.
     pub count: u64,
-    /// Their size, with their keys.
+    /// The size of the hints, including their keys.
     pub bytes: u64,
     /// The age of the oldest.
     pub oldest_seconds: u64,
 }
 
-/// What a node shares with one other.
+/// The anti-entropy state between a node and one peer.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct PairView {
@@ -60,11 +60,11 @@ pub struct PairView {
     /// How many vnodes both hold.
     #[schemars(with = "u64")]
     pub vnodes: usize,
-    /// How long ago the two were last proven to be the same, of the vnode where that is longest.
+    /// The longest time since any shared vnode was last proven equal on both nodes.
     pub oldest_proof_seconds: f64,
     /// Records that this node has exchanged with it since its start.
     pub records_repaired: u64,
-    /// Bytes that this node has exchanged with it for that: hashes, keys, records.
+    /// Bytes of hashes, keys and records that this node has exchanged with the peer for repair.
     pub bytes_moved: u64,
 }
 
@@ -78,7 +78,7 @@ pub struct RepairBegun {
 /// The copy of an exact bucket that an operator chooses, written as `BUCKET=NODE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChosenCopy {
-    /// Which bucket.
+    /// The bucket's name.
     pub bucket: Bucket,
     /// The node that has the copy.
     pub node: NodeId,

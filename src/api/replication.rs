@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{ClusterId, Key};
 
-/// The most keys in a request or a response.
+/// The maximum number of keys in a request or a response.
 pub const MOST_KEYS: usize = 1_000;
 
-/// A question of another site about a shared bucket.
+/// A request from another site about a shared bucket.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicationRequest {
     /// The id of the cluster that asks.

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// All versions of a key that has several.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Siblings {
-    /// The token that stands for all of them: a write with it replaces them.
+    /// The context token that covers all siblings. A write with it replaces them.
     pub context: String,
-    /// One or more of them have a value.
+    /// The siblings. At least one has a value.
     pub siblings: Vec<Sibling>,
 }
 
@@ -18,24 +18,24 @@ pub struct Siblings {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Sibling {
-    /// Its public name.
+    /// The version's public name.
     pub version: String,
     /// Whether it is a tombstone.
     pub deleted: bool,
-    /// As it was stored.
+    /// The stored media type.
     pub content_type: Option<String>,
-    /// As it was stored.
+    /// The stored content encoding.
     pub content_encoding: Option<String>,
-    /// What was stored with it in `Starling-Meta-` headers, without that prefix.
+    /// The stored `Starling-Meta-` headers, without that prefix.
     pub meta: BTreeMap<String, String>,
     /// When it was written.
     #[schemars(extend("format" = "date-time"))]
     pub modified: String,
-    /// From when on it counts as deleted; absent: never.
+    /// When the value expires; absent: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub expires: Option<String>,
-    /// `null` where deleted.
+    /// The value; `null` for a tombstone.
     #[schemars(extend("contentEncoding" = "base64"))]
     pub value: Option<String>,
 }

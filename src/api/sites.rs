@@ -35,7 +35,7 @@ impl std::fmt::Debug for SiteChange {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Sites")]
 pub struct SitesView {
-    /// By their names.
+    /// The sites, by name.
     pub sites: BTreeMap<SiteName, SiteView>,
 }
 
@@ -43,9 +43,9 @@ pub struct SitesView {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Site")]
 pub struct SiteView {
-    /// Its id, 32 hex digits.
+    /// The cluster's id, 32 hex digits.
     pub cluster_id: String,
-    /// Where this site calls it.
+    /// The URLs at which this site calls it.
     pub urls: Vec<String>,
     /// The buckets that are shared with it.
     pub buckets: BTreeMap<Bucket, PullView>,
@@ -57,7 +57,8 @@ pub struct SiteView {
 pub struct PullView {
     /// The first state that applies.
     pub state: PullState,
-    /// This site has all writes that the other one had acknowledged at `quorum` so long ago. `null` until the first copy ends.
+    /// The replication lag: this site has all writes that the other site had acknowledged at `quorum` this long ago.
+    /// `null` until the first copy ends.
     pub behind_seconds: Option<f64>,
     /// The node that pulls.
     pub node: NodeId,

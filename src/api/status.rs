@@ -1,37 +1,37 @@
-//! What nodes tell one another of themselves, as `GET /v1/cluster` shows it.
+//! The status that nodes report to one another, as `GET /v1/cluster` shows it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use starling_types::{Bucket, NodeId};
 
-/// What a node said of itself when it was last asked.
+/// A node's latest status report.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct StatusView {
-    /// How long ago it said so.
+    /// The age of the report.
     pub age_seconds: u64,
-    /// When it was started (RFC 3339).
+    /// When the node started (RFC 3339).
     pub started: String,
     /// The size of its data files.
     pub disk_bytes: u64,
-    /// The free space of its disk, where the system tells it.
+    /// The free space on its disk, if the system reports it.
     pub free_bytes: Option<u64>,
     /// Whether its disk takes writes.
     pub takes_writes: bool,
-    /// Its replicas of partitions that may lack acknowledged data. They count towards no read.
+    /// The number of vnodes that may lack acknowledged data. They don't count towards reads.
     pub incomplete_partitions: u64,
-    /// Its records that are damaged and could not be replaced yet by those of other replicas.
+    /// The number of damaged records that are not yet repaired from other replicas.
     pub damaged_keys: u64,
     /// The kinds of alarms that it has raised lately, as in the metric `starling_alarms_total`.
     pub alarms: Vec<String>,
     /// How many hints it keeps for other nodes.
     pub hints: u64,
-    /// Their size, with their keys.
+    /// The size of the hints, including their keys.
     pub hint_bytes: u64,
-    /// The age of the oldest proof that a replica of its own is the same as another.
+    /// The longest time since any of its replicas was last proven equal to another.
     pub oldest_proof_seconds: f64,
-    /// Whether it has turned requests away in the last minute because it had too many.
+    /// Whether it has rejected requests because of overload in the last minute.
     pub overloaded: bool,
     /// Clients' requests for keys since its start.
     pub requests: RequestsView,
@@ -57,7 +57,7 @@ pub struct StatusView {
 /// The alarms that a node no longer reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Acknowledged {
-    /// Their kinds. Empty if the node had none.
+    /// The kinds of the alarms. Empty if the node had none.
     pub alarms: Vec<String>,
 }
 
@@ -65,17 +65,17 @@ pub struct Acknowledged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct RequestsView {
-    /// Those that read.
+    /// Read requests.
     pub reads: u64,
-    /// Those that write.
+    /// Write requests.
     pub writes: u64,
-    /// Those of both that were turned away with 429.
+    /// Reads and writes that were rejected with 429.
     pub refused: u64,
-    /// Those of both that failed with 500 or above.
+    /// Reads and writes that failed with 500 or above.
     pub failed: u64,
 }
 
-/// How long requests took, in milliseconds. `null` where there were none.
+/// How long requests took, in milliseconds. `null` if there were none.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct LatencyView {

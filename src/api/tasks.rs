@@ -6,44 +6,44 @@ use serde::{Deserialize, Serialize};
 use super::display_as_in_json;
 use starling_types::NodeId;
 
-/// What a node does beside requests.
+/// A node's background tasks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Tasks")]
 pub struct TasksView<Name = &'static str> {
     /// The node that answers.
     pub node: NodeId,
-    /// Its recurring work, in the order in which it was started.
+    /// The recurring tasks, in the order in which they were started.
     pub tasks: Vec<TaskView<Name>>,
 }
 
-/// One piece of recurring work. A node has a constant as the `Name`; commands take any text.
+/// A recurring task. Nodes use a static string as the `Name`, and commands an owned one.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline, description = "One piece of recurring work")]
 pub struct TaskView<Name = &'static str> {
-    /// Its name.
+    /// The task's name.
     pub name: Name,
-    /// Its state.
+    /// The state of a task.
     pub state: TaskState,
-    /// For how long it has been so.
+    /// How long the task has been in this state.
     pub since_seconds: f64,
-    /// How far it is, what it waits for, or why it failed.
+    /// The task's progress, or the reason why it waits or has failed.
     pub detail: Option<String>,
 }
 
-/// How a piece of recurring work stands.
+/// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum TaskState {
     /// It has nothing to do for now.
     Idle,
-    /// It does something.
+    /// The task is working.
     Running,
-    /// It can't go on without something.
+    /// The task is blocked.
     Waiting,
-    /// It is tried again.
+    /// The last run failed, and will be retried.
     Failed,
-    /// Only a later release knows it.
+    /// A value from a later release.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,

@@ -13,7 +13,7 @@ fn read<T: DeserializeOwned>(answer: Value) -> T {
 }
 
 #[test]
-fn answers_of_later_releases_can_be_read() {
+fn responses_of_later_releases_can_be_read() {
     let cluster: ClusterView = read(json!({
         "cluster_id": "00", "recovery": 0, "epoch": 1, "layout_version": 1, "replication_factor": 3,
         "partitions": 8, "this_node": "a", "under_replicated": 0, "later": {"a": 1},
@@ -45,7 +45,7 @@ fn answers_of_later_releases_can_be_read() {
 }
 
 #[test]
-fn a_change_of_a_bucket_makes_the_round_and_names_only_what_is_set() {
+fn a_bucket_update_round_trips_and_omits_unset_fields() {
     let change = BucketChange {
         declared: None,
         n: Some(2),

@@ -7,29 +7,30 @@ use super::buckets::read_present;
 use super::limits::{LimitValues, LimitsPatch};
 use starling_types::{BucketPattern, CallerName, Rights};
 
-/// A token to be made.
+/// A request to create a token.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "NewToken")]
 pub struct TokenRequest {
-    /// What it is called. Two valid tokens can have one name, so that one can replace the other.
+    /// The token's name. Two valid tokens can share a name, which allows rotation.
     pub name: CallerName,
-    /// What its holder may do. `admin` is everything, in all buckets.
+    /// The token's rights. `admin` allows everything, in all buckets.
     pub rights: Rights,
-    /// Where: names of buckets, beginnings of names with `*` behind them, or `*` for all. Needed but for `admin`.
+    /// The buckets in which the rights apply: names, prefixes followed by `*`, or `*` for all. Required except for
+    /// `admin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Vec<BucketPattern>")]
     pub buckets: Option<Vec<BucketPattern>>,
-    /// Until when: a moment (RFC 3339), or how long from now on (`90d`). Absent or null: without end.
+    /// The expiry: a timestamp (RFC 3339), or a duration from now (`90d`). Absent or null: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// The name in a client's certificate that may stand for the token.
+    /// The name in a client certificate that can be used instead of the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CallerName>,
-    /// Limits for all tokens of this name. Limits that are left out stay as that name has them.
+    /// Limits for all tokens of this name. Omitted limits are unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<LimitsPatch>,
-    /// Its rights hold only for keys that begin with this text. Such a token is always isolated.
+    /// Restricts the rights to keys with this prefix. Such a token is always isolated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// Hides the names and figures of other buckets from it.
@@ -51,26 +52,26 @@ pub struct TokenPatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Token")]
 pub struct TokenView {
-    /// Names it. It stands in the token itself, so one that leaked can be found.
+    /// The token's id. It is part of the secret, so a leaked token can be identified.
     pub id: String,
-    /// What it is called.
+    /// The token's name.
     pub name: String,
-    /// What its holder may do.
+    /// The token's rights.
     #[schemars(with = "Rights")]
     pub rights: Vec<String>,
-    /// In which buckets.
+    /// The buckets in which the rights apply.
     pub buckets: Vec<String>,
-    /// Until when (RFC 3339); null: without end.
+    /// The expiry (RFC 3339); null: never.
     pub expires: Option<String>,
-    /// The name in a client's certificate that may stand for it.
+    /// The name in a client certificate that can be used instead of the token.
     pub certificate: Option<String>,
     /// When it was made (RFC 3339).
     #[serde(default)]
     pub created: Option<String>,
-    /// Its limits. Absent: it has none.
+    /// The token's limits. Absent if there are none.
     #[serde(default, skip_serializing_if = "LimitValues::is_empty")]
     pub limits: LimitValues,
-    /// Its rights hold only for keys that begin with this text. Absent: for all keys.
+    /// Restricts the rights to keys with this prefix. Absent: all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub prefix: Option<String>,
@@ -79,13 +80,13 @@ pub struct TokenView {
     pub isolated: bool,
 }
 
-/// A token that was made.
+/// A newly created token.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MadeToken {
-    /// What is kept of it.
+    /// The token's stored properties.
     #[serde(flatten)]
     pub token: TokenView,
-    /// The token as it is sent: `Authorization: Bearer <secret>`. Nobody can find it out again.
+    /// The secret to send as `Authorization: Bearer <secret>`. It can't be retrieved later.
     pub secret: String,
 }
 
@@ -93,6 +94,6 @@ pub struct MadeToken {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Tokens")]
 pub struct TokensView {
-    /// In the order of their ids. Each node has one for whoever administers its machine.
+    /// Sorted by id. Includes one token per node, for the administrator of that machine.
     pub tokens: Vec<TokenView>,
 }

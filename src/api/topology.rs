@@ -39,29 +39,29 @@ pub struct ChangeRequest {
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
 pub struct JoinRequest {
-    /// Its name.
+    /// The node's id.
     pub id: NodeId,
     /// `host:port` of its peer port; needed unless it shows itself as a candidate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub peer: Option<String>,
-    /// Its zone; by default the one that it reports itself.
+    /// The node's zone; by default the one that it reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Zone")]
     pub zone: Option<Zone>,
-    /// Its weight; by default the one that it reports itself.
+    /// The node's weight; by default the one that it reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Weight")]
     pub weight: Option<Weight>,
 }
 
-/// What a change of the layout moves.
+/// The data that a change of the layout would move.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Plan")]
 pub struct PlanView {
     /// The epoch that it was made for.
     pub epoch: u64,
-    /// What each node receives and sends; nodes that do neither are left out.
+    /// The transfers of each node. Nodes without transfers are left out.
     pub moves: Vec<MoveView>,
     /// How evenly the partitions are spread.
     pub balance: BalanceView,
@@ -71,7 +71,7 @@ pub struct PlanView {
     pub eta_seconds: u64,
 }
 
-/// What one node receives and sends; bytes are estimates.
+/// The data that one node receives and sends. Bytes are estimates.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct MoveView {
@@ -94,7 +94,7 @@ impl MoveView {
     }
 }
 
-/// The largest share of a node over its ideal, before and after; 1 is perfect.
+/// The largest ratio of a node's share to its ideal share, before and after; 1 is perfect.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct BalanceView {
@@ -104,12 +104,12 @@ pub struct BalanceView {
     pub after: f64,
 }
 
-/// Every node of the cluster, once.
+/// A forced recovery. Every node of the cluster must be listed exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Recovery")]
 pub struct RecoverRequest {
-    /// Nodes that go on.
+    /// Nodes that stay in the cluster.
     #[schemars(with = "Vec<NodeId>")]
     pub survivors: BTreeSet<NodeId>,
     /// Nodes that are gone for good.
@@ -117,10 +117,10 @@ pub struct RecoverRequest {
     pub lost: BTreeSet<NodeId>,
 }
 
-/// What `POST /v1/cluster/upgrade` has done.
+/// The result of `POST /v1/cluster/upgrade`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Upgraded {
-    /// What all nodes support now.
+    /// The cluster's feature level now.
     pub feature_level: u8,
 }
 

@@ -1,4 +1,4 @@
-//! What `GET /v1/cluster` says first: is all data safe, and what is there to do?
+//! The verdict in `GET /v1/cluster`: whether all data is safe, and what to do.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,36 +9,36 @@ use super::display_as_in_json;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct VerdictView {
-    /// How much it matters.
+    /// The severity of a verdict.
     pub severity: Severity,
     /// The highest severity of all situations, including those in `also`.
     #[serde(default)]
     pub worst: Option<Severity>,
-    /// Names the situation for programs, such as `node-down`.
+    /// A machine-readable name of the situation, such as `node-down`.
     pub code: String,
-    /// First whether data is safe, then what to do.
+    /// Says whether data is safe, and then what to do.
     pub sentence: String,
     /// The facts behind the sentence.
     pub why: String,
-    /// What can be done, the best first.
+    /// Possible actions, the best first.
     pub advice: Vec<AdviceView>,
-    /// What else is worth knowing, the worst first.
+    /// Other findings, the worst first.
     pub also: Vec<String>,
 }
 
-/// One thing that can be done.
+/// A suggested action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct AdviceView {
-    /// When it is the right thing, in a few words.
+    /// When the action applies, in a few words.
     pub label: String,
-    /// What to do.
+    /// The description of the action.
     pub text: String,
     /// The command that does it, if there is one. Words in capitals are to be filled in.
     pub command: Option<String>,
 }
 
-/// How much a verdict matters.
+/// The severity of a verdict.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -53,7 +53,7 @@ pub enum Severity {
     Warn,
     /// Data is at risk, or requests are refused.
     Bad,
-    /// This node can't tell. Also what only a later release knows.
+    /// This node can't tell, or the value is from a later release.
     #[serde(other)]
     Unknown,
 }

@@ -1,4 +1,4 @@
-//! What is said about each error code.
+//! The description of each error code.
 
 use http::StatusCode;
 
@@ -19,7 +19,7 @@ const fn later(about: About, seconds: u16) -> About {
     About { retry_after_seconds: Some(seconds), ..about }
 }
 
-/// One entry a code, in the order of [`Code`].
+/// One entry for each code, in the order of [`Code`].
 pub static ABOUT: [About; 63] = [
     about(
         Code::InvalidBucket,
@@ -62,7 +62,7 @@ pub static ABOUT: [About; 63] = [
         [
             "The token can't be decoded, was not made by this cluster, or belongs to another key. \
              Nothing was written.",
-            "Read the key and send the Starling-Context of that answer, unchanged.",
+            "Read the key and send the Starling-Context of that response, unchanged.",
         ],
     ),
     about(
@@ -82,7 +82,7 @@ pub static ABOUT: [About; 63] = [
         "The cursor can't be used for this list",
         [
             "The cursor is older than 24 hours, or was made for another bucket, prefix, start, end or reverse.",
-            "Send `next` of the page before, unchanged, with the same selection; or begin anew without a cursor.",
+            "Send `next` of the previous page, unchanged, with the same selection; or begin again without a cursor.",
         ],
     ),
     about(
@@ -135,7 +135,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::FORBIDDEN,
         "Permission denied",
         [
-            "The caller is known, but has not the right that this call needs, or not in this bucket.",
+            "The caller is known, but lacks the right that this call needs, at least in this bucket.",
             "Read the detail: it names the right. Use another token, or have somebody with admin make one.",
         ],
     ),
@@ -166,7 +166,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::FORBIDDEN,
         "The invitation has expired",
         [
-            "The cluster does not know the invitation, or no longer: each is good for an hour.",
+            "The invitation is unknown or has expired. Invitations are valid for an hour.",
             "Make a new one with `starling cluster invite NODE`.",
         ],
     ),
@@ -187,7 +187,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::NOT_FOUND,
         "There is no value",
         [
-            "The key was never written, or is deleted on all sides; Starling-Deleted: true says \
+            "The key was never written, or all its versions are deleted; Starling-Deleted: true says \
              the latter.",
             "To write it, PUT it; no Starling-Context is needed.",
         ],
@@ -198,7 +198,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::NOT_FOUND,
         "The version is not there any more",
         [
-            "The version named in ?version= was replaced, deleted, or never was.",
+            "The version named in ?version= was replaced, deleted, or never existed.",
             "Read the key without ?version= to see which versions there are.",
         ],
     ),
@@ -208,8 +208,8 @@ pub static ABOUT: [About; 63] = [
         StatusCode::NOT_FOUND,
         "There is nothing at this path",
         [
-            "The path is none of the API's. Trailing slashes are not forgiven.",
-            "See /openapi.json for the paths there are.",
+            "The API has no such path. Trailing slashes are not accepted.",
+            "See /openapi.json for the valid paths.",
         ],
     ),
     about(
@@ -219,7 +219,7 @@ pub static ABOUT: [About; 63] = [
         "There is no such token",
         [
             "No token has this id: it was revoked, or never made.",
-            "See GET /v1/tokens for those there are.",
+            "See GET /v1/tokens for the existing tokens.",
         ],
     ),
     about(
@@ -258,15 +258,15 @@ pub static ABOUT: [About; 63] = [
         StatusCode::METHOD_NOT_ALLOWED,
         "The path does not take this method",
         [
-            "The path is there, but for other methods.",
-            "Use one of those that the detail and Allow name.",
+            "The path exists, but takes other methods.",
+            "Use one of the methods that the detail and Allow name.",
         ],
     ),
     about(
         Code::NotAcceptable,
         "not-acceptable",
         StatusCode::NOT_ACCEPTABLE,
-        "Siblings have no form that is acceptable",
+        "No acceptable media type for siblings",
         [
             "The key has siblings, and Accept allows neither application/json nor \
              multipart/mixed.",
@@ -289,7 +289,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::REQUEST_TIMEOUT,
         "The request stopped arriving",
         [
-            "The headers did not all arrive in time, or the body stood still for too long, or came slowly \
+            "The headers did not all arrive in time, or the body stalled for too long, or came slowly \
              while other requests waited for the memory that it takes. Nothing was written.",
             "Send the request again, without pausing; a large value at 256 KiB a second or more.",
         ],
@@ -375,10 +375,9 @@ pub static ABOUT: [About; 63] = [
         StatusCode::CONFLICT,
         "The cluster's upgrade is not finished",
         [
-            "Until all nodes run the new release and none needs to go back, the cluster keeps to what the \
-             release before knows.",
-            "See with `starling cluster upgrade` what is lacking; --finish ends the time in which nodes can \
-             go back.",
+            "Until all nodes run the new release and none needs to go back, the cluster uses only the features of \
+             the previous release.",
+            "Run `starling cluster upgrade` to see what is missing; --finish ends the rollback window.",
         ],
     ),
     about(
@@ -456,8 +455,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::CONFLICT,
         "A node that was declared dead is alive",
         [
-            "Only a node whose process will never run again may be called dead, and this one \
-             answered.",
+            "Only a node whose process will never run again may be declared dead, and this one responded.",
             "Let it leave instead, or stop it for good first.",
         ],
     ),
@@ -467,9 +465,9 @@ pub static ABOUT: [About; 63] = [
         StatusCode::CONFLICT,
         "The node can't do this without the authority",
         [
-            "Invitations need the certificates of the cluster's authority (tls.authority), and redeeming them its key \
-             (tls.authority_key). This node has not got them.",
-            "Ask a node that has, or change this one's settings.",
+            "Invitations need the certificate authority (tls.authority), and redeeming them needs its key \
+             (tls.authority_key). This node lacks the setting.",
+            "Ask a node that has the setting, or change this one's settings.",
         ],
     ),
     about(
@@ -481,7 +479,7 @@ pub static ABOUT: [About; 63] = [
             "If-Match, If-None-Match or If-Unmodified-Since did not hold for the versions that were found. Nothing was \
              written. An If-Match with a weak ETag (W/) never holds; proxies that compress answers make \
              ETags weak.",
-            "Read the key, decide anew, and use the ETag and the context of that answer.",
+            "Read the key, decide again, and use the ETag and the context of that response.",
         ],
     ),
     about(
@@ -492,7 +490,7 @@ pub static ABOUT: [About; 63] = [
         [
             "A write of this key came with the same Idempotency-Key, and another method, value, type, metadata or \
              ttl. Nothing was written.",
-            "Draw a new Idempotency-Key for each write, and keep it only for sending that very write again.",
+            "Generate a new Idempotency-Key for each write, and reuse it only to retry that write.",
         ],
     ),
     about(
@@ -541,10 +539,10 @@ pub static ABOUT: [About; 63] = [
             StatusCode::TOO_MANY_REQUESTS,
             "The node has too much in flight",
             [
-                "This node has as many requests in flight as it takes now (max_requests, or fewer while \
-                 all of them take long), or they hold as many bytes as they may (max_in_flight_bytes). \
+                "This node has reached its limit of concurrent requests (max_requests, or fewer while all requests \
+                 are slow), or of the memory that they hold (max_in_flight_bytes). \
                  Nothing was written.",
-                "Retry after a pause that grows, or through another node.",
+                "Retry with backoff, or through another node.",
             ],
         ),
         1,
@@ -672,8 +670,8 @@ pub static ABOUT: [About; 63] = [
         [
             "Replicas were asked, and too few answered before the deadline. A write may have been \
              applied: maybe_applied says so.",
-            "Retry; a write with the Starling-Context of this answer, if there is one, so that it \
-             replaces this one.",
+            "Retry. For a write, send the Starling-Context of this response, if it has one, so that the retry \
+             replaces this write.",
         ],
     ),
     about(
@@ -684,8 +682,8 @@ pub static ABOUT: [About; 63] = [
         [
             "Replicas were asked, and so many failed that the level can't be reached. A write may \
              have been applied: maybe_applied says so.",
-            "Retry; a write with the Starling-Context of this answer, if there is one, so that it \
-             replaces this one.",
+            "Retry. For a write, send the Starling-Context of this response, if it has one, so that the retry \
+             replaces this write.",
         ],
     ),
     later(

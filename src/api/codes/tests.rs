@@ -11,7 +11,7 @@ fn the_table_is_in_the_order_of_the_codes() {
 }
 
 #[test]
-fn what_can_be_retried_later_says_when() {
+fn retryable_errors_have_a_retry_after() {
     for about in &ABOUT {
         let wants = matches!(about.status.as_u16(), 429 | 503 | 507);
         assert_eq!(about.retry_after_seconds.is_some(), wants, "{}", about.name);
