@@ -12,17 +12,16 @@ use super::settings::{BucketSettings, Secret, Settings};
 use super::value::MIN_SECRET_BYTES;
 use starling_peer::PeerAddress;
 
-/// The largest value that a node can be told to take: it passes through memory whole, once for
-/// each replica.
+/// The upper bound of `max_value_bytes`. A whole value is held in memory, once for each replica.
 const MAX_VALUE_BYTES: usize = 256 << 20;
-/// What stands for a secret in the examples of `config/`.
+/// The placeholder secrets of the examples in `config/`.
 const PLACEHOLDERS: [&str; 1] = ["replace-me: 16 bytes or more"];
 /// Less block cache than this, and every read goes to the disk.
 const MIN_BLOCK_CACHE_BYTES: usize = 1 << 20;
 /// Less memtable than this, and every few writes make a file.
 const MIN_MEMTABLE_BYTES: usize = 1 << 20;
 
-/// How long idle connections stay open at least: clients of these nodes keep theirs for nearly as long.
+/// The minimum `idle_timeout`. Clients keep their idle connections for nearly this long.
 pub(super) const LEAST_IDLE: Duration = Duration::from_secs(75);
 
 /// Twice the longest request timeout.
@@ -52,13 +51,13 @@ pub(super) fn oddities(settings: &Settings) -> Vec<String> {
         && secret.as_bytes().contains(&b',')
         && secret.as_bytes().split(|byte| *byte == b',').all(|part| part.len() >= MIN_SECRET_BYTES)
     {
-        let warning = "cluster.secret is one secret with a comma in it; several are given as a list, which only the \
-                       file can have";
+        let warning = "cluster.secret is one secret with a comma in it; several must be given as a list, in the \
+        settings file";
         warnings.push(warning.to_owned());
     }
     if let Some(elsewhere) = heard_only_here(settings) {
         warnings.push(format!(
-            "others are to reach this node at {elsewhere}, but peer = {} is heard on this machine alone; use an \
+            "others are to reach this node at {elsewhere}, but peer = {} is reachable only from this machine; use an \
              address of its network, or \"0.0.0.0:{}\"",
             settings.peer,
             settings.peer.port()
@@ -92,7 +91,7 @@ pub(super) fn oddities(settings: &Settings) -> Vec<String> {
     warnings
 }
 
-/// The name or address of another machine at which others are to reach a peer port that only this one hears.
+/// Returns the advertised peer address if it is not local, although the peer port listens only on loopback.
 fn heard_only_here(settings: &Settings) -> Option<&str> {
     let advertised = settings.advertise_peer.as_str();
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
@@ -103,11 +102,11 @@ fn heard_only_here(settings: &Settings) -> Option<&str> {
     (settings.peer.ip().is_loopback() && !is_here).then_some(advertised)
 }
 
-/// Says which settings of TLS lack another one. The files are looked at when they are used.
+/// Reports TLS settings that need another one. The files are checked later, when they are loaded.
 fn tls(settings: &Settings, findings: &mut Findings) {
     let tls = &settings.tls;
     let mut need = |key: &str, is_given: bool, why: &str| {
-        // One that is wrong was reported already.
+        // Skip a setting that was already reported as invalid.
         if !is_given && !findings.errors.iter().any(|error| error.key == key) {
             findings.clash(key, format!("must be set too: {why}"));
         }
@@ -154,7 +153,7 @@ fn grace(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Says so if a secret is one that everybody can read in the examples.
+/// Returns a warning if a secret is the public placeholder from the examples.
 pub(super) fn placeholder(settings: &Settings) -> Option<&'static str> {
     let is_placeholder =
         |secret: &Secret| PLACEHOLDERS.iter().any(|text| text.as_bytes() == secret.as_bytes());
@@ -191,7 +190,7 @@ fn formation(settings: &mut Settings, findings: &mut Findings) {
     }
     if !settings.join.is_empty() {
         let message =
-            "goes ill with initial_nodes: a founding node does not join; keep one of them";
+            "conflicts with initial_nodes: a founding node does not join; keep one of them";
         findings.clash("join", message.into());
     }
     duplicates(settings, findings);
@@ -212,8 +211,8 @@ fn duplicates(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Checks this node's own settings against its entry in `initial_nodes`, which is the same on all nodes,
-/// and takes over what they leave out.
+/// Checks this node's settings against its entry in `initial_nodes`, which is the same on all nodes. Fills in missing
+/// settings from that entry.
 fn own_entry(settings: &mut Settings, findings: &mut Findings) {
     let Some(own) = settings.initial_nodes.iter().find(|node| node.id == settings.id).cloned()
     else {
@@ -291,11 +290,11 @@ fn limits(settings: &Settings, findings: &mut Findings) {
         let message = "must be from 1 byte to 256MiB: values pass through memory whole";
         findings.clash("max_value_bytes", message.into());
     }
-    // Clients' requests and answers get half of it, and the largest value has to fit there.
+    // Clients get half of this budget, and the largest value must fit into that half.
     let least = 2 * settings.max_value_bytes.min(MAX_VALUE_BYTES);
     if settings.max_in_flight_bytes < least {
         let message = format!(
-            "must be at least {least} bytes, twice max_value_bytes: else the largest value would never fit"
+            "must be at least {least} bytes, twice max_value_bytes: otherwise the largest value would never fit"
         );
         findings.clash("max_in_flight_bytes", message);
     }
@@ -338,7 +337,7 @@ fn levels(path: &str, bucket: BucketSettings, settings: &Settings, findings: &mu
     let wrong = [("r", bucket.r.for_read(n).err()), ("w", bucket.w.for_write(n).err())];
     for (name, error) in wrong {
         let key = format!("{path}.{name}");
-        // A bucket that inherits a wrong level is not wrong itself.
+        // Report an invalid level only where it was set, not in the buckets that inherit it.
         if let Some(error) = error.filter(|_| findings.origins.contains_key(&key)) {
             findings.clash(&key, error.to_string());
         }

@@ -4,14 +4,14 @@ use std::str::FromStr;
 
 use ::http::Uri;
 
-/// What is asked at a collector where its URL has no path: the path that OTLP gives to traces.
+/// OTLP's path for traces. It is used if the URL has no path.
 const PATH: &str = "/v1/traces";
 
 /// The URL of a collector that speaks OTLP over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CollectorUrl(String);
 
-/// The text is no URL of a collector.
+/// The text is not a valid collector URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CollectorUrlError;
 
@@ -21,12 +21,12 @@ impl CollectorUrl {
         &self.0
     }
 
-    /// Whether it ends as collectors expect it for traces, wherever they are mounted.
+    /// Whether the URL ends in OTLP's path for traces, after any prefix.
     pub(super) fn is_for_traces(&self) -> bool {
         self.0.ends_with(PATH)
     }
 
-    /// Whether it names the port on which collectors speak gRPC, if they use the usual ones.
+    /// Whether the URL has the default port of OTLP over gRPC.
     pub(super) fn is_for_grpc(&self) -> bool {
         self.0.parse::<Uri>().is_ok_and(|uri| uri.port_u16() == Some(4317))
     }
@@ -38,7 +38,7 @@ impl FromStr for CollectorUrl {
     fn from_str(text: &str) -> Result<Self, CollectorUrlError> {
         let uri: Uri = text.parse().map_err(|_| CollectorUrlError)?;
         let authority = uri.authority().ok_or(CollectorUrlError)?;
-        // Passwords belong in OTEL_EXPORTER_OTLP_HEADERS: settings are shown.
+        // Passwords belong in OTEL_EXPORTER_OTLP_HEADERS, because settings are displayed.
         let has_user = authority.as_str().contains('@');
         let is_good = uri.scheme_str() == Some("http")
             && !authority.host().is_empty()
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_without_a_path_gets_that_of_traces() {
+    fn a_url_without_a_path_gets_the_traces_path() {
         for (given, meant) in [
             ("http://127.0.0.1:4318", "http://127.0.0.1:4318/v1/traces"),
             ("http://collector:4318/", "http://collector:4318/v1/traces"),
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_reached_without_tls_is_no_collector() {
+    fn only_plain_http_urls_are_accepted() {
         for bad in [
             "",
             "127.0.0.1:4318",

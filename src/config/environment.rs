@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use super::error::{Origin, nearest};
 use super::value::{Sourced, Table, Value};
 
-/// Every setting that has one value, by its dotted key. Buckets of their own are for the file only:
-/// the name of a bucket does not fit into the name of a variable.
+/// The dotted keys of all single-valued settings. Per-bucket settings can be set only in the file, because bucket names
+/// are not valid in variable names.
 pub(super) const KEYS: [&str; 68] = [
     "id",
     "http",
@@ -78,7 +78,7 @@ pub(super) const KEYS: [&str; 68] = [
     "default_bucket.sloppy",
 ];
 
-/// Our variables that are no settings.
+/// `STARLING_` variables that are not settings.
 const OTHERS: [&str; 6] = [
     "STARLING_NODE",
     "STARLING_TOKEN",
@@ -93,8 +93,7 @@ pub(super) fn variable_of(key: &str) -> String {
     format!("STARLING_{}", key.replace('.', "_").to_uppercase())
 }
 
-/// Puts the settings of the environment over those of `table`; returns a warning for each
-/// `STARLING_` variable that is no setting.
+/// Overrides the settings in `table` with the environment. Returns a warning for each unknown `STARLING_` variable.
 pub(super) fn overlay(
     table: &mut Table,
     variables: impl Iterator<Item = (OsString, OsString)>,
@@ -118,7 +117,7 @@ fn word(value: OsString) -> Value {
     value.into_string().map_or_else(|raw| Value::Other(format!("{raw:?}")), Value::Word)
 }
 
-/// Puts a value over what the table has under a dotted key.
+/// Sets the value of a dotted key, replacing any earlier value.
 pub(super) fn set(table: &mut Table, key: &str, origin: Origin, value: Value) {
     let Some((section, rest)) = key.split_once('.') else {
         table.insert(key.into(), Sourced { value, origin });
@@ -126,7 +125,7 @@ pub(super) fn set(table: &mut Table, key: &str, origin: Origin, value: Value) {
     };
     let empty = || Sourced { value: Value::Table(Table::new()), origin: origin.clone() };
     let entry = table.entry(section.into()).or_insert_with(empty);
-    // If the file has something else than a table there, it stays, and is reported.
+    // If the file has a non-table value here, keep it, so that it is reported.
     if let Value::Table(inner) = &mut entry.value {
         set(inner, rest, origin, value);
     }
@@ -136,5 +135,5 @@ fn unknown(name: &str) -> String {
     let names: Vec<String> = KEYS.iter().map(|key| variable_of(key)).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let hint = nearest(name, &names).map(|near| format!("; did you mean {near}?"));
-    format!("environment variable {name} is no setting and is ignored{}", hint.unwrap_or_default())
+    format!("environment variable {name} is not a setting and is ignored{}", hint.unwrap_or_default())
 }

@@ -29,7 +29,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// What is wrong with one setting.
+/// The problem with one setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// There is no such setting.
@@ -46,25 +46,24 @@ pub enum Problem {
     Value {
         /// The value as it was written.
         found: String,
-        /// What would be right.
+        /// A description of the valid values.
         expected: String,
     },
-    /// The value is well formed, but goes ill with another one; says what would be right.
+    /// The value is well formed, but conflicts with another setting. The text says how to fix it.
     #[error("{0}")]
     Clash(String),
     /// The file can't be read.
     #[error("can't be read: {cause}; {advice}")]
     Unreadable {
-        /// Why, as the system says it.
+        /// The system's error message.
         cause: String,
-        /// What to do.
         advice: &'static str,
     },
     /// The file is text in an encoding that TOML does not know.
     #[error("is {0}; save it as UTF-8")]
     Encoding(&'static str),
-    /// The file is no TOML.
-    #[error("is no valid TOML: {0}")]
+    /// The file is not valid TOML.
+    #[error("is not valid TOML: {0}")]
     Syntax(String),
 }
 
@@ -78,9 +77,8 @@ fn did_you_mean(nearest: Option<&str>) -> String {
 pub struct SettingError {
     /// Where it was given.
     pub origin: Origin,
-    /// Which one, dotted; empty for the file as a whole.
+    /// The setting's dotted key; empty for the file as a whole.
     pub key: String,
-    /// What is wrong with it.
     pub problem: Problem,
 }
 
@@ -93,17 +91,16 @@ fn key_part(key: &str) -> String {
 pub struct SettingsErrors(Vec<SettingError>);
 
 impl SettingsErrors {
-    /// The errors, or nothing where there are none.
+    /// Fails unless `errors` is empty.
     pub(super) fn check(errors: Vec<SettingError>) -> Result<(), Self> {
         if errors.is_empty() { Ok(()) } else { Err(Self(errors)) }
     }
 
-    /// Each of them.
     pub fn iter(&self) -> impl Iterator<Item = &SettingError> {
         self.0.iter()
     }
 
-    /// Whether all of them come from flags: a wrong use of the command line.
+    /// Whether all errors come from flags, which makes them a usage error.
     pub fn are_all_from_flags(&self) -> bool {
         self.iter().all(|error| matches!(error.origin, Origin::Flag(_)))
     }
@@ -112,7 +109,7 @@ impl SettingsErrors {
 impl std::error::Error for SettingsErrors {}
 
 impl fmt::Display for SettingsErrors {
-    /// One error: its line. More: how many, then a line for each.
+    /// Writes a line for each error. Several errors are preceded by their count.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [only] = self.0.as_slice() {
             return write!(f, "{only}");
@@ -122,8 +119,8 @@ impl fmt::Display for SettingsErrors {
     }
 }
 
-/// The name that was probably meant: the nearest by edits, if it is near at all; a name whose last
-/// part is the same counts as very near (`min_free_bytes` for `storage.min_free_bytes`).
+/// Suggests the name with the smallest edit distance, if any is close. A name with the same last part counts as very
+/// close (`min_free_bytes` for `storage.min_free_bytes`).
 pub(super) fn nearest(wrong: &str, names: &[&str]) -> Option<String> {
     let last_part = |name: &str| name.rsplit('.').next().map(str::to_owned);
     let distance = |name: &str| {

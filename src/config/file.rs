@@ -1,4 +1,4 @@
-//! The settings file: TOML, read into values that know their lines.
+//! Parses the TOML settings file into values with line numbers.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -10,7 +10,7 @@ use toml::de::{DeInteger, DeTable, DeValue};
 use super::error::{Origin, Problem, SettingError};
 use super::value::{Sourced, Table, Value};
 
-/// Reads a file, and adds to `errors` whatever keeps it from being read.
+/// Reads and parses a file. Adds any failure to `errors`.
 pub(super) fn read(path: &Path, errors: &mut Vec<SettingError>) -> Table {
     let bytes = std::fs::read(path).map_err(|error| unreadable(&error));
     let text = bytes.as_deref().map_err(Problem::clone).and_then(text);
@@ -24,7 +24,7 @@ pub(super) fn read(path: &Path, errors: &mut Vec<SettingError>) -> Table {
     }
 }
 
-/// Reads the text of a file that may not be there yet.
+/// Parses `text`. `path` only labels the values, and need not exist.
 pub(super) fn parse(path: &Path, text: &str, errors: &mut Vec<SettingError>) -> Table {
     File { path: path.into(), text }.parse(errors)
 }

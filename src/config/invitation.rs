@@ -1,5 +1,5 @@
-//! What a node learnt from the invitation that brought it into its cluster. It lies in the data directory, and
-//! every other source wins over it.
+//! The settings that a node got from its invitation. They are stored in the data directory, and every other source
+//! overrides them.
 
 use std::path::{Path, PathBuf};
 
@@ -7,14 +7,13 @@ use super::error::SettingError;
 use super::file;
 use super::value::{Sourced, Table, Value};
 
-/// Its name in the data directory.
+/// The file's name in the data directory.
 pub const INVITED_FILE: &str = "invited.toml";
 
 /// Where data is kept unless the settings say otherwise.
 pub(super) const DATA_DIR: &str = "starling-data";
 
-/// Puts what the invitation says below the settings of `table`: what is being redeemed now, or else what was
-/// redeemed before.
+/// Fills in missing settings from the invitation that is being redeemed (`now`), or otherwise from the stored one.
 pub(super) fn underlay(table: &mut Table, now: Option<String>, errors: &mut Vec<SettingError>) {
     let dir = data_dir(table);
     let path = dir.join(INVITED_FILE);
@@ -26,12 +25,12 @@ pub(super) fn underlay(table: &mut Table, now: Option<String>, errors: &mut Vec<
     if let Some(Value::Table(tls)) = invited.get_mut("tls").map(|tls| &mut tls.value) {
         tls.values_mut().for_each(|file| find_in(&dir, &mut file.value));
     }
-    // A node that was invited has not founded the cluster, whatever list its settings share with others.
+    // An invited node is not a founder, even if its settings were copied from one.
     table.remove("initial_nodes");
     fill_in(table, invited);
 }
 
-/// Finds a file of an invited node where its data directory is now.
+/// Rebases a file's path on the current data directory, which may have moved.
 fn find_in(dir: &Path, file: &mut Value) {
     if let Value::Text(path) = file
         && let Some(name) = Path::new(path).file_name()
@@ -41,7 +40,7 @@ fn find_in(dir: &Path, file: &mut Value) {
     }
 }
 
-/// Takes over what a table lacks, and what the tables in it lack.
+/// Copies the entries that `table` lacks from `more`, recursively.
 fn fill_in(table: &mut Table, more: Table) {
     for (name, sourced) in more {
         match (table.get_mut(&name).map(|known| &mut known.value), sourced.value) {

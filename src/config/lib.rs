@@ -1,9 +1,8 @@
 //! Settings: a file, the environment and flags become one validated [`Settings`].
 //!
-//! The later source wins: file, then `STARLING_` variables, then flags. All errors are reported at once,
-//! each with its source, its key, and what would be right. After loading, nothing in a [`Settings`] can be
-//! wrong by form; what only a running node can know (a taken port, a foreign data directory) is not checked
-//! here.
+//! The later source wins: file, then `STARLING_` variables, then flags. All errors are reported at once, each with its
+//! source, its key and the valid values. A loaded [`Settings`] is well formed. Problems that only a running node can
+//! detect, such as a taken port or a foreign data directory, are not checked here.
 //!
 //! This crate must never contain the state of a running node, or open its ports or its store.
 

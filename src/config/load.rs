@@ -24,18 +24,17 @@ use starling_types::{Bucket, BucketPattern, NodeId, WebOrigin};
 
 const MIB: u64 = 1 << 20;
 
-/// Settings, and what the operator should know about them.
+/// The loaded settings, with warnings for the operator.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The settings.
     pub settings: Settings,
-    /// What is odd, but not wrong; one sentence each.
+    /// One sentence for each suspicious but valid setting.
     pub warnings: Vec<String>,
-    /// The dotted keys of the settings that some source has. Others have their defaults.
+    /// The dotted keys of the settings that were set explicitly.
     pub(super) given: BTreeSet<String>,
 }
 
-/// Settings that flags may give; they win over all others. As they were typed, unchecked.
+/// Unchecked settings from flags. They override all other sources.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     /// `--id`.
@@ -56,7 +55,8 @@ pub struct Overrides {
     pub join: Option<String>,
     /// `--auto-join`.
     pub auto_join: bool,
-    /// What an invitation that is being redeemed says, as TOML. It takes the place of the file with what an earlier one said.
+    /// The settings of an invitation that is being redeemed, as TOML. They replace those stored from an earlier
+    /// invitation.
     pub invited: Option<String>,
     /// `--auth`.
     pub auth: Option<String>,
@@ -90,7 +90,7 @@ impl Overrides {
 }
 
 impl Settings {
-    /// Reads the file, lays the environment over it, then the flags, and checks the whole.
+    /// Reads the file, applies the environment and then the flags, and validates the result.
     ///
     /// # Errors
     /// Everything that is wrong, at once.
@@ -185,8 +185,7 @@ fn read(mut root: Section<'_>) -> Settings {
     settings
 }
 
-/// Where a node is reached: as given, else where it listens. Whether others can reach that is checked once
-/// all settings are known.
+/// The advertised address, which defaults to the listen address. It is validated once all settings are known.
 fn advertised(
     root: &mut Section<'_>,
     name: &'static str,

@@ -8,19 +8,17 @@ use serde::Serialize;
 /// The memory that a process may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct MemoryLimit {
-    /// In bytes.
     pub bytes: u64,
-    /// What sets the limit.
     pub set_by: SetBy,
 }
 
-/// What limits the memory of a process.
+/// The source of a memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SetBy {
-    /// A control group: that of the process, or one above it.
+    /// The cgroup of the process, or an ancestor.
     Cgroup,
-    /// The machine has no more.
+    /// The machine's physical memory.
     Machine,
 }
 
@@ -42,25 +40,25 @@ impl MemoryLimit {
         let machine = machine_memory(&text("/proc/meminfo"));
         let of_cgroup = cgroup.map(|bytes| Self { bytes, set_by: SetBy::Cgroup });
         let of_machine = machine.map(|bytes| Self { bytes, set_by: SetBy::Machine });
-        // Without a limit, version 1 gives a huge number.
+        // Without a limit, cgroup v1 reports a huge number.
         of_machine.into_iter().chain(of_cgroup).min_by_key(|limit| limit.bytes)
     }
 }
 
-/// The least memory limit of a process's control group and of those above it.
+/// The smallest memory limit of a process's cgroup and its ancestors.
 ///
 /// `groups` is its `/proc/self/cgroup`, `mounts` its `/proc/self/mountinfo`, and `read` returns the text of a file. The
 /// memory of a process is limited by version 1 or by version 2. Both may be mounted.
 fn cgroup_limit(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limits = mounts.lines().filter_map(Hierarchy::mounted_by).filter_map(|hierarchy| {
         let group = groups.lines().find_map(|line| hierarchy.group_in(line))?;
-        // A container may see a part of the hierarchy alone, which begins at its own group.
+        // A container may see only the subtree that begins at its own cgroup.
         let group = group.strip_prefix(hierarchy.root).unwrap_or_default();
         let mount = Path::new(hierarchy.mount);
         let folder = mount.join(group.trim_start_matches('/'));
         let above = folder.ancestors().take_while(|folder| folder.starts_with(mount));
         let files = above.flat_map(|folder| hierarchy.files.iter().map(|file| folder.join(file)));
-        // `max` is no number.
+        // `max` means unlimited, and is skipped because it does not parse.
         files.filter_map(|file| read(&file)?.trim().parse().ok()).min()
     });
     limits.min()
@@ -68,10 +66,10 @@ fn cgroup_limit(groups: &str, mounts: &str, read: impl Fn(&Path) -> Option<Strin
 
 /// A mounted tree of control groups that can limit memory.
 struct Hierarchy<'a> {
-    /// The group that is seen at `mount`.
+    /// The cgroup that is mounted at `mount`.
     root: &'a str,
     mount: &'a str,
-    /// The files with the limits of a group.
+    /// The files with the limits of a cgroup.
     files: &'static [&'static str],
 }
 
@@ -119,7 +117,7 @@ mod tests {
                       33 27 0:29 / /sys/fs/cgroup/memory rw shared:10 - cgroup cgroup rw,memory\n";
     const V2: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
 
-    /// The limit of a process in `groups`, where there are these files.
+    /// Computes the limit of a process in the cgroups `groups`, from mock files.
     fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
         let text = |path: &Path| {
             let found = files.iter().find(|(name, _)| Path::new(name) == path);
@@ -129,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_limit_of_all_groups_above_counts_in_version_2() {
+    fn the_smallest_ancestor_limit_applies_in_cgroup_v2() {
         let files = [
             ("/sys/fs/cgroup/system.slice/memory.max", "2000"),
             ("/sys/fs/cgroup/system.slice/starling.service/memory.max", "max"),
@@ -143,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_limit_of_all_groups_above_counts_in_version_1() {
+    fn the_smallest_ancestor_limit_applies_in_cgroup_v1() {
         let files = [
             ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712"),
             ("/sys/fs/cgroup/memory/a/memory.limit_in_bytes", "3000"),
@@ -166,18 +164,18 @@ mod tests {
         let v1 = [("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000")];
         let from_outside = V1.replace(" / ", " /docker/abc ");
         assert_eq!(limit("4:memory:/docker/abc", &from_outside, &v1), Some(3_000));
-        // The group of another container, as nested ones may see it.
+        // A nested container may see the cgroup of another container.
         assert_eq!(limit("4:memory:/", &from_outside, &v1), Some(3_000));
     }
 
     #[test]
-    fn where_there_are_no_groups_there_is_no_limit() {
+    fn without_cgroups_there_is_no_limit() {
         assert_eq!(limit("", "", &[]), None);
         assert_eq!(limit("0::/", "a line of another kind - cgroup2", &[]), None);
     }
 
     #[test]
-    fn the_memory_of_a_machine_is_told_in_kib() {
+    fn machine_memory_is_parsed_from_kib() {
         let meminfo = "MemTotal:       24679856 kB\nMemFree:        20000 kB\n";
         assert_eq!(machine_memory(meminfo), Some(24_679_856 << 10));
         assert_eq!(machine_memory(""), None);

@@ -1,4 +1,4 @@
-//! Divides the memory of a node among its caches and what requests hold.
+//! Divides a node's memory among its caches and its requests.
 
 use std::fmt;
 
@@ -10,24 +10,24 @@ use super::settings::Settings;
 
 const MIB: u64 = 1 << 20;
 
-/// What an idle node takes.
+/// The memory use of an idle node.
 const IDLE_BYTES: u64 = 64 * MIB;
 
-/// How many of the largest values are in memory beside what the settings count: those that other nodes send, are read to
-/// be compared, or are written to files.
+/// How many maximum-size values may be in memory outside the configured budgets: values that peers send, that are read
+/// for comparison, or that are written to files.
 const UNCOUNTED_VALUES: usize = 16;
 
 /// The share of the memory that is left to the system, for sockets and files.
 const LEFT_TO_SYSTEM: f64 = 1.0 / 8.0;
 
-/// A setting that says how much memory something may take.
+/// A setting that is a memory budget.
 struct Part<'a> {
     key: &'static str,
-    /// Its value, in bytes.
+    /// The setting's value, in bytes.
     size: &'a mut usize,
-    /// How much memory the node takes for each byte of it at most.
+    /// The worst-case memory use per byte of the setting.
     factor: f64,
-    /// The node is of little use with less.
+    /// The smallest useful size.
     least: usize,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Part<'a> {
         self.factor * *self.size as f64
     }
 
-    /// Takes a share of the size, in whole MiB, which are easier to read.
+    /// Scales the size by `share`, and rounds down to whole MiB for readability.
     fn lower_to(&mut self, share: f64) {
         let lowered = (*self.size as f64 * share) as usize >> 20 << 20;
         *self.size = lowered.max(self.least).min(*self.size);
@@ -73,7 +73,7 @@ impl<'a> Part<'a> {
 /// The sizes that a node works with, and the memory that it has for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemoryPlan {
-    /// What the node may use in all.
+    /// The node's total memory limit.
     pub limit: MemoryLimit,
     /// `storage.block_cache_bytes`.
     pub block_cache_bytes: usize,
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_stays_and_the_rest_has_what_is_left() {
+    fn explicit_sizes_stay_and_the_others_share_the_rest() {
         let (by_itself, _) = plan(512, &[]);
         let (plan, warnings) = plan(512, &[("STARLING_STORAGE_BLOCK_CACHE_BYTES", "100MiB")]);
         assert_eq!(plan.block_cache_bytes, 100 << 20);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_too_small_is_told_with_the_numbers() {
+    fn a_limit_that_is_too_small_is_reported_with_figures() {
         let (plan, warnings) = plan(512, &[("STARLING_MAX_IN_FLIGHT_BYTES", "1GiB")]);
         assert_eq!(plan.max_in_flight_bytes, 1 << 30);
         let [warning] = &warnings[..] else { panic!("{warnings:?}") };

@@ -1,4 +1,4 @@
-//! Reading one table of settings: values are taken out by name; what is left over is unknown.
+//! Reads one table of settings. Values are removed by name, and the leftovers are reported as unknown.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,9 @@ use super::environment::KEYS;
 use super::error::{Origin, Problem, SettingError, nearest};
 use super::value::{FromValue, Sourced, Table, Value};
 
-/// What has been found while reading, over all sections.
+/// The errors and origins collected from all sections.
 #[derive(Default)]
 pub(super) struct Findings {
-    /// Everything that is wrong.
     pub(super) errors: Vec<SettingError>,
     /// Where each setting was given, by dotted key.
     pub(super) origins: BTreeMap<String, Origin>,
@@ -26,7 +25,7 @@ impl Findings {
         self.origins.contains_key(key) && !self.errors.iter().any(|error| error.key == key)
     }
 
-    /// Reports a setting that does not go together with another one.
+    /// Reports a setting that conflicts with another one.
     pub(super) fn clash(&mut self, key: &str, message: String) {
         let (origin, key) = (self.origin(key), key.to_owned());
         self.errors.push(SettingError { origin, key, problem: Problem::Clash(message) });
@@ -47,7 +46,7 @@ impl<'f> Section<'f> {
         Self { path, origin, entries, known: Vec::new(), findings: f }
     }
 
-    /// Takes a value out and reads it; `None` where it is absent or wrong, the latter reported.
+    /// Removes and parses a value. Returns `None` if it is absent or invalid, and reports an invalid one.
     pub(super) fn take<T: FromValue>(&mut self, name: &'static str) -> Option<T> {
         let Sourced { value, origin } = self.take_raw(name)?;
         let read = T::from_value(&value);
@@ -161,7 +160,7 @@ impl<'f> Section<'f> {
         self.findings.errors.push(SettingError { origin, key, problem });
     }
 
-    /// Reports the entries that were not taken: there are no such settings. To be called last.
+    /// Reports the remaining entries as unknown settings. Call this last.
     pub(super) fn finish(mut self) {
         for (name, Sourced { origin, value }) in self.take_all() {
             if let Some(advice) = self.repeated_head(&name, &value) {
@@ -169,7 +168,8 @@ impl<'f> Section<'f> {
                 continue;
             }
             let here = nearest(&name, &self.known).map(|near| self.key_of(&near));
-            // In TOML, what stands below the head of a table belongs to that.
+            // In TOML, every key below a table header belongs to that table, so the key may be meant for another
+            // section.
             let elsewhere = || keys_in(&name, &value).find(|key| KEYS.contains(&&**key));
             let nearest = here.or_else(elsewhere).or_else(|| nearest(&self.key_of(&name), &KEYS));
             self.report(&name, origin, Problem::Unknown { nearest });

@@ -35,18 +35,18 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// `pid_file`: where the process id is written at the start. Default: nowhere.
     pub pid_file: Option<PathBuf>,
-    /// `zone`: where this node stands; replicas go into distinct zones. Default `default`.
+    /// `zone`: this node's zone. Replicas go into distinct zones. Default `default`.
     pub zone: Zone,
     /// `weight`: its share of the data relative to others; 0: a gateway without data. Default 1.
     pub weight: Weight,
-    /// `initial_nodes`: the nodes that form the cluster; the same list on all of them. Ignored once formed.
-    /// Empty, and no `join`: this node forms a cluster of one.
+    /// `initial_nodes`: the nodes that form the cluster; the same list on all of them. Ignored once the cluster is
+    /// formed. Without this and `join`, the node forms a cluster of one.
     pub initial_nodes: Vec<InitialNode>,
     /// `join`: peers of the cluster that this node is to join.
     pub join: Vec<PeerAddress>,
     /// `auto_join`: whether the node asks to join by itself, without an operator. Default false.
     pub auto_join: bool,
-    /// `expected_nodes`: if no node in `join` belongs to a cluster yet, so many empty nodes form one. Default: none,
+    /// `expected_nodes`: if no node in `join` belongs to a cluster yet, this many empty nodes form one. Default: none,
     /// and the node waits for a cluster.
     pub expected_nodes: Option<usize>,
     /// `partitions`: equal ranges of the ring, a power of two, 64 to 65,536, fixed at formation.
@@ -54,12 +54,12 @@ pub struct Settings {
     pub partitions: PartitionCount,
     /// `replication_factor`: N. Default 3.
     pub replication_factor: ReplicationFactor,
-    /// `cluster.secret`: keys the tags of context tokens; the same on all nodes. Without one the
-    /// cluster id is used, which guards against accidents, not against attackers. 16 bytes or more.
-    /// May be a list: the first one signs and all are accepted, `""` (here `None`) stands for none.
+    /// `cluster.secret`: the key that signs context tokens, 16 bytes or more and the same on all nodes. Without it the
+    /// cluster id is used, which guards against accidents but not attackers. May be a list: the first secret signs, and
+    /// all are accepted. `""` (here `None`) means no secret.
     pub cluster_secrets: Vec<Option<Secret>>,
-    /// `auth`: whether callers need a token or a client's certificate: `off`, `warn` (all are served, and what
-    /// would be refused is counted and logged) or `enforce`. Default `off`.
+    /// `auth`: whether callers need a token or a client certificate: `off`, `warn` (all are served, and violations are
+    /// counted and logged) or `enforce`. Default `off`.
     pub auth: AuthMode,
     /// `cors.origins`: the origins of pages in browsers that may use this node, beside its own pages, as in
     /// `https://shop.example`. Default: none.
@@ -76,36 +76,35 @@ pub struct Settings {
     /// `max_connections`: client connections at once. Default 4,096. More are answered with 503, except for
     /// `/healthz`, `/readyz` and `/metrics`.
     pub max_connections: usize,
-    /// `max_requests`: client requests at once; more are answered with 429. Fewer are taken while all
-    /// of them take long. Default 1,024.
+    /// `max_requests`: concurrent client requests; more get 429. The limit is lowered while all requests are slow.
+    /// Default 1,024.
     pub max_requests: usize,
     /// `max_watchers`: requests that wait for changes at once; more are answered with 429. They don't count towards
     /// `max_requests`. Default 2,048.
     pub max_watchers: usize,
-    /// `max_in_flight_bytes`: memory for what requests and answers hold at once; what does not fit waits
-    /// a little and is then answered with 429. At least twice `max_value_bytes`. Default 512 MiB, or less
-    /// where the node has little memory.
+    /// `max_in_flight_bytes`: the memory budget of requests and responses. A request that does not fit waits briefly,
+    /// and then gets 429. At least twice `max_value_bytes`. Default 512 MiB, or less if the node has little memory.
     pub max_in_flight_bytes: usize,
     /// `max_receipt_bytes`: the values that one exact bucket keeps for repeated atomic batches; further batches that
     /// read and write are answered with 429. Default 256 MiB.
     pub max_receipt_bytes: usize,
-    /// `header_timeout`: how long a request's head may take, in all. Default 10 s.
+    /// `header_timeout`: the total time for receiving a request's headers. Default 10 s.
     pub header_timeout: Duration,
     /// `body_timeout`: the longest pause while a body is sent or received. Default 10 s.
     pub body_timeout: Duration,
-    /// `idle_timeout`: how long a connection stays open without a request. Default and least 75 s.
+    /// `idle_timeout`: how long a connection stays open without a request. Default and minimum 75 s.
     pub idle_timeout: Duration,
     /// `shutdown_delay`: how long the node still serves after SIGTERM, while `/readyz` returns 503. Default 0.
     pub shutdown_delay: Duration,
     /// `gc_grace`: how long a deletion is kept before it is purged; at least twice the longest
     /// request timeout, which is 60 s. Default 1 h.
     pub gc_grace: Duration,
-    /// `allow_short_gc_grace`: lets `gc_grace` be below its floor, for tests. Default false.
+    /// `allow_short_gc_grace`: lets `gc_grace` be below its minimum, for tests. Default false.
     pub allow_short_gc_grace: bool,
     /// `clock_shift_file`: a file with milliseconds that are added to the wall clock, for tests. Default: none.
     pub clock_shift_file: Option<PathBuf>,
-    /// `upgrade_hold`: how long after an upgrade nodes can go back to the release before. After that the
-    /// cluster uses what only the new release supports. Default 24 h.
+    /// `upgrade_hold`: how long after an upgrade nodes can be rolled back. After that the cluster uses the new
+    /// release's features. Default 24 h.
     pub upgrade_hold: Duration,
     /// `hints.*`.
     pub hints: HintSettings,
@@ -136,7 +135,6 @@ pub struct Settings {
 pub struct Secret(String);
 
 impl Secret {
-    /// Takes a secret.
     pub const fn new(text: String) -> Self {
         Self(text)
     }
@@ -156,14 +154,13 @@ impl fmt::Debug for Secret {
 /// One founding node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InitialNode {
-    /// Its name.
     pub id: NodeId,
     /// Where peers reach it.
     pub peer: PeerAddress,
-    /// Where it stands. Default `default`.
+    /// Default `default`.
     #[serde(default)]
     pub zone: Zone,
-    /// Its share. Default 1.
+    /// Default 1.
     #[serde(default)]
     pub weight: Weight,
 }
@@ -172,22 +169,22 @@ pub struct InitialNode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadRepair {
-    /// From `quorum` up, the answer waits until the merge stands on a write quorum.
+    /// From `quorum` up, the response waits until a write quorum has the merged record.
     #[default]
     Blocking,
-    /// Stale replicas are repaired after the answer.
+    /// Stale replicas are repaired after the response.
     Async,
     /// Reads repair nothing.
     Off,
 }
 
-/// `hints.*`: what is kept for nodes that are down.
+/// `hints.*`: writes kept for nodes that are down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HintSettings {
-    /// `hints.max_bytes`: room for hints; beyond it new ones are refused, or dropped and left to
-    /// anti-entropy. 0: none are kept. Default 1 GiB.
+    /// `hints.max_bytes`: the budget for hints. Beyond it, new hints are refused, or dropped and left to anti-entropy.
+    /// 0: none are kept. Default 1 GiB.
     pub max_bytes: u64,
-    /// `hints.max_age`: how long a hint is kept, unless a write has counted it. Default 3 h.
+    /// `hints.max_age`: how long a hint is kept, unless it counted towards a write's consistency level. Default 3 h.
     pub max_age: Duration,
     /// `hints.max_bytes_per_second`: how fast hints are replayed to a node that is back; 0: as fast as
     /// possible. Default 64 MiB.
@@ -203,19 +200,19 @@ pub struct RepairSettings {
     /// `repair.max_bytes_per_second`: how much a node moves to repair replicas; 0: as much as it can.
     /// Default 64 MiB.
     pub max_bytes_per_second: u64,
-    /// `repair.scrub_interval`: within what time every record is compared with its checksum and
-    /// its hash tree. Default 7 days.
+    /// `repair.scrub_interval`: every record is checked against its checksum and its hash tree within this time.
+    /// Default 7 days.
     pub scrub_interval: Duration,
 }
 
 /// `streaming.*`: moving vnodes while the ring changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamingSettings {
-    /// `streaming.max_bytes_per_second`: the most that each vnode moves, of those taken in at the same
-    /// time; 0: as much as it can. Default 64 MiB.
+    /// `streaming.max_bytes_per_second`: the rate limit of each vnode that is being received; 0: no limit. Default 64
+    /// MiB.
     pub max_bytes_per_second: u64,
-    /// `streaming.min_bytes_per_second`: the least that all receiving nodes together take in while they
-    /// give way to clients, as far as disk and network allow. Default 1 MiB.
+    /// `streaming.min_bytes_per_second`: the minimum combined rate of all receiving nodes while they yield to clients,
+    /// as far as disk and network allow. Default 1 MiB.
     pub min_bytes_per_second: u64,
 }
 
@@ -271,7 +268,7 @@ pub enum LogFormat {
     /// For people.
     #[default]
     Text,
-    /// For machines: one object a line.
+    /// For machines: one object per line.
     Json,
 }
 
@@ -287,7 +284,7 @@ pub struct TraceSettings {
     pub service_name: Option<String>,
 }
 
-/// `tls.*`: certificates. Files that change are taken up within seconds.
+/// `tls.*`: certificates. Changed files are reloaded within seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
     /// `tls.certificate`: the node's certificate, in PEM. With it both ports speak TLS. Default: none, and
@@ -295,22 +292,22 @@ pub struct TlsSettings {
     pub certificate: Option<PathBuf>,
     /// `tls.key`: its private key.
     pub key: Option<PathBuf>,
-    /// `tls.authority`: the certificates of the cluster's own authority, several while one replaces another.
-    /// Only nodes and clients that it has signed are let in by their certificates.
+    /// `tls.authority`: the certificates of the cluster's certificate authority; several during a rotation. Only node
+    /// and client certificates that it has signed are accepted.
     pub authority: Option<PathBuf>,
     /// `tls.authority_key`: the authority's private key, on nodes that give certificates to invited ones.
     pub authority_key: Option<PathBuf>,
-    /// `tls.peer.certificate`: what other nodes are shown, if it is not what clients are.
+    /// `tls.peer.certificate`: a separate certificate for the peer port.
     pub peer_certificate: Option<PathBuf>,
     /// `tls.peer.key`: its private key.
     pub peer_key: Option<PathBuf>,
-    /// `tls.plain`: whether both ports also take connections without TLS, and nodes without it are reached: for
-    /// the time in which a running cluster is moved over. Default false.
+    /// `tls.plain`: whether both ports also accept plain connections, and the node connects to peers without TLS. Meant
+    /// for moving a running cluster to TLS. Default false.
     pub plain: bool,
 }
 
 impl TlsSettings {
-    /// The files that a node with this name needs; `None`: it speaks no TLS.
+    /// The TLS files of this node; `None` without TLS.
     pub fn files(&self, node: &NodeId) -> Option<Files> {
         let pair = |certificate: &Option<PathBuf>, key: &Option<PathBuf>| {
             let (certificate, key) = (certificate.clone()?, key.clone()?);
@@ -331,9 +328,9 @@ impl TlsSettings {
 /// Properties of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BucketSettings {
-    /// `r`: R where the request names none; a level's name or a number. Default `quorum`.
+    /// `r`: the default consistency level of reads, as a name or a number. Default `quorum`.
     pub r: Level,
-    /// `w`: W where the request names none; a level's name or a number. Default `quorum`.
+    /// `w`: the default consistency level of writes, as a name or a number. Default `quorum`.
     pub w: Level,
     /// `resolve`: `siblings` or `lww`. Default `siblings`.
     pub resolve: Resolve,
@@ -360,12 +357,12 @@ impl Settings {
         8 * self.max_value_bytes
     }
 
-    /// Whether clients on other machines are served without being known.
+    /// Whether clients on other machines are served without authentication.
     pub fn is_open(&self) -> bool {
         self.auth == AuthMode::Off && !self.http.ip().is_loopback()
     }
 
-    /// What is wrong with a secret that stands in the examples. A node starts with it all the same.
+    /// A warning if a secret is the placeholder from the examples. The node starts anyway.
     pub fn placeholder(&self) -> Option<&'static str> {
         super::check::placeholder(self)
     }

@@ -44,7 +44,7 @@ fn assert_only_error(toml: &str, key: &str, part: &str) {
 }
 
 #[test]
-fn expected_nodes_need_a_place_to_look() {
+fn expected_nodes_requires_join() {
     assert_only_error("expected_nodes = 3", "expected_nodes", "needs `join`");
     assert_eq!(settings("expected_nodes = 3\njoin = [\"db:7071\"]").expected_nodes, Some(3));
 }
@@ -65,7 +65,7 @@ fn without_any_source_the_defaults_hold() {
 }
 
 #[test]
-fn flags_win_over_the_environment_and_that_over_the_file() {
+fn flags_override_the_environment_which_overrides_the_file() {
     let toml = "id = 'file'\nzone = 'file'\ndata_dir = 'file'\n[storage]\nmin_free_bytes = 1";
     let variables = [
         ("STARLING_ZONE", "variable"),
@@ -83,7 +83,7 @@ fn flags_win_over_the_environment_and_that_over_the_file() {
 }
 
 #[test]
-fn all_errors_come_at_once_with_line_key_and_what_would_be_right() {
+fn all_errors_are_reported_with_line_key_and_expected_value() {
     let toml = "id = '-x'\nhtpp = '127.0.0.1:1'\npartitions = 100\n[storage]\nmin_free = 3\n\
                 [membership]\nsuspicion = 5\n";
     let variables = [("STARLING_DURABILITY", "fast")];
@@ -123,7 +123,7 @@ fn a_missing_file_is_an_error_that_names_it() {
 }
 
 #[test]
-fn a_file_in_another_encoding_is_said_to_be_so_and_a_byte_order_mark_does_no_harm() {
+fn other_encodings_are_reported_and_a_byte_order_mark_is_ignored() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("starling.toml");
     let load = |bytes: &[u8]| {
@@ -169,11 +169,11 @@ fn each_key_of_the_environment_is_a_setting() {
 }
 
 #[test]
-fn foreign_variables_warn_and_ours_that_are_no_settings_are_silent() {
+fn unknown_variables_warn_and_known_non_settings_do_not() {
     let variables = [("STARLING_HTPP", "x"), ("STARLING_NODE", "http://x"), ("HOME", "/root")];
     let loaded = load_all("", &variables, Overrides::default()).expect("valid");
     let [warning] = loaded.warnings.as_slice() else { panic!("{:?}", loaded.warnings) };
-    assert!(warning.contains("STARLING_HTPP is no setting"), "{warning}");
+    assert!(warning.contains("STARLING_HTPP is not a setting"), "{warning}");
     assert!(warning.contains("did you mean STARLING_HTTP?"), "{warning}");
 }
 
@@ -218,7 +218,7 @@ fn sizes_and_durations_take_units() {
 }
 
 #[test]
-fn the_largest_value_fits_into_what_requests_may_hold() {
+fn the_largest_value_must_fit_the_in_flight_budget() {
     assert_eq!(settings("").max_in_flight_bytes, 512 << 20);
     settings("max_value_bytes = '256MiB'");
     settings("max_value_bytes = '1MiB'\nmax_in_flight_bytes = '2MiB'");
@@ -291,7 +291,7 @@ fn founding_nodes_may_come_from_the_environment() {
 }
 
 #[test]
-fn addresses_must_be_apart_and_reachable() {
+fn addresses_must_be_distinct_and_reachable() {
     assert_only_error("http = '127.0.0.1:7071'", "peer", "ports of their own");
     assert_only_error("http = '127.0.0.1:0'", "http", "name a port");
     let everywhere = "http = '0.0.0.0:7070'\npeer = '0.0.0.0:7071'\n";
@@ -302,12 +302,12 @@ fn addresses_must_be_apart_and_reachable() {
 }
 
 #[test]
-fn what_is_allowed_and_hardly_meant_is_warned_of() {
+fn suspicious_settings_cause_warnings() {
     let warns = |toml: &str, of: &str| {
         let loaded = load_all(toml, &[], Overrides::default()).expect("allowed");
         loaded.warnings.iter().any(|warning| warning.contains(of))
     };
-    let elsewhere = "heard on this machine alone";
+    let elsewhere = "reachable only from this machine";
     let others = "[[initial_nodes]]\nid = 'b'\npeer = 'db-b:7071'\n";
     let named = |own: &str| format!("[[initial_nodes]]\nid = 'node-1'\npeer = '{own}'\n{others}");
     assert!(warns(&named("db-a:7071"), elsewhere));
@@ -353,7 +353,7 @@ fn a_secret_can_be_replaced_step_by_step() {
 }
 
 #[test]
-fn the_secret_of_the_examples_is_named() {
+fn the_placeholder_secret_is_reported() {
     for toml in ["'replace-me: 16 bytes or more'", "['', 'replace-me: 16 bytes or more']"] {
         let placeholder = settings(&format!("cluster.secret = {toml}")).placeholder();
         assert!(placeholder.is_some_and(|text| text.contains("/dev/urandom")), "{placeholder:?}");
@@ -371,7 +371,7 @@ fn auth_is_off_unless_it_is_asked_for() {
 }
 
 #[test]
-fn pages_are_let_in_by_their_origins() {
+fn cors_origins_are_parsed() {
     let origins = |settings: &Settings| -> Vec<String> {
         settings.cors_origins.iter().map(ToString::to_string).collect()
     };
@@ -388,7 +388,7 @@ fn pages_are_let_in_by_their_origins() {
 }
 
 #[test]
-fn what_is_no_origin_of_a_page_is_told() {
+fn invalid_origins_are_reported() {
     for bad in ["*", "null", "shop.example", "https://shop.example/cart", "https://*.example"] {
         let toml = format!("cors.origins = ['https://shop.example', '{bad}']");
         assert_only_error(&toml, "cors.origins[1]", "scheme, host and port, without a path");
@@ -413,7 +413,7 @@ fn traces_are_off_unless_a_collector_is_named() {
 }
 
 #[test]
-fn wrong_settings_of_traces_are_told() {
+fn invalid_trace_settings_are_reported() {
     assert_only_error("traces.endpoint = 'c:4318'", "traces.endpoint", "http://127.0.0.1:4318");
     assert_only_error("traces.endpoint = 'https://c'", "traces.endpoint", "without TLS");
     for share in ["1.1", "-0.1", "-1", "2", "nan", "'1'"] {
@@ -433,7 +433,7 @@ fn log_filters_are_checked() {
 }
 
 #[test]
-fn certificates_come_with_their_keys_and_the_authority_where_there_are_others() {
+fn certificates_need_keys_and_clusters_need_a_certificate_authority() {
     let own = "tls.certificate = 'c'\ntls.key = 'k'\n";
     let node = settings(own);
     let files = node.tls.files(&node.id).expect("TLS is on");
@@ -457,7 +457,7 @@ fn certificates_come_with_their_keys_and_the_authority_where_there_are_others() 
 }
 
 #[test]
-fn what_an_invitation_said_counts_where_nothing_else_does() {
+fn invitation_settings_have_the_lowest_priority() {
     let dir = tempfile::tempdir().expect("a folder");
     let invited =
         "id = 'node-4'\njoin = ['a:1']\n[tls]\ncertificate = 'c'\nkey = 'k'\nauthority = 'a'";

@@ -22,19 +22,14 @@ use starling_types::{
 pub(super) enum Value {
     /// Text in quotes.
     Text(String),
-    /// Text from a variable or a flag: may stand for a number or a truth value as well.
+    /// Text from a variable or a flag. It may also be a number or a boolean.
     Word(String),
-    /// A whole number.
     Integer(i64),
-    /// A number with a point.
     Float(f64),
-    /// `true` or `false`.
     Boolean(bool),
     /// Something that no setting takes, such as a date.
     Other(String),
-    /// Several.
     List(Vec<Sourced>),
-    /// A table.
     Table(Table),
 }
 
@@ -81,13 +76,13 @@ impl Value {
 
 /// A setting that can be read from a [`Value`].
 pub(super) trait FromValue: Sized {
-    /// What would be right, as the end of a sentence: "must be ...".
+    /// Describes the valid values, in the form "must be ...".
     const EXPECTED: &'static str;
 
     /// Whether the value must not be shown in an error.
     const IS_SECRET: bool = false;
 
-    /// Reads it; `None` for anything but what [`FromValue::EXPECTED`] says.
+    /// Parses the value; `None` unless it matches [`FromValue::EXPECTED`].
     fn from_value(value: &Value) -> Option<Self>;
 }
 
@@ -172,7 +167,7 @@ impl FromValue for bool {
     }
 }
 
-/// How many of something: at least one.
+/// A positive integer.
 pub(super) struct Count(pub(super) usize);
 
 impl FromValue for Count {
@@ -184,7 +179,7 @@ impl FromValue for Count {
     }
 }
 
-/// A share of a whole.
+/// A fraction from 0 to 1.
 pub(super) struct Share(pub(super) f64);
 
 impl FromValue for Share {
@@ -200,7 +195,7 @@ impl FromValue for Share {
     }
 }
 
-/// What a service is called.
+/// A non-empty service name.
 pub(super) struct ServiceName(pub(super) String);
 
 impl FromValue for ServiceName {
@@ -257,7 +252,7 @@ impl FromValue for DurationOrZero {
         let (number, rest) = number_and_unit(value.as_text()?)?;
         let has_unit = !rest.starts_with(|c: char| c.is_ascii_digit());
         let ms = duration::parse_ms(&format!("{number}{rest}")).filter(|_| has_unit)?;
-        // A year is more than any of these can mean, and far from overflowing anything.
+        // No setting needs more than a year, and a year can't cause an overflow.
         (ms <= 365 * 24 * 3_600_000).then(|| Self(Duration::from_millis(ms)))
     }
 }
