@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use http::HeaderMap;
 use http::header::ACCEPT;
 
-/// The place of the type that the client likes best, the first one where several are as welcome. `None`: none of
-/// them is acceptable. Elements of `Accept` that are no media range are passed over.
+/// The index of the type that the client prefers, or of the first in a tie. `None` if none is acceptable. Malformed
+/// elements of `Accept` are ignored.
 pub fn preferred(headers: &HeaderMap, types: &[(&str, &str)]) -> Option<usize> {
     let mut ranges = Vec::new();
     for line in headers.get_all(ACCEPT) {
@@ -41,7 +41,7 @@ impl<'a> Range<'a> {
         Some(Self { main, sub, thousandths })
     }
 
-    /// How closely it names a type: 2 is exactly, 0 is `*/*`.
+    /// How specifically the range matches a type: 2 is exact, 0 is `*/*`.
     fn precision(&self, (main, sub): (&str, &str)) -> Option<u8> {
         let main_fits = self.main.eq_ignore_ascii_case(main);
         match (self.main, self.sub) {
@@ -53,7 +53,7 @@ impl<'a> Range<'a> {
     }
 }
 
-/// `0`, `1`, with up to three decimals; in thousandths. Java's own client leaves the 0 before them out.
+/// Parses a q-value into thousandths. The leading 0 is optional, because Java's built-in client omits it.
 fn parse_weight(text: &str) -> Option<u16> {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     if decimals.len() > 3 || !decimals.bytes().all(|b| b.is_ascii_digit()) {
@@ -67,7 +67,7 @@ fn parse_weight(text: &str) -> Option<u16> {
     }
 }
 
-/// The weight of the range that names a type most closely; 0: not acceptable.
+/// The weight of the most specific range that matches a type; 0: not acceptable.
 fn weight(ranges: &[Range<'_>], media_type: (&str, &str)) -> u16 {
     let fitting = ranges.iter().filter_map(|range| {
         range.precision(media_type).map(|precision| (precision, range.thousandths))

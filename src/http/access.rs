@@ -1,4 +1,4 @@
-//! Judges requests: who calls, and may they? What each call needs stands in the table of routes.
+//! Authenticates and authorizes requests. The table of routes lists the requirement of each call.
 
 use std::sync::Arc;
 
@@ -17,26 +17,26 @@ use starling_node::operation::{Caller, CallerError, Grant, Proof, Service};
 use starling_protocol::bearer::BearerToken;
 use starling_types::{AuthMode, Bucket, KeyPath, Right};
 
-/// What a caller is asked for that has sent nothing.
+/// The `WWW-Authenticate` challenge for a request without credentials.
 const CHALLENGE: &str = "Bearer realm=\"starling\"";
 
-/// What a call needs.
+/// The access requirement of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Nothing: anybody may call, also where callers have to be known.
+    /// Anybody may call, even if authentication is enforced.
     Nothing,
-    /// A caller whom the cluster knows.
+    /// Any authenticated caller.
     Known,
     /// A caller with this right, in the bucket that the path names if it names one.
     Right(Right),
-    /// A known caller, and for each operation in the body the right that it needs.
+    /// An authenticated caller with the right for each operation in the body.
     OfOperations,
     /// A caller with `admin`, whatever `auth` says.
     AdminAlways,
 }
 
 impl Need {
-    /// Whether it changes the cluster, a bucket or a token, so that the log says who did it.
+    /// Whether the call needs `admin`, so that the log names its caller.
     #[doc(hidden)]
     pub fn is_noted(self) -> bool {
         matches!(self, Self::Right(Right::Admin) | Self::AdminAlways)
@@ -44,11 +44,11 @@ impl Need {
 }
 
 impl App {
-    /// Refuses a request whose caller may not make it. Where `auth` is `warn`, it only says so.
+    /// Rejects an unauthorized request. With `auth = "warn"`, it only logs the request.
     #[doc(hidden)]
     pub fn judge(&self, call: &mut Call<'_>, shown: &Shown, need: Need) -> Result<(), Failure> {
         let auth = self.service.auth();
-        // Even where nobody needs a token, logs name the token that was sent.
+        // Even if no token is required, logs name the token that was sent.
         let is_logged = || {
             let has_proof =
                 || call.head.headers.contains_key(AUTHORIZATION) || shown.certificate().is_some();
@@ -75,7 +75,7 @@ impl App {
         })
     }
 
-    /// Lets what was refused pass unless callers are bound, and notes it.
+    /// Logs and counts a denial, and returns it only if access control is enforced.
     fn enforce<'a>(
         &self,
         judged: Result<(), Failure>,
@@ -83,7 +83,7 @@ impl App {
         asked: impl FnOnce() -> RefusedCall<'a>,
     ) -> Result<(), Failure> {
         let Err(failure) = judged else { return Ok(()) };
-        // Where there can be no tokens yet, nobody can be blamed for having none.
+        // Other failures mean that tokens are not available yet, which is not the caller's fault.
         let is_of_caller = matches!(failure.code(), Code::Unauthenticated | Code::Forbidden);
         if auth != AuthMode::Off && is_of_caller {
             let is_served = auth == AuthMode::Warn;
@@ -94,7 +94,7 @@ impl App {
     }
 }
 
-/// Who calls.
+/// Authenticates the caller.
 fn identify(
     service: &dyn Service,
     authorization: Option<&HeaderValue>,
@@ -117,19 +117,21 @@ fn identify(
     })
 }
 
-/// Whoever reads a list that is sent part by part, or waits for changes. Judged for each part, since a token may be revoked meanwhile.
+/// The caller of a streamed list or of a wait for changes. Access is checked again for each part, because the token may
+/// be revoked meanwhile.
 #[doc(hidden)]
 pub struct Reader {
     service: Arc<dyn Service>,
     authorization: Option<HeaderValue>,
     shown: Arc<Shown>,
     bucket: Bucket,
-    /// The prefix under which the request was allowed. A certificate can get a token with another one.
+    /// The key prefix under which the request was allowed. A certificate may later map to a token with a different
+    /// prefix.
     prefix: String,
 }
 
 impl Reader {
-    /// Who has asked for a list of this bucket; `None`: anybody may have it.
+    /// Captures the caller's credentials; `None` if anybody may read.
     #[doc(hidden)]
     pub fn of(app: &App, call: &Call<'_>, bucket: &Bucket) -> Option<Self> {
         let Parts { headers, extensions, .. } = call.head;
@@ -166,7 +168,7 @@ impl App {
         bucket: &Bucket,
     ) -> Result<(), Failure> {
         let auth = self.service.auth();
-        // Without a caller, the whole request was judged already.
+        // Without a caller, the check of the whole request was enough.
         let Some(caller) = call.caller.as_ref().filter(|_| auth != AuthMode::Off) else {
             return Ok(());
         };
@@ -212,7 +214,7 @@ pub(super) fn prefix_of<'c>(call: &'c Call<'_>) -> Option<&'c str> {
     call.caller.as_ref()?.entry.grant.tenancy().prefix.as_deref()
 }
 
-/// The bucket that the path names. One that is malformed is refused by whoever reads the whole path.
+/// The bucket in the path. A malformed name is rejected later, by the handler.
 pub(super) fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
     let names_one = |kind| {
         matches!(
@@ -229,7 +231,7 @@ pub(super) fn bucket_of(call: &Call<'_>) -> Option<Bucket> {
     target::bucket(call.rest().split('/').next().unwrap_or_default()).ok()
 }
 
-/// Refuses a caller without the right to what it does in `bucket`, or anywhere.
+/// Rejects a caller that lacks `right`, either in `bucket` or altogether.
 fn allow(
     caller: &Caller,
     right: Right,
@@ -246,12 +248,12 @@ fn allow(
         None => return Ok(()),
     };
     let detail = format!(
-        "token {caller} lacks the right {lacking}; use another one, or have one made by whoever has admin"
+        "token {caller} lacks the right {lacking}; use another one, or ask an admin to create one"
     );
     Err(Failure::new(Code::Forbidden, detail))
 }
 
-/// Refuses the key in the path. A malformed one is refused by the handler.
+/// Checks the key in the path against the token's prefix. A malformed key is rejected by the handler.
 fn allow_path(caller: &Caller, call: &Call<'_>) -> Result<(), Failure> {
     let has_key = call.route.is_some_and(|route| route.key_form.is_some());
     if has_key
@@ -275,7 +277,7 @@ fn allow_keys(caller: &Caller, begin: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Refuses an isolated caller the routes that every other token may read, except those whose handlers hide other buckets.
+/// Denies an isolated caller the status routes, except those whose handlers hide other buckets.
 fn allow_status(caller: &Caller, call: &Call<'_>) -> Result<(), Failure> {
     let grant = &caller.entry.grant;
     let is_allowed = match call.route.map_or("", |route| route.template) {
@@ -309,7 +311,7 @@ impl From<CallerError> for Failure {
     }
 }
 
-/// What was refused.
+/// A denied call, for the log.
 struct RefusedCall<'a> {
     call: &'a Call<'a>,
     /// Method and route, without the key.
@@ -324,12 +326,12 @@ impl<'a> RefusedCall<'a> {
     }
 }
 
-/// The name that a client's program gives itself, if it is short.
+/// The `User-Agent`, if it is short.
 fn agent(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers.get(USER_AGENT).filter(|agent| agent.len() <= 200)
 }
 
-/// Logs refused requests, but never so many that they fill the disk.
+/// Logs denied requests, with a rate limit so that they can't fill the disk.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct Strangers(LineLimit);

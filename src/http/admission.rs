@@ -1,20 +1,16 @@
 //! Limits how many requests a node answers at once, so that it stays quick under overload.
 //!
-//! When requests come faster than a cluster can answer them, they queue, and each further request
-//! only makes all others wait longer. Then even the quickest requests take long, whether the queues
-//! are at processors, disks or peers. So every tenth of a second a node looks at how long the
-//! quickest tenth of its reads and of its writes took. If that is above what is tolerable, the
-//! limit drops below the number of requests in flight, in proportion to the excess; else it grows
-//! by steps, up to `max_requests`. A request beyond the limit gets 429 at once, before it costs
-//! anything.
+//! When requests arrive faster than a cluster can serve them, they queue, and each further request delays all others.
+//! Then even the fastest requests are slow, whether the queues are at processors, disks or peers. So every 100 ms a
+//! node checks the 10th percentile of its read and write latencies. If that is above the tolerable latency, the limit
+//! drops below the number of requests in flight, in proportion to the excess. Otherwise the limit grows in steps, up to
+//! `max_requests`. A request beyond the limit gets 429 at once, before it costs anything.
 //!
-//! Only the quickest tenth counts, and only of requests that succeed: a slow or dead peer delays
-//! the requests that need it, not all, and is no reason to refuse others. (That the least delay and
-//! not the mean tells a queue that stands from one that drains is from Nichols and Jacobson,
-//! "Controlling queue delay", CACM 2012.) What is tolerable depends on how long requests take while
-//! few are in flight, however long that is, so that a slow disk or a distant peer is not mistaken
-//! for a queue. A request's time begins when it has arrived whole: a slow upload says nothing about
-//! the node.
+//! Only the fastest tenth of successful requests counts: a slow or dead peer delays only the requests that need it, and
+//! is no reason to reject others. (The minimum delay, unlike the mean, distinguishes a standing queue from a draining
+//! one: Nichols and Jacobson, "Controlling queue delay", CACM 2012.) The tolerable latency is relative to a baseline
+//! measured with few requests in flight, so a slow disk or a distant peer is not mistaken for a queue. Latency counts
+//! from when a request has fully arrived, because a slow upload says nothing about the node.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -28,41 +24,41 @@ const COUNTS: u32 = 10;
 /// The limit never falls below this, which is enough to keep a node busy. Fewer requests in flight
 /// than this are "few".
 const FEW: usize = 32;
-/// The quickest requests may take this many times as long as they do while few are in flight.
+/// The tolerable latency, as a multiple of the baseline.
 const TOLERABLE: f64 = 2.0;
-/// The quickest requests may always take this long.
+/// A latency up to this is always tolerable.
 const UNNOTICED: Duration = Duration::from_millis(8);
-/// The quickest requests may take this long while it is unknown what they take with few in flight.
+/// The tolerable latency while the baseline is unknown.
 const TOLERABLE_UNKNOWN: Duration = Duration::from_millis(40);
 /// The excess must last for this many intervals; a shorter one is a burst.
 const LASTING: usize = 2;
 /// After this many intervals without successful requests, past excesses are forgotten.
 const FORGOTTEN: u32 = 10;
-/// Fewer measured times than this say nothing.
+/// The minimum number of samples for a percentile.
 const ENOUGH: u32 = 5;
-/// The weight of one interval in the average of what is usual.
+/// The weight of one interval in the baseline's moving average.
 const LEARNING: f64 = 1.0 / 8.0;
 
-/// What a request does with a key.
+/// The kind of a key request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
     Read,
     Write,
 }
 
-/// See the module's head.
+/// An adaptive limit on concurrent requests.
 #[derive(Debug)]
 pub(super) struct Admission {
     max_requests: usize,
     limit: AtomicUsize,
     in_flight: AtomicUsize,
-    /// What requests took, by [`Class`].
+    /// Latencies, by [`Class`].
     times: [Times; 2],
-    /// How long requests took that were admitted while few were in flight.
+    /// Latencies of the requests that were admitted while few were in flight.
     times_of_few: [Times; 2],
 }
 
-/// One admitted request, while it is answered.
+/// Counts an admitted request as in flight until it is dropped.
 #[derive(Debug)]
 pub(super) struct Permit<'a> {
     in_flight: &'a AtomicUsize,
@@ -96,8 +92,8 @@ impl Admission {
         }
     }
 
-    /// Admits a request for a key; returns the limit if there are too many. `idle` is how many of
-    /// those in flight only wait for memory: they keep no others out.
+    /// Admits a key request, or returns the limit that it exceeds. `idle` requests only wait for memory, and don't
+    /// count.
     pub(super) fn admit(&self, idle: usize) -> Result<Permit<'_>, usize> {
         self.admit_within(self.limit.load(Ordering::Relaxed), idle)
     }
@@ -157,13 +153,12 @@ impl Admission {
     }
 }
 
-/// What is known of how long requests take.
+/// The latency history from which the limit is computed.
 #[derive(Debug, Default)]
 struct Judge {
-    /// How long the quickest requests take while few are in flight, in seconds, by [`Class`].
+    /// The baseline: the 10th percentile while few requests are in flight, in seconds, by [`Class`].
     usual: [Option<f64>; 2],
-    /// The time of the quickest requests as a multiple of what is tolerable, in the last intervals
-    /// with enough successful requests.
+    /// The 10th percentile divided by the tolerable latency, for the latest intervals with enough samples.
     excesses: [f64; LASTING],
     /// How many intervals have passed since then.
     silent: u32,
@@ -181,7 +176,7 @@ impl Judge {
             let tolerable = usual.map_or(TOLERABLE_UNKNOWN.as_secs_f64(), |it| it * TOLERABLE);
             Some(times.take_quickest()? / tolerable.max(UNNOTICED.as_secs_f64()))
         };
-        // The lesser of reads and writes: if either is quick, no queue stands.
+        // Take the smaller excess: if either reads or writes are fast, there is no standing queue.
         let found = admission.times.iter().zip(&self.usual).filter_map(excess).reduce(f64::min);
         match found {
             Some(excess) => {
@@ -198,7 +193,7 @@ impl Judge {
     }
 }
 
-/// The limit after an interval with `in_flight` requests in the mean.
+/// The limit after an interval with an average of `in_flight` requests.
 fn next_limit(limit: usize, max: usize, in_flight: usize, excess: f64) -> usize {
     let least = FEW.min(max);
     if excess <= 1.0 {
@@ -231,8 +226,8 @@ impl Times {
         self.0[step].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The longest time in the quickest tenth, in seconds, of the requests since the last call that
-    /// returned one; `None` while they are too few.
+    /// Returns the 10th percentile in seconds, and resets the histogram. With too few samples, returns `None` and keeps
+    /// them.
     fn take_quickest(&self) -> Option<f64> {
         if self.0.iter().map(|count| count.load(Ordering::Relaxed)).sum::<u32>() < ENOUGH {
             return None;
@@ -257,13 +252,13 @@ mod tests {
     const MANY: usize = 100;
 
     #[test]
-    fn a_quiet_node_takes_as_many_as_it_may() {
+    fn a_quiet_node_admits_up_to_the_maximum() {
         let limit = (0..100).fold(FEW, |limit, _| next_limit(limit, MAX, 10, 0.5));
         assert_eq!(limit, MAX);
     }
 
     #[test]
-    fn slow_requests_lower_the_limit_to_below_what_is_there() {
+    fn slow_requests_lower_the_limit_below_the_number_in_flight() {
         assert_eq!(next_limit(MAX, MAX, 100, 1.25), 80);
         assert_eq!(next_limit(MAX, MAX, 500, 20.0), 250);
     }
@@ -274,8 +269,8 @@ mod tests {
         assert_eq!(next_limit(8, 8, 8, 100.0), 8);
     }
 
-    /// If times are in proportion to the requests in flight, the limit settles, from both sides,
-    /// about where they are just tolerable.
+    /// If latency is proportional to the requests in flight, the limit converges from both sides to about the tolerable
+    /// latency.
     #[test]
     fn the_limit_settles_where_it_is_tolerable() {
         for start in [FEW, MAX] {
@@ -299,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_to_come_through_does_while_keys_are_refused() {
+    fn priority_requests_are_admitted_while_key_requests_are_rejected() {
         let admission = Admission::new(MAX);
         admission.limit.store(1, Ordering::Relaxed);
         let _held = admission.admit(0);
@@ -340,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_tolerable_follows_what_is_usual() {
+    fn the_tolerable_latency_follows_the_baseline() {
         let mut judge = Judge::default();
         assert!(excess(&mut judge, Class::Write, MANY, 200) > 2.0, "nothing is known");
         // A disk on which each write takes 200 ms.
@@ -351,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn what_many_take_is_never_learnt() {
+    fn latency_under_load_never_enters_the_baseline() {
         let mut judge = Judge::default();
         excess(&mut judge, Class::Write, 0, 1);
         for _ in 0..100 {
@@ -368,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn quick_reads_beside_slow_writes_are_no_queue() {
+    fn fast_reads_with_slow_writes_are_not_overload() {
         let (mut judge, admission) = (Judge::default(), Admission::new(MAX));
         for _ in 0..LASTING {
             take(&admission, Class::Read, MANY, 1);
@@ -379,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_slow_is_forgotten_where_nothing_succeeds_any_more() {
+    fn past_excess_is_forgotten_when_no_request_succeeds() {
         let mut judge = Judge::default();
         assert!(excess(&mut judge, Class::Write, MANY, 1_000) > 1.0);
         let admission = Admission::new(MAX);

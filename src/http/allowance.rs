@@ -1,8 +1,8 @@
 //! How long a transfer may keep memory that others wait for.
 //!
-//! A slow client, or a malicious one, holds memory for its value for as long as the transfer lasts.
-//! That harms nobody while there is room for others. Once a request waits for room, a transfer has
-//! to end if it has been slower than [`HttpLimits::least_bytes_per_second`] over its whole length.
+//! A slow or malicious client holds memory for its value for as long as the transfer lasts. That is harmless while the
+//! memory budget has space. Once another request waits for memory, a transfer is ended if its average rate is below
+//! [`HttpLimits::least_bytes_per_second`].
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance {
     until: Instant,
-    /// What each byte adds, where the length is not known beforehand.
+    /// The time earned per byte, if the length is not known in advance.
     per_byte: Duration,
 }
 
 impl Allowance {
-    /// The time allowed for a transfer of `bytes`: at the least rate, plus one pause of `body_timeout`. `None` for small
-    /// transfers: they hold no shared memory.
+    /// The time allowed for `bytes` at the minimum rate, plus one `body_timeout`. `None` for small transfers, which
+    /// hold no shared memory.
     pub fn new(bytes: u64, limits: &HttpLimits) -> Option<Self> {
         let needed = || Duration::from_secs(bytes) / limits.least_bytes_per_second.max(1);
         let until = || Instant::now() + limits.body_timeout + needed();
@@ -57,7 +57,7 @@ mod tests {
     use starling_node::memory::Memory;
 
     #[tokio::test(start_paused = true)]
-    async fn only_who_is_slow_gives_way_and_only_to_those_who_wait() {
+    async fn only_slow_transfers_end_and_only_while_others_wait() {
         let memory = Memory::new(8 << 20);
         let room = &memory.clients;
         let limits = HttpLimits::default();

@@ -1,4 +1,4 @@
-//! Building blocks of answers: the body, and header values.
+//! Building blocks of responses: the body, and header values.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -28,11 +28,10 @@ use starling_node::operation::{Acks, EtagSet, ReadFreshness};
 use starling_protocol::causality::Dot;
 use starling_types::text::{BASE64, Hex, fill_digits};
 
-/// An answer of the API.
+/// A response of the API.
 pub type Answer = http::Response<Payload>;
 
-/// An answer's body: pieces that are sent one after the other without being copied together. What is
-/// made only as the client takes it can follow them.
+/// A response body: pieces that are sent in order without being concatenated, optionally followed by a stream.
 #[derive(Debug, Default)]
 pub struct Payload {
     first: Piece,
@@ -43,7 +42,7 @@ pub struct Payload {
     places: Option<Arc<Vec<TenantPlace>>>,
 }
 
-/// Bytes that keep their request open until the connection has sent them.
+/// Bytes that hold their request's concurrency slots until the connection has sent them.
 struct PlacedBytes {
     bytes: Bytes,
     _places: Arc<Vec<TenantPlace>>,
@@ -58,7 +57,7 @@ impl AsRef<[u8]> for PlacedBytes {
 /// A part of a body.
 #[derive(Debug)]
 pub enum Piece {
-    /// As it is.
+    /// Sent unchanged.
     Plain(Bytes),
     /// Sent in base64, and encoded in small parts on its way.
     Base64(Bytes),
@@ -79,7 +78,7 @@ impl Piece {
         bytes.is_empty()
     }
 
-    /// Bytes left to send, as they are encoded.
+    /// The remaining length after encoding.
     fn len(&self) -> u64 {
         match self {
             Self::Plain(bytes) => bytes.len() as u64,
@@ -100,19 +99,17 @@ impl Piece {
 }
 
 impl Payload {
-    /// Several pieces.
     pub fn pieces(pieces: impl IntoIterator<Item = Piece>) -> Self {
         let mut rest: VecDeque<Piece> =
             pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
         Self { first: rest.pop_front().unwrap_or_default(), rest, ..Self::default() }
     }
 
-    /// A body that is made as the client takes it, so that its length is not known beforehand. Of
-    /// what is made, no more waits to be sent than a connection buffers.
+    /// A streamed body of unknown length. It is produced no further ahead than the connection's buffer.
     ///
-    /// Where the stream fails, the answer breaks off, and the client can tell. The same happens where
-    /// nothing goes out for [`body_timeout`](super::limits::HttpLimits::body_timeout): a stream that has
-    /// to wait for longer sends something meanwhile.
+    /// If the stream fails, the response is aborted in a way that the client can detect. The same happens if nothing is
+    /// sent for [`body_timeout`](super::limits::HttpLimits::body_timeout), so a stream that waits longer must send
+    /// keep-alive data.
     pub fn stream<S>(pieces: S) -> Self
     where
         S: TryStream<Ok = Bytes, Error: Into<BoxError>> + Send + 'static,
@@ -125,7 +122,8 @@ impl Payload {
         self.share = Some(share);
     }
 
-    /// Keeps a request's places until all is sent. A small body frees them at once, before its client can ask again.
+    /// Holds a request's concurrency slots until the body is sent. A small body frees them at once, before its client
+    /// can send the next request.
     pub(super) fn keep_places(&mut self, places: Vec<TenantPlace>) {
         if self.more.is_some() || self.len() > SMALL_BYTES as u64 {
             self.places = Some(Arc::new(places));
@@ -137,7 +135,7 @@ impl Payload {
         self.share.is_some()
     }
 
-    /// Bytes left to send, but for those that are yet to be made.
+    /// The bytes left to send, not counting the stream.
     pub fn len(&self) -> u64 {
         self.first.len() + self.rest.iter().map(Piece::len).sum::<u64>()
     }
@@ -213,11 +211,11 @@ impl http_body::Body for Payload {
     }
 }
 
-/// Marks an answer of unknown length that holds memory for which others may wait.
+/// Marks a response of unknown length that holds memory for which others may wait.
 #[derive(Clone, Copy, Debug)]
 pub struct HoldsMemory;
 
-/// An answer in axum's type.
+/// Converts a response to axum's type.
 pub fn into_response(mut answer: Answer) -> Response {
     if answer.body().more.is_some() && answer.body().has_share() {
         answer.extensions_mut().insert(HoldsMemory);
@@ -247,19 +245,19 @@ pub fn json(body: &impl Serialize) -> Answer {
 /// How many elements of a long list are encoded at a time.
 const ELEMENTS_AT_ONCE: usize = 256;
 
-/// 200 with a JSON object whose last field is a long list. The list is encoded as the client takes it.
+/// 200 with a JSON object whose last field is a long list. The list is encoded as the client reads it.
 pub fn json_with_list<T>(fields: &impl Serialize, name: &str, list: Vec<T>) -> Answer
 where
     T: Serialize + Send + 'static,
 {
     let fields = serde_json::to_string(fields).expect("views have string keys only");
-    let fields = fields.strip_suffix('}').expect("an object ends so");
+    let fields = fields.strip_suffix('}').expect("a JSON object ends with a brace");
     let begin = format!("{fields},\"{name}\":[");
     let parts = (0..list.len()).step_by(ELEMENTS_AT_ONCE).map(move |start| {
         let end = list.len().min(start + ELEMENTS_AT_ONCE);
         let part = serde_json::to_string(&list[start..end]).expect("views have string keys only");
         let separator = if start == 0 { "" } else { "," };
-        // Without the brackets of a list of its own.
+        // Strip the chunk's own brackets.
         format!("{separator}{}", &part[1..part.len() - 1])
     });
     let all = once(begin).chain(parts).chain(once("]}".to_owned()));
@@ -276,9 +274,9 @@ pub fn with_type(content_type: HeaderValue, body: impl Into<Bytes>) -> Answer {
     answer
 }
 
-/// Turns the answer of a GET into that of a HEAD: status and headers stay. `Content-Length` is that
-/// of the body, even if the body was left out. A 300 has neither length nor type, because its body
-/// was never made; and where GET tells no length, HEAD tells none.
+/// Turns a GET response into a HEAD response, keeping status and headers. `Content-Length` is the length of the omitted
+/// body. A 300 has neither length nor type, because its body was never built. If GET sends no length, neither does
+/// HEAD.
 pub fn strip_for_head(answer: &mut Answer) {
     let body = std::mem::take(answer.body_mut());
     match answer.status() {
@@ -294,7 +292,7 @@ pub fn strip_for_head(answer: &mut Answer) {
     }
 }
 
-/// Adds the headers that every answer about a key carries.
+/// Adds the headers that every response about a key carries.
 pub fn protect(headers: &mut HeaderMap) {
     use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, VARY, X_CONTENT_TYPE_OPTIONS};
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -304,16 +302,16 @@ pub fn protect(headers: &mut HeaderMap) {
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
 }
 
-/// A text that the node made: tokens, names, numbers. All of them are plain ASCII.
+/// A header value that the node generated, such as a token or a name. These are always ASCII.
 pub fn text(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).expect("what the node names is plain ASCII")
+    HeaderValue::from_str(text).expect("generated header values are ASCII")
 }
 
 /// Like [`text`], from parts. Each response about a key has several such headers, and formatting takes twice as long.
 fn joined(parts: &[&str]) -> HeaderValue {
     let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
     parts.iter().for_each(|part| bytes.extend_from_slice(part.as_bytes()));
-    HeaderValue::from_maybe_shared(Bytes::from(bytes)).expect("what the node names is plain ASCII")
+    HeaderValue::from_maybe_shared(Bytes::from(bytes)).expect("generated header values are ASCII")
 }
 
 /// A number. `HeaderValue::from` allocates twice.
@@ -346,7 +344,7 @@ pub fn etag(set: EtagSet, form: &str) -> HeaderValue {
     joined(&["\"", Hex::new(set.0).last(32), form, "\""])
 }
 
-/// The last second of the year 9999, in milliseconds since 1970: later moments have no text.
+/// The end of the year 9999, in milliseconds since 1970. Later times can't be formatted.
 const LAST_MS: u64 = 253_402_300_799_999;
 
 /// The date of a moment; `None` beyond the year 9999.
@@ -362,8 +360,7 @@ pub fn http_date(wall_ms: u64) -> Option<HeaderValue> {
     (wall_ms <= LAST_MS).then(|| text(&date().to_string()))
 }
 
-/// An RFC 3339 text with milliseconds, as JSON shows moments. Those beyond the year 9999 are shown
-/// as its end.
+/// Formats a time as RFC 3339 with milliseconds, clamped to the end of the year 9999.
 pub fn rfc3339(wall_ms: u64) -> String {
     let at = moment(wall_ms.min(LAST_MS)).expect("not beyond the year 9999");
     let (hour, minute, second, milli) = at.to_hms_milli();
@@ -390,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_have_both_forms() {
+    fn times_format_as_http_dates_and_rfc_3339() {
         let ms = 784_111_777_042;
         assert_eq!(http_date(ms).expect("in range"), "Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(rfc3339(ms), "1994-11-06T08:49:37.042Z");
@@ -416,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_is_encoded_in_parts_and_is_what_it_would_be_at_once() {
+    fn a_list_encoded_in_chunks_equals_the_whole_encoding() {
         for len in [0, 1, ELEMENTS_AT_ONCE, ELEMENTS_AT_ONCE + 1, 3 * ELEMENTS_AT_ONCE] {
             let list: Vec<usize> = (0..len).collect();
             let fields = serde_json::json!({"version": 5});
@@ -430,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_made_in_small_parts_and_is_what_it_would_be_at_once() {
+    fn base64_encoded_in_chunks_equals_the_whole_encoding() {
         for len in [1, 2, 3, ENCODED_BYTES, ENCODED_BYTES + 1, 3 * ENCODED_BYTES + 2] {
             let bytes: Vec<u8> = (0..len).map(|i| (i % 251) as u8).collect();
             let payload = Payload::pieces([Piece::Base64(bytes.clone().into())]);

@@ -1,5 +1,4 @@
-//! One request from its head to its answer: the frame around its handler. The limit of requests in
-//! flight is here, and what every answer has in common.
+//! The steps around every handler, including admission control and the headers that all responses share.
 
 use std::any::Any;
 use std::net::SocketAddr;
@@ -61,13 +60,13 @@ pub trait Observer: Send + Sync + 'static {
     /// A client connected.
     fn connection_opened(&self);
 
-    /// One of those connections ended.
+    /// A client's connection ended.
     fn connection_closed(&self);
 
     /// A client was turned away at `max_connections`.
     fn connection_refused(&self);
 
-    /// A caller lacked the right to what it asked for, and was served all the same or not.
+    /// A caller lacked a right. The flag says whether the request was served anyway.
     fn access_refused(&self, _is_served: bool) {}
 
     /// A limit of a token or of a bucket has refused a request. The other name is empty.
@@ -92,7 +91,7 @@ pub trait Observer: Send + Sync + 'static {
         TopView::default()
     }
 
-    /// What backups are made with; `None`: the node has no files.
+    /// The checkpoints for backups; `None` if the node has no files.
     fn checkpoints(&self) -> Option<&dyn super::Checkpoints> {
         None
     }
@@ -102,13 +101,13 @@ pub trait Observer: Send + Sync + 'static {
         false
     }
 
-    /// What the process logs.
+    /// The current log filter.
     fn log(&self) -> LogView;
 
-    /// Changes what it logs. `None` returns to the filter of the settings.
+    /// Sets the log filter. `None` restores the configured one.
     ///
     /// # Errors
-    /// What is wrong with the filter.
+    /// The filter is invalid.
     fn set_log_filter(&self, filter: Option<&str>) -> Result<(), String>;
 }
 
@@ -120,9 +119,9 @@ pub struct App {
     pub observer: Arc<dyn Observer>,
     /// Limits on what clients can use.
     pub limits: HttpLimits,
-    /// What the port speaks TLS with, if it does.
+    /// The port's TLS credentials, if it uses TLS.
     pub credentials: Option<Arc<Credentials>>,
-    /// The pages in browsers that may use it.
+    /// The web origins that may use the API.
     pub origins: Origins,
     pub(super) admission: Arc<Admission>,
     pub(super) watchers: Watchers,
@@ -134,12 +133,11 @@ pub struct App {
     pub(super) is_closing: AtomicBool,
 }
 
-/// The API, as each connection needs it.
+/// The state and the router, shared by all connections.
 #[derive(Clone)]
 pub struct Api {
-    /// What its requests share.
     pub app: Arc<App>,
-    /// Leads each request that is for no key to its route, and through [`App::answer`] to its handler.
+    /// Routes all requests except key requests, through [`App::answer`] to their handlers.
     pub router: Router,
 }
 
@@ -159,30 +157,30 @@ impl Api {
     }
 }
 
-/// One request, while it is answered.
+/// A request in progress.
 #[derive(Debug)]
 pub struct Call<'a> {
     /// Method, target, headers.
     pub head: &'a Parts,
-    /// Where its path leads; `None`: nowhere.
+    /// The matching route, if any.
     pub route: Option<&'static Route>,
-    /// Names it in logs.
+    /// Identifies the request in logs.
     pub request_id: RequestId,
-    /// When its head was complete.
+    /// When the headers had arrived.
     pub started: Instant,
-    /// The level it asks for, as a label of metrics.
+    /// The requested consistency level, as a metrics label.
     pub level: &'static str,
     /// When the whole request had arrived.
     pub complete: Instant,
     /// How many requests were in flight when it was admitted.
     pub others: usize,
-    /// It has waited for a change, so its time says nothing about the node.
+    /// The request waited for a change, so its latency says nothing about the node.
     pub has_waited: bool,
     /// The other end of its connection.
     pub client: Option<SocketAddr>,
-    /// Who sends it, if that was asked and is known.
+    /// The caller, if authentication ran and succeeded.
     pub caller: Option<Caller>,
-    /// What it changes, for the log.
+    /// A description of the requested update, for the audit log.
     pub subject: Option<String>,
     /// Set for a batch, once its body is read.
     pub batch: Option<Box<BatchSummary>>,
@@ -191,12 +189,11 @@ pub struct Call<'a> {
     pub(super) metered: Mutex<Metered>,
 }
 
-/// What the log says of a batch.
+/// A summary of a batch for the log.
 #[derive(Debug)]
 pub struct BatchSummary {
-    /// How many operations it has.
     pub operations: usize,
-    /// The key of the first one, if that is valid.
+    /// The key of the first operation, if it is valid.
     pub first: Option<KeyPath>,
 }
 
@@ -225,12 +222,11 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether only the head of the answer is wanted.
     pub fn is_head(&self) -> bool {
         self.head.method == Method::HEAD
     }
 
-    /// What follows the fixed part of the route in the path, as it was sent.
+    /// The path after the route's fixed prefix, not decoded.
     pub fn rest(&self) -> &'a str {
         self.route.map_or("", |route| route.rest_of(self.head.uri.path()))
     }
@@ -280,7 +276,7 @@ impl App {
         }
     }
 
-    /// Answers a request to a route, or to a path that has none, even if its handler panics.
+    /// Returns a response even if there is no route, or if the handler panics.
     pub(super) async fn answer(
         &self,
         route: Option<&'static Route>,
@@ -312,7 +308,7 @@ impl App {
         };
         let outcome = trouble.map_or("ok", Code::name);
         if let (Ok(answer), Some(class)) = (&done, class_of(call.kind(), &head.method))
-            // The time of large values says nothing about other requests.
+            // The latency of large values says nothing about other requests.
             && !answer.body().has_share()
             && !body.was_large()
             && !call.has_waited
@@ -351,7 +347,7 @@ impl App {
         u8::try_from(holders.count()).map_or(n, |holders| n.min(holders.max(1)))
     }
 
-    /// The client's request id if it is usable, else a new one.
+    /// The client's request id if it is usable, otherwise a new one.
     fn request_id(&self, headers: &HeaderMap) -> RequestId {
         let names = [&headers::REQUEST_ID, &headers::X_REQUEST_ID];
         let texts = names.into_iter().filter_map(|name| headers.get(name)?.to_str().ok());
@@ -371,7 +367,7 @@ impl App {
         admitted.map(Some).map_err(Self::overloaded)
     }
 
-    /// Waits for memory for a large answer, before it is made.
+    /// Waits for memory for a large response, before it is made.
     pub async fn make_room(&self, bytes: usize) -> Result<Share, Failure> {
         let share = self.service.memory().clients.take(bytes, Instant::now() + PATIENCE).await;
         share.ok_or_else(|| OperationError::Overloaded.into())
@@ -380,13 +376,13 @@ impl App {
     /// The error for a request beyond `limit` requests in flight.
     pub(super) fn overloaded(limit: usize) -> Failure {
         let detail = format!(
-            "this node has {limit} requests in flight, which is all it takes now; retry after a \
+            "this node has {limit} requests in flight, which is its current limit; retry after a \
              pause, or through another node"
         );
         Failure::new(Code::Overloaded, detail)
     }
 
-    /// A request for a key was refused at once.
+    /// Counts a key request that was shed.
     pub(super) fn refused_key(&self, method: &Method) {
         let operation = operation(Some(RouteKind::Keys), method);
         self.observer.request_finished(operation, "", Code::Overloaded.name(), 0.0);
@@ -405,7 +401,7 @@ impl App {
             return Ok(answer);
         }
         let Some(route) = call.route else {
-            let detail = "there is nothing at this path; see /openapi.json for what there is";
+            let detail = "there is nothing at this path; see /openapi.json for the valid paths";
             return Err(Failure::new(Code::NoSuchRoute, detail));
         };
         let Some(handler) = route.handler(&head.method) else {
@@ -428,7 +424,7 @@ impl App {
         done.map_err(|failure| preconditions::explain(failure, &head.headers))
     }
 
-    /// Adds what all answers have in common.
+    /// Turns a handler's result into a response, and adds the common headers.
     pub(super) fn finish(&self, call: &Call<'_>, done: Result<Answer, Failure>) -> Answer {
         let is_key = call.kind().is_some_and(RouteKind::is_for_data);
         let is_write = !call.head.method.is_safe();
@@ -462,8 +458,8 @@ impl App {
         answer
     }
 
-    /// The answer to a request whose head could not be read; `came` is what has arrived of it. It may have
-    /// been a write of a key, so the answer has all that the answer to one has.
+    /// The response to a request whose headers could not be parsed; `came` has the bytes received. The request may have
+    /// been a key write, so the response has all fields of a failed write.
     pub fn refuse(&self, code: Code, detail: &str, came: &[u8]) -> Answer {
         self.observer.request_finished("unread", "", code.name(), 0.0);
         let signature = Signature {
@@ -475,7 +471,7 @@ impl App {
         refusal((code, detail), came, &signature)
     }
 
-    /// Adds the date to an answer that hyper does not write; hyper dates the others.
+    /// Adds `Date` to a response that bypasses hyper. Hyper adds it to all others.
     pub(super) fn date(&self, answer: &mut Answer) {
         if let Some(date) = answer::http_date(self.service.wall_ms()) {
             answer.headers_mut().insert(DATE, date);
@@ -506,7 +502,7 @@ fn check_host(head: &Parts) -> Result<(), Failure> {
         }
         (Some(_), Some(_)) => "the Host header came more than once; send it once",
         (Some(host), None) if is_host(host.as_bytes()) => return Ok(()),
-        (Some(_), None) => "the Host header is no name or address, with or without a port",
+        (Some(_), None) => "the Host header is not a name or an address, with or without a port",
     };
     Err(Failure::new(Code::InvalidRequest, detail))
 }

@@ -1,4 +1,4 @@
-//! Writes down who has changed the cluster, a bucket or a token: one line each, whatever became of it.
+//! Logs each request to change the cluster, a bucket or a token, with its caller and outcome.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -9,10 +9,10 @@ use super::error::Code;
 /// The longest subject that is written whole, in bytes.
 const MAX_BYTES: usize = 1_000;
 
-/// The call that works out a change, and makes none.
+/// This route only plans a transition, so it is not logged.
 const CHANGES_NOTHING: &str = "/v1/cluster/plan";
 
-/// Notes a call that has ended, if it changes something. Those that were refused are noted where they are.
+/// Logs a finished call if it is an update. Denied calls are logged by `access`.
 pub(super) fn note(call: &Call<'_>, outcome: &'static str) {
     let Some(route) = call.route else { return };
     let need = route.need(&call.head.method);
@@ -29,7 +29,7 @@ pub(super) fn note(call: &Call<'_>, outcome: &'static str) {
     tracing::info!(target: "starling::audit", request_id = %call.request_id, who, client, forwarded_for, what, subject, outcome, "a change was asked for");
 }
 
-/// What a body asks for, without what it leaves as it is.
+/// Summarizes a request body, without the fields that change nothing.
 pub(super) fn summary(body: &impl Serialize) -> String {
     let mut value = serde_json::to_value(body).unwrap_or_default();
     if let Some(fields) = value.as_object_mut() {
@@ -43,7 +43,7 @@ pub(super) fn summary(body: &impl Serialize) -> String {
     shortened(value.to_string())
 }
 
-/// A patch as it was sent: `null` and `false` change something in it.
+/// A patch with all its fields, because `null` and `false` are meaningful in a patch.
 pub(super) fn whole(patch: &impl Serialize) -> String {
     shortened(serde_json::to_value(patch).unwrap_or_default().to_string())
 }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_has_what_is_asked_for_and_an_end() {
+    fn a_summary_omits_unset_fields_and_is_truncated() {
         let body =
             json!({"join": [], "leave": ["b"], "dead": {}, "epoch": null, "accept_loss": false});
         assert_eq!(summary(&body), r#"{"leave":["b"]}"#);

@@ -1,5 +1,4 @@
-//! Request bodies: limits on their size, on how long they may stand still, and on the memory that
-//! all of them take together.
+//! Request bodies, with limits on their size, their stalls and their total memory.
 //!
 //! A large body gets its share of memory before it is read, and before the client gets
 //! `100 Continue`. So no request holds half a body while it waits for memory for the rest. A body
@@ -29,15 +28,13 @@ use starling_node::operation::OperationError;
 const MAX_SKIPPED_BYTES: u64 = 64 * 1024;
 /// How long reading and dropping it may take in all.
 const MAX_SKIPPING: Duration = Duration::from_secs(2);
-/// A request whose body takes longer than this gives up its place among those in flight, and is
-/// admitted again once it has arrived whole.
+/// A request whose body takes longer than this releases its admission permit, and is admitted again once the body is
+/// complete.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// The body of a request.
 #[derive(Debug)]
 pub struct RequestBody<'a> {
     incoming: Body,
-    /// How many bytes of it have been read.
     read_bytes: usize,
     limits: &'a HttpLimits,
     /// The client waits for `100 Continue`, which hyper sends when the body is first polled.
@@ -45,9 +42,9 @@ pub struct RequestBody<'a> {
     state: BodyState,
     admission: &'a Admission,
     memory: &'a Memory,
-    /// The place of its request among those in flight.
+    /// The request's admission permit.
     permit: Option<Permit<'a>>,
-    /// When the request gives up that place, if its body is not whole by then.
+    /// When the permit is released, if the body is not complete by then.
     slow_at: Instant,
     share: Option<Share>,
     /// How long it may keep that share while others wait.
@@ -59,9 +56,9 @@ pub struct RequestBody<'a> {
 enum BodyState {
     /// There may be more.
     Open,
-    /// To its end.
+    /// The body was read to its end.
     Whole,
-    /// It failed, stalled or was given up: no other request can follow it.
+    /// The body failed, stalled or was abandoned, so the connection can't be reused.
     Broken,
 }
 
@@ -86,13 +83,12 @@ impl<'a> RequestBody<'a> {
         }
     }
 
-    /// Gives the request its place among those in flight. It loses that place if its body is slow
-    /// to arrive: clients that send slowly must not keep others out.
+    /// Holds the request's admission permit. A slow body releases it early, so that slow clients can't block others.
     pub(super) fn take_place(&mut self, permit: Option<Permit<'a>>) {
         self.permit = permit;
     }
 
-    /// Gives up the place, because the request was answered.
+    /// Releases the admission permit.
     pub(super) fn leave_place(&mut self) {
         self.permit = None;
     }
@@ -105,8 +101,8 @@ impl<'a> RequestBody<'a> {
     /// Reads the body to its end. The bytes of a large one hold its share of memory.
     ///
     /// # Errors
-    /// `value-too-large`, before anything is read where `Content-Length` says so; `overloaded`;
-    /// `body-timeout`; `invalid-request` where it breaks off or its framing is wrong.
+    /// `value-too-large`, before reading if `Content-Length` is too large; `overloaded`; `body-timeout`;
+    /// `invalid-request` if the body is truncated or wrongly framed.
     pub async fn read(&mut self, max_bytes: usize) -> Result<Bytes, Failure> {
         self.check_announced(max_bytes)?;
         let had_place = self.permit.is_some();
@@ -135,8 +131,8 @@ impl<'a> RequestBody<'a> {
         Ok(())
     }
 
-    /// Waits for a share of memory for `bytes`, unless they are few or the body has a share
-    /// already. It has to arrive within its allowance if others wait for that memory.
+    /// Reserves memory for `bytes`, unless the body is small or already has a share. If others wait for that memory,
+    /// the body must arrive within `allowance`.
     async fn make_room(
         &mut self,
         bytes: usize,
@@ -171,11 +167,11 @@ impl<'a> RequestBody<'a> {
         Ok(whole.freeze())
     }
 
-    /// The next piece as it arrives, of at most `max_bytes` in all; `None` at the end. This is for who
-    /// does not need the whole body at once: it takes no share of memory then, whatever its length.
+    /// The next chunk, or `None` at the end. `max_bytes` limits the whole body. A body that is streamed this way takes
+    /// no share of memory.
     ///
     /// # Errors
-    /// Those of [`read`](Self::read), but for `overloaded`.
+    /// The errors of [`read`](Self::read), except `overloaded`.
     pub async fn next(&mut self, max_bytes: usize) -> Result<Option<Bytes>, Failure> {
         self.check_announced(max_bytes)?;
         self.awaits_continue = false;
@@ -219,7 +215,7 @@ impl<'a> RequestBody<'a> {
             match timeout_at(until, self.incoming.frame()).await {
                 Ok(frame) => return Ok(frame),
                 Err(_) if until == stalled_at => {
-                    let detail = "the body stood still for too long; send it without pausing";
+                    let detail = "the body stalled for too long; send it without pausing";
                     return Err(self.timed_out(detail));
                 }
                 Err(_) if self.permit.is_some() && until == self.slow_at => self.permit = None,
@@ -245,7 +241,7 @@ impl<'a> RequestBody<'a> {
     }
 
     /// Reads and drops the rest of the body, so that the connection can take the next request.
-    /// Returns false if that is too much: the connection must then close after the answer.
+    /// Returns false if that is too much: the connection must then close after the response.
     pub async fn skip(&mut self) -> bool {
         if self.incoming.is_end_stream() || self.state == BodyState::Whole {
             return true;

@@ -14,7 +14,7 @@ use starling_api::buckets::{
 };
 use starling_types::{AuthMode, Bucket};
 
-/// `GET /v1/buckets?all=`: those with properties of their own, or all that hold keys too.
+/// `GET /v1/buckets?all=`: the buckets with their own properties, and with `all` also those that hold keys.
 ///
 /// # Errors
 /// `invalid-parameter`, `upgrade-unfinished`, `not-ready`.
@@ -46,7 +46,7 @@ pub async fn list(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::json(&BucketsView { buckets }))
 }
 
-/// A token for some buckets must not learn what the others hold, nor a token with a prefix what the other keys hold.
+/// Whether the caller may see a bucket's size. A token must learn nothing about data outside its buckets or its prefix.
 fn may_count(app: &App, call: &Call<'_>, bucket: &Bucket) -> bool {
     let grant = call.caller.as_ref().map(|caller| &caller.entry.grant);
     app.service.auth() != AuthMode::Enforce
@@ -96,7 +96,7 @@ pub async fn change(
 /// `PATCH /v1/buckets/{bucket}`: changes only the properties that the body names, and answers as a PUT does.
 ///
 /// # Errors
-/// Those of [`change`].
+/// The errors of [`change`].
 pub async fn patch(
     app: &App,
     call: &mut Call<'_>,

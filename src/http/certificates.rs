@@ -18,13 +18,13 @@ use starling_tls::Credentials;
 use starling_tls::invitation::{Claim, Invitation};
 use starling_types::{InvitationId, Serial};
 
-/// A node has few names.
+/// The maximum number of addresses in a node's certificate.
 const MOST_ADDRESSES: usize = 16;
 
 /// `POST /v1/invitations`.
 ///
 /// # Errors
-/// `no-authority`, `unsupported-media-type`, `value-too-large`, `invalid-request`, and those of a change.
+/// `no-authority`, `unsupported-media-type`, `value-too-large`, `invalid-request`, and the errors of a cluster state update.
 pub async fn invite(
     app: &App,
     call: &Call<'_>,
@@ -57,11 +57,11 @@ pub async fn invite(
     Ok(answer)
 }
 
-/// `POST /v1/invitations/{id}`: needs no token, as the invitation has signed it.
+/// `POST /v1/invitations/{id}`: needs no token, because the request is signed with the invitation.
 ///
 /// # Errors
 /// `invitation-used`, `invitation-expired`, `no-authority`, `unsupported-media-type`, `value-too-large`,
-/// `invalid-request`, `not-ready`, and those of a change.
+/// `invalid-request`, `not-ready`, and the errors of a cluster state update.
 pub async fn redeem(
     app: &App,
     call: &Call<'_>,
@@ -74,8 +74,8 @@ pub async fn redeem(
         return Err(no_authority("tls.authority_key"));
     }
     let wrong = |what: &str| Failure::new(Code::InvalidRequest, what.to_owned());
-    let key = STANDARD.decode(key).map_err(|_| wrong("key is no base64"))?;
-    let signature = STANDARD.decode(signature).map_err(|_| wrong("signature is no base64"))?;
+    let key = STANDARD.decode(key).map_err(|_| wrong("key is not base64"))?;
+    let signature = STANDARD.decode(signature).map_err(|_| wrong("signature is not base64"))?;
     if addresses.len() > MOST_ADDRESSES {
         return Err(wrong("there are more than 16 addresses"));
     }
@@ -84,7 +84,7 @@ pub async fn redeem(
     let invited = app.service.invited(id)?.ok_or_else(expired)?;
     let claim = Claim { id, key: &key, addresses: &addresses };
     if !claim.is_signed(&invited.key, &signature) {
-        return Err(wrong("the invitation has not signed this; send what it has signed"));
+        return Err(wrong("the signature is not valid; sign this key and these addresses with the invitation"));
     }
     app.service.redeem(id, *blake3::hash(&key).as_bytes()).await?;
     let issued = credentials.issue(&invited.node, &addresses, &key);
@@ -109,13 +109,13 @@ pub async fn revoked(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `DELETE /v1/certificates/{serial}`: answers once every node that is up refuses the certificate.
 ///
 /// # Errors
-/// `invalid-parameter`, and those of a change.
+/// `invalid-parameter`, and the errors of a cluster state update.
 pub async fn revoke(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     debug_assert_eq!(call.head.method, Method::DELETE);
     query::none(call.head.uri.query())?;
     let serial = Serial::new(call.rest());
     let serial = serial.map_err(|error| Failure::new(Code::InvalidParameter, error.to_string()))?;
-    // Nobody trusts a certificate for longer than its authority.
+    // The revocation is needed only until the certificate authority expires.
     let until = app.credentials.as_ref().and_then(|credentials| credentials.authority_ends());
     app.service.revoke(serial, until).await?;
     Ok(answer::no_content())

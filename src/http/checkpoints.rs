@@ -13,10 +13,9 @@ use starling_types::BackupId;
 
 /// The holds and checkpoints of a node, each under the id of its backup.
 pub trait Checkpoints: Send + Sync {
-    /// Begins a hold.
     fn begin_hold(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>>;
 
-    /// A hold that has lasted since it began.
+    /// Describes a hold. Fails if it has ended.
     fn hold(&self, id: BackupId) -> Result<HoldView, CheckpointError>;
 
     /// Ends a hold, if it exists.
@@ -25,7 +24,7 @@ pub trait Checkpoints: Send + Sync {
     /// Makes a checkpoint during the hold with the same id, unless it exists.
     fn make(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>>;
 
-    /// What a checkpoint has.
+    /// Describes a checkpoint.
     fn show(&self, id: BackupId) -> Result<CheckpointView, CheckpointError>;
 
     /// Up to [`PIECE_BYTES`] of a file that the checkpoint's manifest names.
@@ -54,7 +53,7 @@ pub enum CheckpointError {
     )]
     NoCheckpoint,
     /// The manifest names no such file.
-    #[error("the checkpoint has no such file; its manifest names those that it has")]
+    #[error("the checkpoint has no such file; see its manifest")]
     NoFile,
     /// The disk fails.
     #[error("the checkpoint can't be made or read: {0}")]

@@ -24,7 +24,8 @@ use starling_types::NodeId;
 pub async fn show(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     if app.isolated(call).is_some() {
-        // An import needs the cluster's id and limits. The verdict, the statuses and a transition tell of other buckets.
+        // An import needs the cluster's id and limits. The verdict, the statuses and the transition would reveal other
+        // buckets.
         return Ok(answer::json(&ClusterView { transition: None, ..app.service.cluster()? }));
     }
     Ok(answer::json(&app.service.overview().await?))
@@ -46,15 +47,15 @@ pub async fn patch(
     show(app, call).await
 }
 
-/// Memory for one partition of a table, with three replicas of short names. Its JSON takes no more.
+/// The estimated memory per partition, for three replicas with short names. The JSON is no larger.
 const PARTITION_BYTES: usize = 256;
-/// A table with more partitions is turned into JSON as the client takes it.
+/// A table with more partitions is streamed.
 const MAX_PARTITIONS_AT_ONCE: usize = 4_096;
 
 /// `GET /v1/cluster/ring?n=&next=`.
 ///
 /// # Errors
-/// `not-ready`; `overloaded`; `invalid-parameter` where there is no table for that n, or no transition.
+/// `not-ready`; `overloaded`; `invalid-parameter` if there is no table for that n, or no transition.
 pub async fn ring(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let (n, next) = which_ring(call.head.uri.query())?;
     let cluster = app.service.cluster()?;
@@ -118,7 +119,7 @@ pub async fn repair(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `GET /v1/tasks?node=`.
 ///
 /// # Errors
-/// `invalid-parameter` where that node says nothing; `not-ready` where another one is to be asked.
+/// `invalid-parameter` if the named node does not respond; `not-ready` if this node can't ask others yet.
 pub async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     let Some(name) = query::only(call.head.uri.query(), "node")? else {
         return Ok(answer::json(&app.service.tasks()));
@@ -134,8 +135,8 @@ pub async fn tasks(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/repair?accept_loss=&from=`.
 ///
 /// # Errors
-/// `not-ready`; `invalid-parameter`; `internal` where not all nodes have given up their damaged
-/// keys; with `from`, those of a change.
+/// `not-ready`; `invalid-parameter`; `internal` if not all nodes have given up their damaged
+/// keys; with `from`, the errors of a cluster state update.
 pub async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let wrong = |detail| Failure::new(Code::InvalidParameter, detail);
     let (mut accept_loss, mut from) = (None, None);
@@ -170,7 +171,7 @@ pub async fn begin_repair(app: &App, call: &mut Call<'_>) -> Result<Answer, Fail
 /// `POST /v1/cluster/plan`.
 ///
 /// # Errors
-/// `unsupported-media-type`, `value-too-large`, `invalid-request`, and those of a change.
+/// `unsupported-media-type`, `value-too-large`, `invalid-request`, and the errors of a cluster state update.
 pub async fn plan(
     app: &App,
     call: &Call<'_>,
@@ -184,7 +185,7 @@ pub async fn plan(
 /// `POST /v1/cluster/apply`.
 ///
 /// # Errors
-/// `unsupported-media-type`, `value-too-large`, `invalid-request`, and those of a change.
+/// `unsupported-media-type`, `value-too-large`, `invalid-request`, and the errors of a cluster state update.
 pub async fn apply(
     app: &App,
     call: &mut Call<'_>,
@@ -199,7 +200,7 @@ pub async fn apply(
 /// `POST /v1/cluster/abort`.
 ///
 /// # Errors
-/// `no-transition`, and those of a change.
+/// `no-transition`, and the errors of a cluster state update.
 pub async fn abort(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     app.service.abort().await?;
@@ -209,7 +210,7 @@ pub async fn abort(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/cluster/upgrade`.
 ///
 /// # Errors
-/// `upgrade-unfinished`, and those of a change.
+/// `upgrade-unfinished`, and the errors of a cluster state update.
 pub async fn upgrade(app: &App, call: &Call<'_>) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     let feature_level = app.service.finish_upgrade().await?;

@@ -1,6 +1,6 @@
 //! One client's connection: hyper's state machine, driven under our timeouts.
 //!
-//! hyper's own head timeout closes the connection without an answer, and applies to idle
+//! hyper's own header timeout closes the connection without a response, and applies to idle
 //! connections too. So the driver keeps the time itself, and answers 408 if a request stopped
 //! halfway.
 
@@ -39,12 +39,12 @@ use starling_tls::{Newcomer, Visitor};
 
 /// Targets of [`MAX_TARGET_BYTES`], 32 KiB of headers, method and version.
 const MAX_HEAD_BYTES: usize = MAX_TARGET_BYTES + 32 * 1024 + 64;
-/// The most that hyper buffers in each direction. A connection may keep it while it is idle.
+/// The size limit of hyper's buffer in each direction. An idle connection may keep the buffer.
 const MAX_BUFFER_BYTES: usize = 64 * 1024;
-/// How long the server reads and drops after its last answer. Closing with unread bytes would reset
-/// the connection, and the client might lose the answer.
+/// How long the server discards input after its last response. Closing with unread bytes would reset the connection,
+/// and the client might lose the response.
 const LINGER: Duration = Duration::from_secs(2);
-/// How long a last answer may take to go out.
+/// The timeout for sending a final response.
 const GOODBYE: Duration = Duration::from_secs(1);
 
 /// How hyper's part ended.
@@ -62,7 +62,7 @@ enum End {
 pub fn protocol() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
-        // A client may close its side after the request and still wait for the answer.
+        // A client may close its side after the request and still wait for the response.
         .half_close(true)
         .header_read_timeout(None)
         .max_header_size(MAX_HEAD_BYTES)
@@ -70,14 +70,13 @@ pub fn protocol() -> http1::Builder {
     builder
 }
 
-/// What is known of the client before its first request.
+/// A client before its first request.
 #[derive(Debug, Default)]
 pub struct Guest {
-    /// The other end of its connection.
     pub address: Option<SocketAddr>,
-    /// There if it has said nothing yet.
+    /// Set until the client sends data.
     pub newcomer: Option<Newcomer>,
-    /// There if it has shown a certificate that counts.
+    /// Set if the client has presented a valid certificate.
     pub visitor: Option<Visitor>,
 }
 
@@ -117,7 +116,7 @@ pub async fn drive(
             if is_stopping && phase == Phase::Idle {
                 return Poll::Ready(End::Expired(phase));
             }
-            // Reset only if it must fire earlier, or has fired: most phases end long before.
+            // Reset the timer only if it must fire earlier, or has fired. Most phases end long before their deadline.
             if until < timer.deadline() {
                 timer.as_mut().reset(until);
             }
@@ -156,8 +155,8 @@ async fn exchange(
     // An empty body takes no allocation.
     let mut request =
         request.map(|body| if body.is_end_stream() { Body::empty() } else { Body::new(body) });
-    // Nearly all requests are for keys. The router would take memory for each of them: for the key, which is read from
-    // the path in any case, and for the service that it leads to.
+    // Nearly all requests are for keys, so they bypass the router. It would allocate for the captured key and for the
+    // route's service.
     let answer = match router::find_key(request.uri().path()) {
         Some(route) => {
             // A wait watches its connection, and the caller's rights are checked again after it.
@@ -195,7 +194,7 @@ async fn leave(
         (Some(status), _) => Some(cause(status, unread)),
         (None, End::NotHttp) => Some(cause(StatusCode::BAD_REQUEST, unread)),
         (None, End::Expired(Phase::Head)) => Some(HEAD_TIMEOUT),
-        // The beginning of a head, which came together with the last request.
+        // The start of another request arrived together with the previous one.
         (None, End::Expired(Phase::Idle)) if !unread.is_empty() => Some(HEAD_TIMEOUT),
         (None, _) => None,
     };
@@ -214,7 +213,7 @@ const HEAD_TIMEOUT: (Code, &str) = (
     "the request's headers did not all arrive in time; send the request again, without pausing",
 );
 
-/// What is wrong with a request that hyper refused with this status.
+/// The error for a request that hyper rejected with this status.
 fn cause(status: StatusCode, unread: &[u8]) -> (Code, &'static str) {
     if has_long_target(unread) || status == StatusCode::URI_TOO_LONG {
         return (Code::TargetTooLong, TARGET_TOO_LONG);
@@ -223,7 +222,7 @@ fn cause(status: StatusCode, unread: &[u8]) -> (Code, &'static str) {
         let detail = "there are more than 100 headers, or the head is above 48 KiB; send less";
         return (Code::HeadersTooLarge, detail);
     }
-    let detail = "this is no well-formed HTTP/1.1 request; check the request line (bytes beyond \
+    let detail = "this is not a well-formed HTTP/1.1 request; check the request line (bytes beyond \
                   plain ASCII are percent-encoded), the headers and the framing of the body";
     (Code::InvalidRequest, detail)
 }
@@ -243,7 +242,7 @@ pub async fn is_for_operations(stream: &mut BufReader<impl Stream>, patience: Du
     std::str::from_utf8(path).is_ok_and(router::is_for_operations)
 }
 
-/// Sends the bytes of a last answer and closes, reading and dropping for at most `patience`.
+/// Sends a final response and closes, discarding input for at most `patience`.
 pub async fn say_goodbye(stream: &mut impl Stream, answer: &[u8], patience: Duration) {
     let sending = async {
         stream.write_all(answer).await?;
@@ -254,13 +253,13 @@ pub async fn say_goodbye(stream: &mut impl Stream, answer: &[u8], patience: Dura
     }
 }
 
-/// Closes our side, then reads and drops until the client closes its own.
+/// Closes our side, and discards input until the client closes its side.
 async fn linger(stream: &mut impl Stream, patience: Duration) {
     if stream.shutdown().await.is_err() {
         return;
     }
     let drop_all = async {
-        // Not on the stack: every connection would have room for it all its life.
+        // On the heap, because an array would enlarge every connection's future.
         let mut dropped = vec![0; 16 * 1024];
         while stream.read(&mut dropped).await? > 0 {}
         io::Result::Ok(())
@@ -269,18 +268,18 @@ async fn linger(stream: &mut impl Stream, patience: Duration) {
     let _ = timeout(patience, drop_all).await;
 }
 
-/// The bytes of an answer that hyper does not write.
+/// Serializes a response that bypasses hyper.
 pub fn encode(answer: &Answer) -> Vec<u8> {
     let status = answer.status();
     let reason = status.canonical_reason().unwrap_or_default();
     let mut head = format!("HTTP/1.1 {} {reason}\r\n", status.as_str());
     for (name, value) in answer.headers() {
         let value = value.to_str().unwrap_or_default();
-        write!(head, "{name}: {value}\r\n").expect("a String takes everything");
+        write!(head, "{name}: {value}\r\n").expect("writing to a String can't fail");
     }
     if !answer.headers().contains_key(CONTENT_LENGTH) {
         write!(head, "content-length: {}\r\n", answer.body().len())
-            .expect("a String takes everything");
+            .expect("writing to a String can't fail");
     }
     head.push_str("\r\n");
     let mut bytes = head.into_bytes();

@@ -1,14 +1,13 @@
-//! Finds where one request of a connection ends and the next begins, and where an answer ends. From
-//! outside hyper, only lengths tell of requests: that of what was read, and that of the body that
-//! hyper has found in it.
+//! Finds the boundaries of requests and responses on a connection. Hyper does not expose request boundaries, so they
+//! are derived from the bytes read and from the body length that hyper reports.
 
-/// What is known of the last request on a connection.
+/// The framing state of a connection's latest request.
 #[derive(Clone, Copy, Debug)]
 pub struct Framing {
-    /// Bytes received after its head. `None` for good once the boundary is lost: after a head in
-    /// pieces, a chunked body, or a request that began before the last one had ended.
+    /// Bytes received after the request's headers. Permanently `None` once the boundary is lost: after fragmented
+    /// headers, a chunked body, or a pipelined request.
     behind_head: Option<u64>,
-    /// The length of its body; `None` until its head was read.
+    /// The length of its body; `None` until its header block was read.
     body: Option<u64>,
 }
 
@@ -36,7 +35,7 @@ impl Framing {
             self.behind_head = head_end(bytes).map(|end| len - end as u64);
             self.body = None;
         } else {
-            // Until hyper has read the head, these bytes may belong to it. Its end is not searched
+            // Until hyper has read the header block, these bytes may belong to it. Its end is not searched
             // for again.
             self.behind_head =
                 self.behind_head.filter(|_| self.body.is_some()).map(|had| had + len);
@@ -44,7 +43,7 @@ impl Framing {
         }
     }
 
-    /// hyper has read the head. `bytes` is the length of the body, if the head states it.
+    /// hyper has read the header block. `bytes` is the length of the body, if the header block states it.
     pub fn has_body(&mut self, bytes: Option<u64>) {
         self.body = bytes;
         self.give_up_beyond_body();
@@ -85,7 +84,7 @@ impl RequestLine {
     }
 }
 
-/// How the end of an answer's body is found.
+/// How the end of a response's body is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     /// By its length.
@@ -96,7 +95,7 @@ pub(super) enum Extent {
     Connection,
 }
 
-/// A message on its way out, which ends somewhere in what hyper writes.
+/// Tracks an outgoing message, to find its end in hyper's output.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outgoing {
     /// Bytes up to its end, or up to the size of the next chunk.
@@ -109,7 +108,6 @@ impl Outgoing {
     /// The state between two messages.
     pub(super) const NONE: Self = Self { left: 0, chunk: None };
 
-    /// A message with such a head and body.
     pub(super) fn new(head_bytes: u64, body: Extent) -> Self {
         match body {
             Extent::Bytes(bytes) => Self { left: head_bytes + bytes, chunk: None },
@@ -118,7 +116,6 @@ impl Outgoing {
         }
     }
 
-    /// Whether nothing of it is left.
     pub(super) fn has_ended(&self) -> bool {
         self.left == 0 && self.chunk.is_none()
     }
@@ -137,7 +134,7 @@ impl Outgoing {
             if let Some(digit) = char::from(*byte).to_digit(16) {
                 self.chunk = Some(size << 4 | u64::from(digit));
             } else if *byte == b'\n' {
-                // A line end follows the chunk, and even the empty one, as there are no trailers.
+                // Every chunk ends in CRLF, including the last, empty one, because there are no trailers.
                 self.left = size + 2;
                 self.chunk = (size > 0).then_some(0);
             }
@@ -145,7 +142,7 @@ impl Outgoing {
     }
 }
 
-/// Where a request's head ends: after its first empty line. Lines may end without a carriage
+/// Where a request's headers end: after the first empty line. Lines may end without a carriage
 /// return, as in hyper's parser. `None` if the end is not there, or if empty lines come first,
 /// which that parser skips.
 fn head_end(bytes: &[u8]) -> Option<usize> {
@@ -164,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_ends_behind_its_first_empty_line() {
+    fn headers_end_after_the_first_empty_line() {
         assert_eq!(head_end(b"GET / HTTP/1.1\r\nA: b\r\n\r\nbody\r\n\r\n"), Some(24));
         assert_eq!(head_end(b"GET / HTTP/1.1\nA: b\n\nbody"), Some(21));
         assert_eq!(head_end(b"GET / HTTP/1.1\r\nA: b\r\n"), None);
@@ -172,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fragment_is_seen_in_the_first_line_alone() {
+    fn a_fragment_is_detected_only_in_the_request_line() {
         for (parts, expected) in [
             (&["GET /a#b HTTP/1.1\r\nA: b\r\n"][..], true),
             (&["GET /a HTTP/1.1\r\nA: #\r\n\r\n#"], false),
@@ -187,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_answer_is_found_however_it_is_cut() {
+    fn the_end_of_a_response_is_found_for_any_split() {
         const HEAD: &str = "HTTP/1.1 200 OK\r\n\r\n";
         let chunks = format!("{HEAD}1\r\n0\r\n1a\r\n0\r\n\r\n456789abcdef012345678\r\n0\r\n\r\n");
         for (whole, body) in [
@@ -223,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_whole_request_is_the_next() {
+    fn bytes_after_a_complete_request_begin_the_next() {
         assert!(after(b"GET / HTTP/1.1\r\n\r\n", Some(0), b"").awaits_request());
         assert!(after(b"PUT / HTTP/1.1\r\n\r\nabc", Some(3), b"").awaits_request());
         assert!(after(b"PUT / HTTP/1.1\r\n\r\n", Some(3), b"abc").awaits_request());
@@ -231,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_overlap_or_come_otherwise_are_never_told_apart_again() {
+    fn a_lost_request_boundary_is_never_regained() {
         let next = b"PUT / HTTP/1.1\r\n\r\nabc";
         // Two more while the first is being answered.
         let mut overlapping = after(b"GET / HTTP/1.1\r\n\r\n", Some(0), next);

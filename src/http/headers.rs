@@ -12,13 +12,13 @@ pub const META_PREFIX: &str = "meta-";
 pub static ACKS: HeaderName = HeaderName::from_static("starling-acks");
 /// The opaque token of what the client has seen.
 pub static CONTEXT: HeaderName = HeaderName::from_static("starling-context");
-/// A tombstone is there.
+/// The key has a tombstone.
 pub static DELETED: HeaderName = HeaderName::from_static("starling-deleted");
-/// The epoch of the cluster state that the answer was made in.
+/// The epoch of the cluster state that the response was made in.
 pub static EPOCH: HeaderName = HeaderName::from_static("starling-epoch");
 /// The code of the error.
 pub static ERROR: HeaderName = HeaderName::from_static("starling-error");
-/// From when on the key reads as deleted.
+/// When the key expires.
 pub static EXPIRES: HeaderName = HeaderName::from_static("starling-expires");
 /// Names the request in logs.
 pub static REQUEST_ID: HeaderName = HeaderName::from_static("starling-request-id");

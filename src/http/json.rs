@@ -15,7 +15,7 @@ const JSON: &str = "application/json";
 /// RFC 7396.
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
-/// The `Content-Type` of a body without its parameters; empty where there is none.
+/// The `Content-Type` of a body without its parameters; empty if there is none.
 pub fn media_type(headers: &HeaderMap) -> &str {
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     content_type.and_then(|text| text.split(';').next()).unwrap_or_default().trim()
@@ -33,10 +33,10 @@ pub async fn parse<T: DeserializeOwned>(
     parse_up_to(MAX_JSON_BYTES, call, body).await
 }
 
-/// The same with another limit on the body's size.
+/// Like `parse`, with a custom size limit.
 ///
 /// # Errors
-/// Those of [`parse`].
+/// The errors of [`parse`].
 pub async fn parse_up_to<T: DeserializeOwned>(
     max_bytes: usize,
     call: &Call<'_>,
@@ -49,10 +49,10 @@ pub async fn parse_up_to<T: DeserializeOwned>(
     parse_any(max_bytes, body).await
 }
 
-/// The same for a call that takes a JSON merge patch.
+/// Like `parse`, for a JSON merge patch.
 ///
 /// # Errors
-/// Those of [`parse`].
+/// The errors of [`parse`].
 pub async fn parse_patch<T: DeserializeOwned>(
     call: &Call<'_>,
     body: &mut RequestBody<'_>,

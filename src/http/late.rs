@@ -11,23 +11,20 @@ use starling_types::text::BASE64;
 /// A value up to this size is encoded at once: a piece of its own would cost more than it saves.
 const ENCODED_AT_ONCE: usize = 8 << 10;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct LateJson {
     pieces: Vec<Piece>,
-    /// What follows the last piece.
+    /// The text after the last piece.
     text: Vec<u8>,
     /// The length of the pieces as they are sent.
     pieces_bytes: usize,
 }
 
 impl LateJson {
-    /// Empty, with room for a text of about this length.
     pub fn with_room(bytes: usize) -> Self {
         Self { text: Vec::with_capacity(bytes), ..Self::default() }
     }
 
-    /// Makes room for a text of about this length more.
     pub fn reserve(&mut self, bytes: usize) {
         self.text.reserve(bytes);
     }
@@ -79,7 +76,7 @@ impl LateJson {
         self.text.extend_from_slice(END);
     }
 
-    /// Removes the end of what was appended last.
+    /// Removes the suffix `end`.
     fn cut(&mut self, end: &[u8]) {
         assert!(self.text.ends_with(end), "the last field is an empty one");
         self.text.truncate(self.text.len() - end.len());
@@ -90,7 +87,6 @@ impl LateJson {
         self.pieces_bytes + self.text.len()
     }
 
-    /// Appends another one.
     pub fn append(&mut self, other: Self) {
         if other.pieces.is_empty() && other.text.len() <= ENCODED_AT_ONCE {
             self.text.extend_from_slice(&other.text);
@@ -101,14 +97,13 @@ impl LateJson {
         self.pieces.extend(other.pieces);
     }
 
-    /// The body of an answer.
     pub fn into_payload(mut self) -> Payload {
         self.pieces.push(Piece::Plain(self.text.into()));
         Payload::pieces(self.pieces)
     }
 }
 
-/// The length of so many bytes in base64.
+/// The length of `bytes` bytes in base64.
 pub fn encoded_bytes(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4
 }
@@ -121,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_it_would_be_at_once() {
+    fn deferred_encoding_equals_immediate_encoding() {
         let sizes = [0, 1, ENCODED_AT_ONCE, ENCODED_AT_ONCE + 1, 5 * ENCODED_AT_ONCE, 2];
         let value = |size| Bytes::from(vec![7; size]);
         let mut inner = LateJson::default();

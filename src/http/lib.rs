@@ -1,19 +1,20 @@
 //! The client API: HTTP/1.1 on a port of its own. Nothing of the peer protocol is reachable here.
 //!
-//! What holds: every error is a problem document (RFC 9457), those of the HTTP server included.
-//! [`error`] is the only map from causes to statuses. Everything a client can make the node hold
-//! (connections, heads, requests, time) is bounded by [`HttpLimits`], and bodies by the node's
-//! [`Memory`](starling_node::memory::Memory).
+//! Every error is a problem document (RFC 9457), including errors of the HTTP server. [`error`] is the only mapping
+//! from causes to statuses. [`HttpLimits`] bounds the connections, headers, requests and time that a client can use,
+//! and the node's [`Memory`](starling_node::memory::Memory) bounds the bodies.
 //!
-//! While the node opens its data, `opening` answers. Then this is
-//! the way of a request: `server` accepts, `port` does the TLS handshake, and `connection` drives hyper over `wire`, whatever
-//! carries the bytes. axum's router, built from the table in `router`, finds the route. `app` is the
-//! frame around its handler: admission, time, metrics, and what all answers have in common. `kv`
-//! parses into the node's own types and asks the [`Service`](starling_node::operation::Service), and
-//! `answer` and `error` turn what comes back into HTTP.
+//! While the node opens its data, `opening` responds. After that, a request takes these steps:
 //!
-//! A new call is a handler and its line in the table. `body` gives it the request's body whole or
-//! piece by piece; its answer is whole, or made as the client takes it (`answer`).
+//! 1. `server` accepts the connection, and `port` does the TLS handshake.
+//! 2. `connection` drives hyper over `wire`, which wraps the stream.
+//! 3. axum's router, built from the table in `router`, finds the route.
+//! 4. `app` wraps the handler with admission, timing, metrics and the common headers.
+//! 5. `kv` parses the request into the node's types, and calls the [`Service`](starling_node::operation::Service).
+//! 6. `answer` and `error` turn the result into a response.
+//!
+//! To add a call, write a handler and add it to the table of routes. `body` reads the request's body, and `answer`
+//! builds the response. Both can stream.
 //!
 //! This crate must never contain a decision about replicas, a message between nodes, or RocksDB.
 

@@ -1,8 +1,7 @@
-//! What clients can use at most.
+//! Resource limits of the client port.
 
 use std::time::Duration;
 
-/// Limits on what clients can use.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpLimits {
     /// The largest value.
@@ -13,17 +12,17 @@ pub struct HttpLimits {
     pub max_requests: usize,
     /// Requests that wait for changes at once; more are answered with 429.
     pub max_watchers: usize,
-    /// How long a request's head may take, in all; also how long a new connection may be silent.
+    /// The total time for receiving a request's headers; also how long a new connection may be silent.
     pub header_timeout: Duration,
-    /// How long the transfer of a request's body or of an answer may stand still.
+    /// How long the transfer of a request or response body may stall.
     pub body_timeout: Duration,
     /// How long a connection may be idle between two requests.
     pub idle_timeout: Duration,
-    /// How fast a large value has to be sent or taken while others wait for the memory that it holds.
+    /// The minimum transfer rate of a large value while others wait for its memory.
     pub least_bytes_per_second: u32,
     /// How long open connections can still send a request when the server stops.
     pub last_requests: Duration,
-    /// A request for keys that takes this long is logged. Zero: none is.
+    /// Key requests that take this long are logged. Zero disables the log.
     pub slow_request: Duration,
 }
 

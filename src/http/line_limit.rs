@@ -21,7 +21,7 @@ struct LineCount {
 }
 
 impl LineLimit {
-    /// How many lines were left out before this one; `None`: it is left out, too.
+    /// Returns how many lines were suppressed before this one, or `None` to suppress this one too.
     pub(super) fn admit(&self) -> Option<u64> {
         let mut count = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if count.begun.is_none_or(|begun| begun.elapsed() >= PERIOD) {

@@ -24,7 +24,7 @@ use starling_types::{Epoch, RequestId};
 
 /// How many clients are answered at once. The others wait to be accepted.
 const TOGETHER: usize = 64;
-/// How long a client may take to say what it wants, and again to read the answer.
+/// The timeout for receiving a request, and again for sending the response.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// How long accepting pauses when it fails.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -36,9 +36,9 @@ const WHY: &str = "the node is opening its data, which takes long only after a c
 pub struct Opening {
     /// The pages in browsers that may use the API.
     pub origins: Origins,
-    /// Dates the answers.
+    /// The source of the `Date` header.
     pub clock: Arc<dyn Clock>,
-    /// Names the requests.
+    /// The source of request ids.
     pub random: Randomness,
     /// Why the data can't be opened just now.
     pub trouble: Mutex<Option<String>>,
@@ -51,7 +51,7 @@ impl Opening {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
     }
 
-    /// The data is being opened once more.
+    /// Clears the error, because another attempt to open the data begins.
     pub fn tries_again(&self) {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -61,7 +61,7 @@ impl Opening {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Answers the first request of each connection, until it is dropped.
+    /// Responds to the first request of each connection, until this future is dropped.
     pub async fn answer_clients(self: &Arc<Self>, port: &Port) -> Infallible {
         let places = Arc::new(Semaphore::new(TOGETHER));
         loop {
@@ -92,7 +92,7 @@ impl Opening {
         }
     }
 
-    /// The answer to a request that begins with `came`. Health checks are short enough to arrive in one piece.
+    /// The response to a request that begins with `came`. Health checks are short enough to arrive in one piece.
     fn answer(&self, came: &[u8]) -> Answer {
         let mut words = came.split(|byte| matches!(byte, b' ' | b'?'));
         let (method, path) = (words.next(), words.next());
@@ -110,7 +110,7 @@ impl Opening {
                 signature.sign(&mut healthy, came);
                 healthy
             }
-            // `/metrics` is refused too: an empty but successful answer would make alerts treat the node as running.
+            // `/metrics` is refused too: an empty but successful response would make alerts treat the node as running.
             _ => {
                 let trouble = self.trouble();
                 let why = trouble.as_deref().unwrap_or(WHY);

@@ -1,4 +1,4 @@
-//! What operators and machines ask: health, readiness, metrics, the log's filter, errors explained.
+//! The routes for operators and monitors: health, readiness, metrics, the log filter and error pages.
 
 use http::{HeaderValue, Method};
 
@@ -15,7 +15,7 @@ use starling_node::view::Readiness;
 /// Prometheus's text format.
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// `GET /healthz`: any answer means that the process works.
+/// `GET /healthz`: any response means that the process works.
 ///
 /// # Errors
 /// `invalid-parameter`.
@@ -102,7 +102,7 @@ pub async fn acknowledge(app: &App, call: &mut Call<'_>) -> Result<Answer, Failu
 /// `GET /errors/{code}`.
 ///
 /// # Errors
-/// `no-such-route` where there is no such code.
+/// `no-such-route` if there is no such code.
 pub async fn error_page(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
     query::none(call.head.uri.query())?;
     error::error_page(name)

@@ -1,9 +1,8 @@
-//! Pages in browsers: which of them may use the API, and what lets them read its answers (CORS).
+//! Cross-origin checks and CORS: which web pages may use the API and read its responses.
 //!
-//! Any page that somebody opens can have the browser send requests to any address, a node's too. It can't
-//! read the answers, but a change would be done all the same. Browsers say where such a request comes
-//! from, in headers that no page can set: `Sec-Fetch-Site`, and where that is missing, as on plain HTTP,
-//! `Origin`. What has neither comes from no page.
+//! Any web page can make a browser send requests to a node. The page can't read the responses, but a write would still
+//! be applied. Browsers name the source of a request in headers that no page can set: `Sec-Fetch-Site`, or `Origin` if
+//! that is missing, as on plain HTTP. A request with neither does not come from a page.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +23,8 @@ static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// All methods that any path takes.
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
-/// How many seconds a browser may go by the answer to a preflight. Chromium keeps none for longer. An origin that is removed
-/// meanwhile gains nothing from the cached answer: the request itself is still refused.
+/// How many seconds a browser may cache a preflight response; this is Chromium's maximum. An origin that is removed
+/// meanwhile gains nothing, because the request itself is still rejected.
 const PREFLIGHT_SECONDS: u16 = 7_200;
 
 /// The origins whose pages may use the API.
@@ -33,18 +32,16 @@ const PREFLIGHT_SECONDS: u16 = 7_200;
 pub struct Origins {
     /// The host by which clients reach this node.
     own_host: String,
-    /// Others than the node's own.
+    /// The allowed origins, apart from the node's own.
     allowed: BTreeSet<WebOrigin>,
 }
 
 impl Origins {
-    /// `own_host` is the host by which clients reach this node, `allowed` the origins of other pages that
-    /// are let in.
     pub fn new(own_host: &str, allowed: impl IntoIterator<Item = WebOrigin>) -> Self {
         Self { own_host: own_host.to_ascii_lowercase(), allowed: allowed.into_iter().collect() }
     }
 
-    /// Refuses a page of another origin that wants to change something.
+    /// Rejects a mutating request from a foreign origin.
     ///
     /// # Errors
     /// `foreign-origin`.
@@ -74,15 +71,14 @@ impl Origins {
         })
     }
 
-    /// The request's `Origin`, if that is one of the others that are let in.
+    /// The request's `Origin`, if it is in `allowed`.
     fn allowed<'a>(&self, headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
         let is_allowed = !self.allowed.is_empty()
             && origin_of(headers).is_some_and(|origin| self.allowed.contains(&origin));
         headers.get(ORIGIN).filter(|_| is_allowed)
     }
 
-    /// The answer to a browser that asks whether a page may send a request. `None` if the request is not a preflight, or if
-    /// its origin is not allowed.
+    /// The response to a CORS preflight. `None` if the request is not one, or if its origin is not allowed.
     pub(super) fn preflight(&self, head: &Parts) -> Option<Answer> {
         let is_preflight = head.method == Method::OPTIONS
             && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -97,8 +93,8 @@ impl Origins {
         Some(answer)
     }
 
-    /// Lets the page that has sent a request read the answer, if its origin is allowed. Comes after all other
-    /// headers of the answer, which it names.
+    /// Adds the CORS headers if the request's origin is allowed. Call this last, because it lists the response's other
+    /// headers.
     #[doc(hidden)]
     pub fn mark(&self, request: &HeaderMap, answer: &mut HeaderMap) {
         if self.allowed.is_empty() {
@@ -112,10 +108,10 @@ impl Origins {
         }
     }
 
-    /// Does the same for a request that was not read as one. `came` is what has arrived of it.
+    /// Like `mark`, for a request that was not parsed. `came` has the bytes received.
     ///
-    /// If its origin can't be known from that, any page may read the answer: it says only why the node does not
-    /// read the request, and a client that is told so knows that nothing was written.
+    /// If those bytes don't reveal the origin, any page may read the response. It says only why the request was
+    /// rejected, which tells the client that nothing was written.
     #[doc(hidden)]
     pub fn mark_unread(&self, came: &[u8], answer: &mut HeaderMap) {
         match unread::header(came, &ORIGIN) {
@@ -149,7 +145,7 @@ fn foreign(headers: &HeaderMap) -> Failure {
     Failure::new(Code::ForeignOrigin, detail)
 }
 
-/// Lets the pages of an origin read an answer, with all of its headers but those that are for the browser.
+/// Exposes a response to an origin, with all headers except the CORS headers themselves.
 fn open_to(origin: HeaderValue, answer: &mut HeaderMap) {
     let names = answer.keys().map(HeaderName::as_str);
     let names = names.filter(|name| !name.starts_with("access-control-"));
@@ -196,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_browsers_say_of_the_site_decides() {
+    fn sec_fetch_site_decides() {
         let own = "http://localhost:7070";
         for (site, is_let_in) in [
             ("same-origin", true),
@@ -214,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn without_it_the_origin_has_to_be_the_host_by_a_name_that_is_ours() {
+    fn without_sec_fetch_site_the_origin_must_match_a_known_host() {
         for (origin, host, is_let_in) in [
             ("http://127.0.0.1:7070", "127.0.0.1:7070", true),
             ("http://[::1]:7070", "[::1]:7070", true),
@@ -224,7 +220,7 @@ mod tests {
             ("http://127.0.0.1:3000", "127.0.0.1:7070", false),
             ("http://localhost:3000", "localhost:7070", false),
             ("http://127.0.0.1:7070", "localhost:7070", false),
-            // A name that was made to lead here.
+            // DNS rebinding: a foreign name that resolves to this node.
             ("http://evil.example:7070", "evil.example:7070", false),
             ("null", "localhost:7070", false),
             ("", "", false),
@@ -240,13 +236,13 @@ mod tests {
     }
 
     #[test]
-    fn a_page_without_a_name_of_its_own_is_never_let_in() {
+    fn a_node_without_a_host_name_rejects_a_foreign_origin() {
         let nameless = Origins::default();
         let headers = [("Host", "evil.example"), ("Origin", "http://evil.example")];
         assert!(nameless.check(&head(&Method::POST, &headers)).is_err());
     }
 
-    /// The headers of an answer that a request with these bytes gets, unread.
+    /// The response headers for an unparsed request with these bytes.
     fn marked(came: &str) -> HeaderMap {
         let mut answer = HeaderMap::new();
         answer.insert("starling-error", HeaderValue::from_static("internal"));
@@ -277,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_stay_as_they_are_where_no_other_origin_is_allowed() {
+    fn responses_are_unchanged_without_cors_origins() {
         let mut answer = HeaderMap::new();
         let request = head(&Method::GET, &[("Origin", SHOP)]);
         Origins::default().mark(&request.headers, &mut answer);

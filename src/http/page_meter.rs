@@ -15,7 +15,7 @@ use crate::usage::{token_name, value_bytes};
 use starling_node::operation::{Caller, ChangesPage, KeyChange, KeyUse, ListAnswer, UseKind};
 use starling_types::Bucket;
 
-/// A waiting stream looks this often whether its limit was raised.
+/// How often a throttled stream checks whether its limit was raised.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct PageMeter {
@@ -23,7 +23,7 @@ pub struct PageMeter {
     observer: Arc<dyn Observer>,
     /// `None`: anybody may read.
     reader: Option<Reader>,
-    /// As of the request's beginning.
+    /// The caller at the start of the request.
     caller: Option<Caller>,
     bucket: Bucket,
     /// The request was charged when it was admitted, which pays for its first key.
@@ -59,7 +59,7 @@ impl PageMeter {
         self.note(page.keys.len(), page.keys.iter().map(|listed| value_bytes(&listed.shown)).sum());
     }
 
-    /// Reports a page of changes as one of a list, unless it is empty.
+    /// Reports a non-empty page of changes like a page of a list.
     pub fn note_changes(&self, page: &ChangesPage, with_values: bool) {
         let bytes = page.changes.iter().map(|change| match &**change {
             KeyChange::Written(listed) if with_values => value_bytes(&listed.shown),

@@ -12,7 +12,7 @@ use super::headers::{META_PREFIX, PREFIX};
 use super::query::{self, keep};
 use starling_types::{Level, LevelError, Lifespan, duration};
 
-/// The timeout of a request that names none.
+/// The default timeout of a request.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest timeout that a client can ask for.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ pub const MAX_WAIT: Duration = Duration::from_secs(50);
 /// The greatest `max_staleness`: an hour.
 const MOST_STALENESS_MS: u64 = 3_600_000;
 
-/// What kind of request the parameters come with.
+/// The kind of request that the parameters belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// GET and HEAD.
@@ -41,12 +41,11 @@ pub enum Kind {
 pub struct Given<'a> {
     /// The name that the client used: that of the parameter or of the header.
     pub name: &'static str,
-    /// Its value.
     pub text: Cow<'a, str>,
 }
 
-/// Takes an option that only one call has: its name, whether it came as a header, and its value as it was sent.
-/// Returns false if the call has no such option.
+/// A callback for options that are specific to one call. It gets the name, whether the option is a header, and the raw
+/// value. Returns false if the option is unknown.
 pub type TakeOwn<'o, 'a> = &'o mut dyn FnMut(&str, bool, &'a str) -> Result<bool, Failure>;
 
 /// Options that can come in both ways: the names of the parameter and of the header.
@@ -77,12 +76,11 @@ pub struct RawParameters<'a> {
     is_for_batch: bool,
 }
 
-/// The parsed options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParsedOptions {
     /// The level for R or W, if the client named one.
     pub level: Option<Level>,
-    /// Whether fallbacks may stand in for replicas, if the client said so or denied it.
+    /// Whether fallbacks may stand in for replicas, if the client specified it.
     pub sloppy: Option<bool>,
     /// How long the client waits.
     pub timeout: Duration,
@@ -104,7 +102,7 @@ impl<'a> RawParameters<'a> {
     /// Like [`RawParameters::collect`], for a call that has options of its own.
     ///
     /// # Errors
-    /// Also those of `own`.
+    /// Also the errors of `own`.
     pub fn collect_beside(
         query: Option<&'a str>,
         headers: &'a HeaderMap,
@@ -198,7 +196,7 @@ impl<'a> RawParameters<'a> {
             None => Err(Failure::new(
                 Code::InvalidParameter,
                 format!(
-                    "there is no header Starling-{name}; those to ask with are {}",
+                    "there is no header Starling-{name}; the supported ones are {}",
                     headers(kind)
                 ),
             )),
@@ -348,17 +346,17 @@ impl<'a> RawParameters<'a> {
 /// A header's value as text.
 ///
 /// # Errors
-/// `invalid-request` where it is not UTF-8.
+/// `invalid-request` if it is not UTF-8.
 pub fn text<'a>(name: &str, value: &'a HeaderValue) -> Result<&'a str, Failure> {
     std::str::from_utf8(value.as_bytes()).map_err(|_| not_utf8(name))
 }
 
 fn not_utf8(name: &str) -> Failure {
-    let detail = format!("the value of the header {name} is not UTF-8; encode it as that");
+    let detail = format!("the value of the header {name} is not UTF-8; send it as UTF-8");
     Failure::new(Code::InvalidRequest, detail)
 }
 
-/// Keeps an option. It may come again with the same value only.
+/// Stores an option. A repeated option must have the same value.
 ///
 /// # Errors
 /// `invalid-parameter`.
@@ -395,7 +393,7 @@ pub fn parse_flag(Given { name, text }: &Given<'_>) -> Result<bool, Failure> {
     }
 }
 
-/// A duration above zero, at most [`MAX_TIMEOUT`]. `name` is what the client calls it.
+/// Parses a duration above zero, at most [`MAX_TIMEOUT`]. `name` is the option's name, for errors.
 ///
 /// # Errors
 /// `invalid-parameter`.
@@ -421,7 +419,7 @@ pub fn parse_wait(given: Option<&Given<'_>>) -> Result<Duration, Failure> {
     )
 }
 
-/// The headers that ask for something.
+/// The supported `Starling-*` request headers, for error messages.
 fn headers(kind: Kind) -> &'static str {
     match kind {
         Kind::Read | Kind::Write => {
@@ -437,7 +435,7 @@ fn headers(kind: Kind) -> &'static str {
     }
 }
 
-/// Parses how long a value lives, which was given under this name.
+/// Parses a `ttl`. `name` is the option's name, for errors.
 ///
 /// # Errors
 /// `invalid-parameter`.
@@ -448,7 +446,7 @@ pub fn lifespan(name: &str, text: &str) -> Result<Lifespan, Failure> {
     })
 }
 
-/// The error for a `ttl` that stores no value.
+/// The error for a `ttl` on a request that stores no value.
 pub fn ttl_of_no_put(name: &str) -> Failure {
     let detail = format!("{name} says how long a value lives; it goes with PUT, POST and PATCH");
     Failure::new(Code::InvalidParameter, detail)

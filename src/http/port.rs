@@ -1,4 +1,4 @@
-//! The port for clients, with TLS or without: from a new connection to one that can carry requests.
+//! The client port, and the TLS handshake of new connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::say_goodbye;
 use starling_tls::{Credentials, Newcomer, Opening, Stream, Visitor, opening};
 
-/// How long a client that speaks no TLS has to read why it gets no answer.
+/// How long a plain HTTP client has to read the error on a TLS port.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// The answer to a request that came without TLS. It is no problem document: whoever reads it is a person who has
-/// typed the address.
+/// The response to a request without TLS. It is plain text instead of a problem document, because the reader is a
+/// person who typed the address.
 const SAY_HTTPS: &str = "HTTP/1.1 400 Bad Request\r\n\
     content-type: text/plain; charset=utf-8\r\n\
     connection: close\r\n\
@@ -42,14 +42,14 @@ impl From<TcpListener> for Port {
 
 /// A connection that can carry requests.
 pub(super) enum Opened {
-    /// Without TLS. If it is a newcomer, it is one until its first request.
+    /// Without TLS. A newcomer keeps that status until its first request.
     Plain(TcpStream, Option<Newcomer>),
     /// With TLS.
     Secured(Stream, Option<Visitor>),
 }
 
-/// Waits until a client has said how it speaks, and does the handshake if it is TLS. `None`: it did not in time,
-/// broke off, or speaks no TLS where it has to.
+/// Detects TLS from the client's first bytes, and does the handshake. `None` if the client timed out, disconnected, or
+/// did not use TLS although it is required.
 pub(super) async fn open(
     stream: TcpStream,
     newcomer: Option<Newcomer>,
@@ -88,7 +88,7 @@ mod tests {
     use super::SAY_HTTPS;
 
     #[test]
-    fn the_answer_has_the_length_that_it_tells() {
+    fn the_response_matches_its_content_length() {
         let (head, body) = SAY_HTTPS.split_once("\r\n\r\n").expect("a head and a body");
         assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
     }

@@ -1,7 +1,7 @@
-//! `If-Match` and `If-None-Match` (RFC 9110, section 13.1). An entity tag is `"<set>"`, with `.j`
-//! or `.m` behind the set for the two forms of siblings; writes compare by `<set>` alone.
+//! `If-Match` and `If-None-Match` (RFC 9110, section 13.1). An entity tag is `"<set>"`, with the suffix `.j` or `.m`
+//! for the two formats of siblings. Writes compare only `<set>`.
 //!
-//! Of the conditions on dates, writes heed `If-Unmodified-Since`. The others are ignored.
+//! Writes also support `If-Unmodified-Since`. Other date conditions are ignored.
 
 use std::time::UNIX_EPOCH;
 
@@ -14,9 +14,8 @@ use starling_node::operation::{Condition, EtagSet};
 /// One entity tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag<'a> {
-    /// Whether it is marked as weak.
     pub weak: bool,
-    /// What stands between the quotes.
+    /// The text between the quotes.
     pub opaque: &'a [u8],
 }
 
@@ -25,12 +24,11 @@ pub struct Tag<'a> {
 pub enum Tags<'a> {
     /// `*`.
     Anything,
-    /// A list.
     These(Vec<Tag<'a>>),
 }
 
 impl Tag<'_> {
-    /// The set of versions that it names; `None` if the store makes no such tags.
+    /// The set of versions that the tag names; `None` if Starling did not issue it.
     fn set(&self) -> Option<EtagSet> {
         let text = std::str::from_utf8(self.opaque).ok()?;
         let hex = text.strip_suffix(".j").or(text.strip_suffix(".m")).unwrap_or(text);
@@ -40,7 +38,7 @@ impl Tag<'_> {
 }
 
 impl Tags<'_> {
-    /// Weak comparison with one tag, as `If-None-Match` wants it. `tag` is with its quotes.
+    /// Weak comparison, for `If-None-Match`. `tag` includes its quotes.
     pub fn match_weakly(&self, tag: &[u8]) -> bool {
         let opaque = tag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
         match self {
@@ -49,7 +47,7 @@ impl Tags<'_> {
         }
     }
 
-    /// Strong comparison with one tag, as `If-Match` wants it. `tag` is strong, with its quotes.
+    /// Strong comparison, for `If-Match`. `tag` is strong, and includes its quotes.
     pub fn match_strongly(&self, tag: &[u8]) -> bool {
         let opaque = tag.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
         match self {
@@ -59,18 +57,18 @@ impl Tags<'_> {
     }
 }
 
-/// What a client expects of the present state: `If-Match`, `If-None-Match`.
+/// The parsed `If-Match` and `If-None-Match`.
 pub type Both<'a> = (Option<Tags<'a>>, Option<Tags<'a>>);
 
 /// The conditions of a write.
 ///
 /// # Errors
-/// `invalid-request` for what is no list of entity tags.
+/// `invalid-request` for a malformed list of entity tags.
 pub fn of_write(headers: &HeaderMap) -> Result<Vec<Condition>, Failure> {
     Ok(for_write(&of_read(headers)?))
 }
 
-/// What a write has to find.
+/// Converts the tags to the conditions of a write.
 pub fn for_write((if_match, if_none_match): &Both<'_>) -> Vec<Condition> {
     let if_match = if_match.as_ref().map(|tags| match tags {
         Tags::Anything => Condition::SomethingLive,
@@ -86,8 +84,8 @@ pub fn for_write((if_match, if_none_match): &Both<'_>) -> Vec<Condition> {
     if_match.into_iter().chain(if_none_match).collect()
 }
 
-/// The date of a write's `If-Unmodified-Since`, in seconds since 1970. `None` where the header is to be ignored: beside
-/// `If-Match`, and if it is no date (RFC 9110, section 13.1.4).
+/// The date of `If-Unmodified-Since`, in seconds since 1970. `None` if the header must be ignored, because `If-Match`
+/// is present or the date is invalid (RFC 9110, section 13.1.4).
 pub fn unmodified_since(headers: &HeaderMap) -> Option<u64> {
     let mut lines = headers.get_all(IF_UNMODIFIED_SINCE).iter();
     let date = lines.next().filter(|_| !headers.contains_key(IF_MATCH))?;
@@ -108,15 +106,15 @@ fn parse_date(text: &str) -> Option<u64> {
 /// The conditions of a read: `If-Match`, `If-None-Match`.
 ///
 /// # Errors
-/// `invalid-request` for what is no list of entity tags.
+/// `invalid-request` for a malformed list of entity tags.
 pub fn of_read(headers: &HeaderMap) -> Result<Both<'_>, Failure> {
     Ok((read(headers, IF_MATCH)?, read(headers, IF_NONE_MATCH)?))
 }
 
-/// The same of texts that stand for the two headers.
+/// Like `of_read`, for header values that are given as strings.
 ///
 /// # Errors
-/// `invalid-request` for what is no list of entity tags.
+/// `invalid-request` for a malformed list of entity tags.
 pub fn of_texts<'a>(
     if_match: Option<&'a str>,
     if_none_match: Option<&'a str>,
@@ -145,7 +143,7 @@ pub fn explain(failure: Failure, headers: &HeaderMap) -> Failure {
     explain_tags(failure, if_match.as_ref())
 }
 
-/// The same where `If-Match` was read already.
+/// Explains a failed `If-Match` whose tags can never match.
 pub fn explain_tags(failure: Failure, if_match: Option<&Tags<'_>>) -> Failure {
     let Some(Tags::These(tags)) = if_match.filter(|_| failure.code() == Code::PreconditionFailed)
     else {
@@ -200,7 +198,7 @@ fn parse<'a>(
     }
 }
 
-/// Appends the tags of one line; `None` where it is malformed. Empty elements are allowed (RFC
+/// Appends the tags of one line; `None` if it is malformed. Empty elements are allowed (RFC
 /// 9110, section 5.6.1.2).
 fn parse_list<'a>(line: &'a [u8], tags: &mut Vec<Tag<'a>>) -> Option<()> {
     let mut rest = line.trim_ascii();
@@ -260,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_counts_alone_and_in_all_its_forms() {
+    fn a_date_applies_without_if_match_and_in_every_format() {
         let date = |lines: &[&'static str], with_tag: bool| {
             let mut headers = HeaderMap::new();
             for line in lines {

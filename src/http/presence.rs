@@ -1,8 +1,8 @@
-//! Ends a wait whose client has gone.
+//! Ends a wait when its client disconnects.
 //!
-//! hyper does not read while a request is being answered, so nobody would notice that the connection has ended. During a
-//! wait the wire reads ahead instead. A client that has only closed its sending side can't be told from one that has
-//! gone, and gets the response that is due at that moment.
+//! Hyper does not read while it handles a request, so it would not notice a disconnect. During a wait, `wire` reads
+//! ahead instead. A half-closed connection looks the same as a closed one, so its wait also ends, with the current
+//! response.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,13 +12,13 @@ use tokio_util::sync::CancellationToken;
 /// Whether the request of a connection waits.
 #[derive(Debug, Default)]
 pub struct Presence {
-    /// Spares other requests the lock.
+    /// Lets requests that don't wait skip the lock.
     is_waiting: AtomicBool,
     wait: Mutex<Option<CancellationToken>>,
 }
 
 impl Presence {
-    /// The token is cancelled if the client goes.
+    /// `stop` is cancelled if the client disconnects.
     pub fn begin_wait(&self, stop: CancellationToken) {
         *self.wait() = Some(stop);
         self.is_waiting.store(true, Ordering::Relaxed);

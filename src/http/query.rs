@@ -51,7 +51,7 @@ pub fn unknown(name: &str, takes: &str) -> Failure {
     Failure::new(Code::InvalidParameter, format!("there is no parameter {name} here; {takes}"))
 }
 
-/// Keeps a value; the same name may come again with the same value only.
+/// Stores a value. A repeated parameter must have the same value.
 ///
 /// # Errors
 /// `invalid-parameter`.

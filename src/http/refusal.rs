@@ -1,4 +1,4 @@
-//! Answers to requests that were not read as such: hyper does not write them, and no handler has made them.
+//! Responses to requests that are rejected before parsing. They bypass hyper and the handlers.
 
 use http::HeaderValue;
 use http::header::DATE;
@@ -10,7 +10,7 @@ use super::origin::Origins;
 use super::{headers, unread};
 use starling_types::{Epoch, RequestId};
 
-/// Who answers a request that was not read as one, and when.
+/// The values for the common headers of such a response.
 pub(super) struct Signature<'a> {
     pub request_id: &'a RequestId,
     pub epoch: Epoch,
@@ -19,13 +19,13 @@ pub(super) struct Signature<'a> {
 }
 
 impl Signature<'_> {
-    /// Adds what all answers have in common, and a date, which hyper would add.
+    /// Adds the common headers, and the `Date` that hyper would add.
     pub fn sign(&self, answer: &mut Answer, came: &[u8]) {
         let headers = answer.headers_mut();
         answer::protect(headers);
         headers.insert(headers::EPOCH.clone(), HeaderValue::from(self.epoch.get()));
         headers.insert(headers::REQUEST_ID.clone(), answer::text(self.request_id.as_str()));
-        // The part of the head that has not arrived may have a key.
+        // The headers that have not arrived may include an `Idempotency-Key`.
         if unread::header(came, &IDEMPOTENCY_KEY) != Ok(None) {
             headers.insert(headers::REPLAYED.clone(), HeaderValue::from_static("false"));
         }
@@ -36,7 +36,7 @@ impl Signature<'_> {
     }
 }
 
-/// The refusal of a request of which so much has come.
+/// Builds the rejection of a request. `came` has the bytes received so far.
 pub(super) fn refusal(
     (code, detail): (Code, &str),
     came: &[u8],

@@ -1,9 +1,9 @@
-//! The only table of routes: each path with its methods, what callers need for them, and what answers them. axum's router is built from it, and the
-//! description in `openapi` is tested against it.
+//! The only table of routes: each path with its methods, access requirements and handlers. axum's router is built from
+//! it, and the description in `openapi` is tested against it.
 //!
-//! A route is one service for all of its methods, because axum's own choice by method rewrites answers: it writes
-//! `Allow` in another form, and gives lengths to answers to HEAD that have none. And handlers read the path as it was
-//! sent (`Call::rest`): a key is any bytes, and what axum captures has to be UTF-8.
+//! A route is one service for all of its methods, because axum's method routing rewrites responses: it reformats
+//! `Allow`, and adds a length to HEAD responses that have none. Handlers read the raw path (`Call::rest`), because a
+//! key can be any bytes, and axum's captures must be UTF-8.
 
 use std::convert::Infallible;
 
@@ -33,15 +33,15 @@ pub(super) type Handler = for<'r, 'a> fn(
     &'r mut RequestBody<'a>,
 ) -> BoxFuture<'r, Result<Answer, Failure>>;
 
-/// Methods of a path, what they need, and their handler.
+/// Methods of a path, with their access requirement and their handler.
 type Operation = (&'static [Method], Need, Handler);
 
-/// What a route is for.
+/// The category of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RouteKind {
     /// Values by their keys.
     Keys,
-    /// Many of them in one request.
+    /// Many keys in one request.
     Batch,
     /// The keys of a bucket.
     Lists,
@@ -49,23 +49,23 @@ pub(super) enum RouteKind {
     Queries,
     /// The changes of a bucket.
     Changes,
-    /// Where a key lies.
+    /// The replicas of a key.
     Explain,
     /// Properties of buckets.
     Buckets,
-    /// The cluster, its ring, and changes of them.
+    /// The cluster, its ring and its transitions.
     Cluster,
     /// Anti-entropy.
     Repair,
-    /// The questions of other sites. They take no place among the requests in flight: each puller asks one at a time, and
-    /// a busy site must still pass its writes on.
+    /// Requests from other sites. They bypass admission control: each puller sends one at a time, and a busy site must
+    /// still replicate its writes.
     Replication,
-    /// Who may do what.
+    /// Access control.
     Access,
-    /// Monitoring of the node. Such requests are answered even while clients are refused: a monitor that takes a busy
-    /// node for a dead one makes the others busier.
+    /// Monitoring. These requests are served even under overload: if a monitor mistook a busy node for a dead one, the
+    /// other nodes would get more load.
     Operations,
-    /// What explains the API, and the page that shows the cluster.
+    /// The API's documentation, and the web UI.
     Documents,
 }
 
@@ -76,7 +76,6 @@ impl RouteKind {
     }
 }
 
-/// One route.
 #[derive(Debug)]
 pub struct Route {
     /// The path, as OpenAPI writes it.
@@ -84,7 +83,7 @@ pub struct Route {
     pub(super) kind: RouteKind,
     /// The length of the template up to its first parameter.
     fixed_bytes: usize,
-    /// How the key is written that takes all of the rest of the path; `None`: the path has no key.
+    /// The encoding of the key in the rest of the path; `None` if the path has no key.
     pub(super) key_form: Option<KeyForm>,
     operations: &'static [Operation],
 }
@@ -354,19 +353,19 @@ impl Route {
         self.operations.iter().flat_map(|(methods, ..)| *methods)
     }
 
-    /// What a method needs; `None`: the path does not take it.
+    /// A method's access requirement; `None` if the method is not allowed.
     pub fn need(&self, method: &Method) -> Option<Need> {
         let found = self.operations.iter().find(|(methods, ..)| methods.contains(method));
         found.map(|(_, need, _)| *need)
     }
 
-    /// What answers a method; `None`: the path does not take it.
+    /// A method's handler; `None` if the method is not allowed.
     pub(super) fn handler(&self, method: &Method) -> Option<Handler> {
         let found = self.operations.iter().find(|(methods, ..)| methods.contains(method));
         found.map(|(.., handler)| *handler)
     }
 
-    /// What follows the fixed part of the template in one of its paths.
+    /// The part of `path` after the template's fixed prefix.
     pub(super) fn rest_of<'a>(&self, path: &'a str) -> &'a str {
         path.get(self.fixed_bytes..).unwrap_or_default()
     }
@@ -375,18 +374,18 @@ impl Route {
         &self.template[..self.fixed_bytes]
     }
 
-    /// Its paths, as axum writes them.
+    /// The route's patterns in axum's syntax.
     fn patterns(&self) -> Vec<String> {
         let fixed = self.fixed();
         match self.key_form {
-            // What takes the rest of a path takes no empty one. That gets an error of its own, too.
+            // A wildcard does not match an empty rest. Route that path too, so that it gets a specific error.
             Some(_) => vec![fixed.to_owned(), format!("{fixed}{{*key}}")],
             None => vec![self.template.to_owned()],
         }
     }
 }
 
-/// Builds the router. `serve` makes the service of a route, and that of all paths that have none.
+/// Builds the router. `serve` makes the service of each route, and with `None` the fallback service.
 pub(super) fn build<S>(serve: impl Fn(Option<&'static Route>) -> S) -> Router
 where
     S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + Sync + 'static,
@@ -401,12 +400,12 @@ where
     router
 }
 
-/// The route of a path that leads to a key, for what has to know that before the router does.
+/// Finds the route of a key path without the router.
 pub(super) fn find_key(path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.kind == RouteKind::Keys && path.starts_with(route.fixed()))
 }
 
-/// Whether a path is for monitoring the node, for what has to know that before the router does.
+/// Checks for a monitoring path without the router.
 pub(super) fn is_for_operations(path: &str) -> bool {
     ROUTES.iter().any(|route| route.kind == RouteKind::Operations && path == route.template)
 }
@@ -421,7 +420,7 @@ mod tests {
 
     use super::*;
 
-    /// Where a request was led.
+    /// The route that a request matched.
     #[derive(Clone)]
     struct Led(Option<&'static Route>);
 
@@ -456,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn trailing_slashes_and_strangers_are_not_forgiven() {
+    fn trailing_slashes_and_unknown_paths_do_not_match() {
         for path in [
             "localhost:80",
             "*",
@@ -480,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_led_to_by_its_own_path() {
+    fn every_route_matches_its_own_path() {
         for route in &ROUTES {
             assert_eq!(found(route.template).map(|(template, _)| template), Some(route.template));
         }

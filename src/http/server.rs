@@ -1,12 +1,11 @@
 //! The port for clients: accepting, the limit of connections, and stopping.
 //!
-//! At the limit, a new connection takes the place of one that has yet to say something
-//! ([`Newcomers`]); if there is none, it is turned away.
+//! At the limit, a new connection evicts one that has not sent anything yet ([`Newcomers`]). If there is none, the new
+//! connection is rejected.
 //!
-//! An accept loop of our own over hyper's connections, because the frameworks' loops set neither
-//! TCP_NODELAY nor any limit or timeout. HTTP/1.1 only: clients of a key-value store hold a few
-//! connections with small requests, which HTTP/2 would frame, compress and multiplex at a cost
-//! above that of the request; and its streams would need limits of their own.
+//! The accept loop is our own, because the frameworks' loops set no TCP_NODELAY, limits or timeouts. Only HTTP/1.1 is
+//! served. Clients of a key-value store send small requests over a few connections, so HTTP/2's framing, compression
+//! and multiplexing would cost more than the requests. Its streams would also need their own limits.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,9 +30,8 @@ use starling_tls::{Credentials, Newcomer, Newcomers, Visitor};
 
 /// Connections that the system queues until they are accepted.
 const BACKLOG: u32 = 4_096;
-/// How many connections beyond the limit are refused with care at a time: the node looks at their
-/// first request, and gives them time to read the answer. The others get the answer and a close at
-/// once.
+/// How many connections beyond the limit are rejected gracefully at a time: the node reads their first request, and
+/// gives them time to read the response. All others get the response and are closed at once.
 const MAX_GOODBYES: usize = 64;
 /// How long the node waits for such a client's first request, and again for it to read the refusal.
 const GOODBYE_LINGER: Duration = Duration::from_millis(500);
@@ -41,13 +39,13 @@ const GOODBYE_LINGER: Duration = Duration::from_millis(500);
 const MAX_WATCH: Duration = Duration::from_secs(2);
 /// How long accepting pauses when the system has no more descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often that is logged.
+/// How often accept errors are logged.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 
 /// Opens the port for clients.
 ///
 /// # Errors
-/// What the system says, if it can't be opened.
+/// The socket can't be created or bound.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Connections of the previous process may linger on the port.
@@ -107,23 +105,23 @@ struct Server {
     open: Arc<AtomicUsize>,
     goodbyes: Arc<AtomicUsize>,
     newcomers: Arc<Newcomers>,
-    /// `None`: the port speaks no TLS.
+    /// `None`: the port does not use TLS.
     credentials: Option<Arc<Credentials>>,
     stopping: watch::Receiver<bool>,
     alive: mpsc::Sender<()>,
 }
 
-/// A place among a limited number of connections.
+/// A slot among a limited number of connections.
 struct Place(Arc<AtomicUsize>);
 
 impl Place {
     fn take(taken: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
         let place = Self(Arc::clone(taken));
-        // Over the limit, the place is dropped, which corrects the count.
+        // Over the limit, the slot is dropped, which corrects the count.
         (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(place)
     }
 
-    /// Takes the place of a connection that is about to end.
+    /// Takes the slot of a connection that is being evicted.
     fn take_over(taken: &Arc<AtomicUsize>) -> Self {
         taken.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(taken))
@@ -151,7 +149,7 @@ impl Server {
         loop {
             match listener.accept().await {
                 Ok((stream, address)) => self.take(stream, address),
-                // The client gave up before it was its turn.
+                // The client disconnected before it was accepted.
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
                     // Most likely out of descriptors: they come back when connections end.
@@ -187,7 +185,7 @@ impl Server {
         }
     }
 
-    /// What is special to TCP is done here. [`connection`] serves whatever can carry bytes.
+    /// Does the TCP-specific setup. [`connection`] works on any byte stream.
     fn take(&self, stream: TcpStream, address: SocketAddr) {
         // If this fails, the client is gone, and the first read will fail too.
         let _ = stream.set_nodelay(true);
@@ -203,7 +201,7 @@ impl Server {
         let (stopping, alive) = (self.stopping.clone(), self.alive.clone());
         let (newcomer, seat) = self.newcomers.enter();
         let held = (place, counted, alive);
-        // A task each, so that plain connections do not take the memory that TLS needs.
+        // Separate futures, so that plain connections don't take the memory that TLS needs.
         let task = match self.credentials.clone() {
             None => tokio::spawn(async move {
                 let _held = held;
@@ -225,7 +223,7 @@ impl Server {
     fn turn_away(&self, stream: TcpStream) {
         let Some(place) = Place::take(&self.goodbyes, MAX_GOODBYES) else {
             let refusal = refuse(&self.api.app, &[]);
-            // With TLS, it would take a handshake to say so.
+            // With TLS, sending the error would need a handshake.
             if self.credentials.is_none() {
                 write_at_once(stream, &refusal);
             }
@@ -288,7 +286,7 @@ impl Client {
     }
 }
 
-/// Answers a client beyond the limit: if it asks for health or metrics, as any other; else with a refusal.
+/// Handles a client beyond the limit: serves health and metrics, and rejects all other requests.
 async fn part_with(
     api: Api,
     protocol: hyper::server::conn::http1::Builder,
@@ -299,7 +297,7 @@ async fn part_with(
     if connection::is_for_operations(&mut stream, GOODBYE_LINGER).await {
         let guest = Guest { address: None, newcomer: None, visitor };
         let watch = connection::drive(api, protocol, (stream, guest), stopping);
-        // A longer one is cut off, to free its place.
+        // The timeout frees the slot.
         let _ = timeout(MAX_WATCH, watch).await;
     } else {
         let answer = refuse(&api.app, stream.buffer());
@@ -307,7 +305,7 @@ async fn part_with(
     }
 }
 
-/// The bytes of the answer to a client beyond the limit, whose first request has arrived as far as `came`.
+/// The serialized rejection for a client beyond the limit. `came` has the bytes received so far.
 fn refuse(app: &App, came: &[u8]) -> Vec<u8> {
     app.observer.connection_refused();
     let max = app.limits.max_connections;

@@ -1,11 +1,9 @@
 //! Refuses requests cheaply (load shedding).
 //!
-//! An overloaded node would spend most of its time on refusals if they did not cost next to
-//! nothing. So while it refuses requests for keys, `wire` first shows this module
-//! what arrives on an idle connection. If that is one whole request for a key and nothing else, it
-//! is refused before hyper sees it. The answer is the same as on the normal path: the same code
-//! makes it once a second, and each copy gets its own request id. Any request that is less simple
-//! takes the normal path.
+//! Rejections must be cheap, or an overloaded node would spend most of its time on them. So during overload, `wire`
+//! passes the bytes that arrive on an idle connection to this module first. If they are exactly one complete key
+//! request, it is rejected before hyper sees it. The response is the same as on the normal path: the same code builds
+//! it once a second, and each copy gets its own request id. All other requests take the normal path.
 
 use std::io;
 use std::pin::Pin;
@@ -24,7 +22,7 @@ use super::kv::IDEMPOTENCY_KEY;
 use super::router;
 use starling_types::{Epoch, RequestId};
 
-/// Methods that a key takes, each with its own text.
+/// The methods of key requests. Each has its own cached response.
 const METHODS: [Method; 6] =
     [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::PATCH, Method::DELETE];
 
@@ -40,7 +38,7 @@ pub(super) struct Refusals([Mutex<Option<Arc<CannedAnswer>>>; 2 * METHODS.len()]
 
 #[derive(Debug)]
 struct CannedAnswer {
-    /// The second, the epoch and the limit that it names.
+    /// The second, the epoch and the limit for which the response was built.
     made_for: (u64, Epoch, usize),
     text: Vec<u8>,
     /// The offsets of the request id.
@@ -59,11 +57,11 @@ impl CannedAnswer {
 }
 
 impl App {
-    /// Refuses the bytes that arrived on an idle connection, if requests for keys are refused now
-    /// and these are a simple one. Returns whether it did.
+    /// Rejects the bytes from an idle connection if the node is overloaded and they are a simple key request. Returns
+    /// whether it did.
     ///
     /// # Errors
-    /// `ConnectionAborted` if only part of the refusal was sent: no other answer can follow it.
+    /// `ConnectionAborted` if only part of the refusal was sent: no other response can follow it.
     pub(super) fn shed(
         &self,
         came: &[u8],
@@ -75,7 +73,7 @@ impl App {
         };
         let Some(kind) = simple_kind(came) else { return Ok(false) };
         let text = self.refusal(kind, limit).with_id(&self.service.new_request_id());
-        // The client does not read its answers, or is gone: hyper deals with either.
+        // The client does not read its responses, or is gone: hyper deals with either.
         let Poll::Ready(Ok(sent)) = stream.as_mut().poll_write(cx, &text) else { return Ok(false) };
         if sent < text.len() || !matches!(stream.poll_flush(cx), Poll::Ready(Ok(()))) {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -86,7 +84,7 @@ impl App {
 
     fn refusal(&self, kind: usize, limit: usize) -> Arc<CannedAnswer> {
         let made_for = (self.service.wall_ms() / 1_000, self.service.epoch(), limit);
-        // A panic under this lock leaves the cached answer intact.
+        // A panic under this lock leaves the cached response intact.
         let mut known = self.refusals.0[kind].lock().unwrap_or_else(PoisonError::into_inner);
         match &*known {
             Some(refusal) if refusal.made_for == made_for => Arc::clone(refusal),
@@ -105,7 +103,7 @@ impl App {
             request = request.header(&IDEMPOTENCY_KEY, "any");
         }
         let (head, ()) = request.body(()).expect("a request for a key").into_parts();
-        let request_id = RequestId::parse(SOME_ID).expect("made of what it may have");
+        let request_id = RequestId::parse(SOME_ID).expect("the placeholder is a valid id");
         let route = router::find_key(head.uri.path());
         let call = Call::new(&head, route, (request_id, Instant::now()));
         let mut answer = self.finish(&call, Err(App::overloaded(limit)));
@@ -114,8 +112,8 @@ impl App {
     }
 }
 
-/// The place of its refusal in `Refusals`, if these bytes are one whole request for a key, and the refusal
-/// depends on nothing else in it.
+/// The index of the cached response in `Refusals`, if the bytes are exactly one key request that the cached response
+/// fits.
 pub fn simple_kind(came: &[u8]) -> Option<usize> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut request = httparse::Request::new(&mut headers);
@@ -156,7 +154,7 @@ pub fn simple_kind(came: &[u8]) -> Option<usize> {
     let is_write = !METHODS[method].is_safe();
     let is_whole = head_bytes + body_bytes.unwrap_or_default() == came.len();
     match has_key {
-        // That is another error.
+        // A read with an `Idempotency-Key` gets a different error.
         true if !is_write => None,
         true => is_whole.then_some(method + METHODS.len()),
         false => is_whole.then_some(method),
@@ -186,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_may_be_more_or_less_than_one_request_is_not() {
+    fn anything_but_exactly_one_request_is_not_simple() {
         for came in [
             "",
             "GET /v1/kv/b/k HTTP/1.1\r\n",

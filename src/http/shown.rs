@@ -1,4 +1,4 @@
-//! What a client has shown on its connection to prove who it is.
+//! The credentials that a client has presented on its connection.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,7 +13,8 @@ use starling_protocol::bearer::BearerToken;
 use starling_tls::Visitor;
 use starling_types::ClientCertificate;
 
-/// Its certificate, and the last token. Most clients send the same one with each request: it is read and hashed once.
+/// The client's certificate and last token. The token is cached, because most clients send the same one with every
+/// request.
 #[derive(Default)]
 pub struct Shown {
     /// The other end of the connection.
@@ -37,25 +38,24 @@ impl fmt::Debug for Shown {
 }
 
 impl Shown {
-    /// On a new connection, whose client may have a certificate.
     pub fn new(address: Option<SocketAddr>, visitor: Option<Visitor>) -> Self {
         Self { address, presence: Arc::default(), visitor, last: Mutex::default() }
     }
 
-    /// The certificate, if there is one that counts now.
+    /// The client's certificate, if it is currently valid.
     pub(super) fn certificate(&self) -> Option<&ClientCertificate> {
         self.visitor.as_ref().and_then(Visitor::certificate).map(|certificate| &**certificate)
     }
 
-    /// The name in its certificate, if that no longer counts.
+    /// The name in the client's certificate, if that was revoked or has expired.
     pub(super) fn lapsed(&self) -> Option<&str> {
         self.visitor.as_ref().and_then(Visitor::lapsed)
     }
 
-    /// The token in an `Authorization` header. Whether it counts is another question.
+    /// Parses the token in an `Authorization` header, without checking that it is valid.
     pub(super) fn token(&self, header: &HeaderValue) -> Option<Arc<BearerToken>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        // Other clients may share the connection, behind a proxy: how long this takes says nothing about their token.
+        // Compare in constant time: behind a proxy, the cached token may belong to another client.
         let known = last.as_ref().filter(|last| constant_time_eq(&last.header, header.as_bytes()));
         if let Some(known) = known {
             return Some(Arc::clone(&known.token));

@@ -59,7 +59,7 @@ pub async fn copy(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 /// `POST /v1/replication/{bucket}`.
 ///
 /// # Errors
-/// `forbidden`, `invalid-bucket`, `invalid-request`, `site-conflict`, `upgrade-unfinished`, and those of a read.
+/// `forbidden`, `invalid-bucket`, `invalid-request`, `site-conflict`, `upgrade-unfinished`, and the errors of a read.
 pub async fn replicate(
     app: &App,
     call: &Call<'_>,
@@ -72,7 +72,7 @@ pub async fn replicate(
     Ok(answer::json(&app.service.answer_site(bucket, request).await?))
 }
 
-/// Also names the site for the log.
+/// Parses the site's name, and records it for the audit log.
 fn name_in_path(call: &mut Call<'_>, if_malformed: Code) -> Result<SiteName, Failure> {
     query::none(call.head.uri.query())?;
     let name = target::site(call.rest().split('/').next().unwrap_or_default());

@@ -8,10 +8,10 @@ use super::router::RouteKind;
 use super::target;
 use starling_node::operation::{StepTime, Timeline};
 
-/// A replica is named if the request has waited for it for 1 in so many parts of its time.
+/// A replica is named as slow if it took at least 1/`SLOW_PART` of the request's time.
 const SLOW_PART: u32 = 4;
 
-/// Where a request collects its times; `None` if it can't appear in this log.
+/// The timeline that records a request's steps; `None` if the request can't appear in this log.
 pub(super) fn timeline(app: &App, call: &Call<'_>) -> Option<Arc<Timeline>> {
     let is_for_keys = matches!(
         call.route?.kind,

@@ -65,7 +65,7 @@ fn key(encoded: &str, form: KeyForm) -> Result<Key, Failure> {
     let bytes = match form {
         KeyForm::Raw => decoded.into_owned(),
         KeyForm::Base64 => base64url_decode(&decoded).ok_or_else(|| {
-            invalid("the key is no base64url; use A-Z a-z 0-9 - _ and nothing else".into())
+            invalid("the key is not base64url; use A-Z a-z 0-9 - _ and nothing else".into())
         })?,
     };
     Key::new(bytes).map_err(|error| invalid(error.to_string()))
@@ -75,7 +75,7 @@ fn bad_escape() -> String {
     "a % is not followed by two hex digits; write a percent sign itself as %25".into()
 }
 
-/// Decodes a key. Correct padding is accepted, left-over bits are not: but for padding, a key has one text.
+/// Decodes a key. Accepts correct padding, but no left-over bits, so a key has only one unpadded encoding.
 pub fn base64url_decode(text: &[u8]) -> Option<Vec<u8>> {
     let unpadded = match text {
         [head @ .., b'=', b'='] | [head @ .., b'='] if text.len().is_multiple_of(4) => head,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
+    fn invalid_keys_are_rejected() {
         for rest in ["b", "b/", "b/%", "b/%z", "b/%zz", "b/%2", "b/a%+1"] {
             assert_eq!(code(rest, KeyForm::Raw), Code::InvalidKey, "{rest}");
         }
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn base64url_keys_have_one_text() {
+    fn base64url_keys_have_one_encoding() {
         for good in ["b/_w", "b/_w==", "b/_w%3D%3D"] {
             let path = key_path(good, KeyForm::Base64).expect(good);
             assert_eq!(path.key.as_bytes(), b"\xff", "{good}");

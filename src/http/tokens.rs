@@ -57,7 +57,7 @@ pub async fn create(
 /// `DELETE /v1/tokens/{id}`: answers once every node that is up refuses the token.
 ///
 /// # Errors
-/// `no-such-token`, `token-conflict`, `unavailable` where a node does not confirm it.
+/// `no-such-token`, `token-conflict`, `unavailable` if a node does not confirm it.
 pub async fn revoke(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let id = id_in_path(app, call)?;
     app.service.revoke_token(id).await?;
@@ -80,11 +80,11 @@ pub async fn patch(
     Ok(answer::json(&view(id, &entry)))
 }
 
-/// Also names the token for the log.
+/// Parses the token's id, and records the token for the audit log.
 fn id_in_path(app: &App, call: &mut Call<'_>) -> Result<TokenId, Failure> {
     query::none(call.head.uri.query())?;
     let Some(id) = TokenId::parse_hex(call.rest()) else {
-        let detail = "the id of a token has 16 hex digits; GET /v1/tokens lists those there are";
+        let detail = "the id of a token has 16 hex digits; GET /v1/tokens lists the tokens";
         return Err(Failure::new(Code::NoSuchToken, detail));
     };
     let name = app.service.tokens().iter().find(|(other, _)| *other == id).map(|it| it.1.name());
@@ -108,7 +108,7 @@ fn view(id: TokenId, entry: &TokenEntry) -> TokenView {
     }
 }
 
-/// When a token expires: at a moment, or so long from now on.
+/// Parses an expiry: a timestamp, or a duration from now.
 fn expiry(text: &str, now_ms: u64) -> Result<u64, Failure> {
     if let Ok(ttl) = text.parse::<Ttl>() {
         return Ok(now_ms.saturating_add(ttl.ms()));
@@ -120,7 +120,7 @@ fn expiry(text: &str, now_ms: u64) -> Result<u64, Failure> {
         Failure::new(Code::InvalidRequest, detail)
     };
     let moment = OffsetDateTime::parse(text, &Rfc3339);
-    let moment = moment.map_err(|_| wrong("is no moment and no time"))?;
+    let moment = moment.map_err(|_| wrong("is not a timestamp or a duration"))?;
     let ms = u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
     if ms > now_ms { Ok(ms) } else { Err(wrong("is in the past")) }
 }
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_a_moment_to_come_or_a_time_from_now_on() {
+    fn an_expiry_is_a_future_timestamp_or_a_duration() {
         let now_ms = 784_111_777_042;
         assert_eq!(expiry("30m", now_ms).ok(), Some(now_ms + 1_800_000));
         assert_eq!(expiry("1994-11-06T08:49:38Z", now_ms).ok(), Some(784_111_778_000));
@@ -138,9 +138,9 @@ mod tests {
         for (wrong, why) in [
             ("1994-11-06T08:49:37Z", "in the past"),
             ("1960-01-01T00:00:00Z", "in the past"),
-            ("tomorrow", "no moment"),
-            ("2027-01-31", "no moment"),
-            ("", "no moment"),
+            ("tomorrow", "not a timestamp"),
+            ("2027-01-31", "not a timestamp"),
+            ("", "not a timestamp"),
         ] {
             let failure = expiry(wrong, now_ms).expect_err(wrong);
             assert!(failure.detail().contains(why), "{}", failure.detail());

@@ -1,4 +1,4 @@
-//! What is told of one request: its span, if it is traced, and a line of the log.
+//! The span and the log line of a request.
 
 use opentelemetry_http::HeaderExtractor;
 
@@ -6,7 +6,7 @@ use super::answer::Answer;
 use super::app::{App, Call};
 use starling_node::operation::Span;
 
-/// What a request to no route is called.
+/// The route name of requests that match no route.
 const NOWHERE: &str = "no route";
 
 /// Begins the span of a request; `None` if it is not traced.
@@ -14,7 +14,7 @@ pub(super) fn begin(app: &App, call: &Call<'_>) -> Option<Span> {
     let tracer = app.service.tracer()?;
     let route = call.route.map_or(NOWHERE, |route| route.template);
     let mut span = tracer.begin_request(route, &HeaderExtractor(&call.head.headers))?;
-    // A method may be any text: only those that a route takes are few.
+    // Clients can send any method, so use only known ones in span names.
     let method = call.head.method.as_str();
     let is_known = call.route.is_some_and(|route| route.handler(&call.head.method).is_some());
     span.rename(format!("{} {route}", if is_known { method } else { "HTTP" }));
@@ -24,7 +24,7 @@ pub(super) fn begin(app: &App, call: &Call<'_>) -> Option<Span> {
     Some(span)
 }
 
-/// Tells how a request ended. `outcome` is `ok` or the code of its error.
+/// Records how a request ended. `outcome` is `ok` or the error code.
 pub(super) fn end(call: &Call<'_>, span: Option<Span>, answer: &Answer, outcome: &'static str) {
     let status = answer.status();
     let route = call.route.map_or(NOWHERE, |route| route.template);

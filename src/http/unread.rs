@@ -1,12 +1,12 @@
-//! The headers of a request that is refused before it was read as one.
+//! Finds headers in the raw bytes of a request that is rejected before parsing.
 
 use http::{HeaderName, HeaderValue};
 
-/// The part of a request's head that has arrived does not say it.
+/// The headers are incomplete, so the wanted one may still follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unfinished;
 
-/// A header in the bytes of a request; `None` if its head has none of that name.
+/// Finds a header in the raw bytes; `None` if the request does not have it.
 ///
 /// # Errors
 /// [`Unfinished`].

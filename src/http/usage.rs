@@ -74,8 +74,8 @@ pub(super) async fn write(
     wrote
 }
 
-/// A write whose outcome is still to be reported. Dropping it writes the line of the audit log: a write goes on
-/// when its connection breaks, and must not go unlogged then.
+/// A write whose outcome is not reported yet. The audit line is written on drop, because a write continues after its
+/// client disconnects and must still be logged.
 pub(super) struct BegunWrite<'a> {
     app: &'a App,
     call: &'a Call<'a>,

@@ -1,12 +1,12 @@
 //! The socket as hyper sees it.
 //!
-//! If hyper can't parse a request, it answers by itself with a bare head: `400`, `414` or `431` and no body. Such an answer
-//! must not reach the client. So before hyper writes one of our answers, the wire is told about it and how long it is. Any
-//! other output comes from hyper itself: `100 Continue` is passed on. Everything else is dropped, its status is recorded,
-//! and `connection` sends our own error instead.
+//! If hyper can't parse a request, it sends its own `400`, `414` or `431` without a body. That response must not reach
+//! the client. So each of our responses is announced to the wire, with its length, before hyper writes it. Any other
+//! output comes from hyper itself. `100 Continue` is passed on. Everything else is dropped, its status is recorded, and
+//! `connection` sends our own error instead.
 //!
-//! The wire also sees what the timeouts depend on: when a head begins, and when an answer has been
-//! sent. And while the node refuses requests, the wire refuses simple ones itself ([`shedding`]).
+//! The wire also tracks the events that timeouts depend on: the start of a request and the end of a response. Under
+//! overload, it rejects simple requests itself ([`shedding`]).
 //!
 //! [`shedding`]: super::shedding
 
@@ -33,28 +33,28 @@ use super::presence::Presence;
 use starling_node::memory::Room;
 use starling_tls::Newcomer;
 
-/// Built once: every answer's head is searched.
+/// Built once: every response's header block is searched.
 static HEAD_END: LazyLock<memmem::Finder<'static>> =
     LazyLock::new(|| memmem::Finder::new("\r\n\r\n"));
 
 /// The most that is read ahead during a wait.
 const MOST_AHEAD_BYTES: usize = 16 << 10;
 
-/// What carries a connection to a client.
+/// A byte stream to a client.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
-/// What a connection is doing.
+/// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Waiting for a request.
     Idle,
-    /// A request's head is arriving.
+    /// A request's header block is arriving.
     Head,
-    /// A request is being answered; it bounds its own time.
+    /// A request is being handled, under its own deadline.
     Busy,
-    /// An answer is going out.
+    /// A response is going out.
     Answering,
 }
 
@@ -68,24 +68,24 @@ pub struct Exchanges {
 #[derive(Debug)]
 struct WireState {
     phase: Phase,
-    /// When the phase has lasted too long.
+    /// The deadline of the current phase.
     until: Instant,
-    /// The bodies of our answers that hyper has not begun to write, in order.
+    /// The bodies of our responses that hyper has not begun to write, in order.
     announced: VecDeque<Extent>,
-    /// The status of hyper's own answer, which was swallowed.
+    /// The status of hyper's own response, which was swallowed.
     refused: Option<StatusCode>,
     framing: Framing,
     line: RequestLine,
-    /// How long the answer that is being sent may keep its memory while others wait for it.
+    /// How long the response that is being sent may keep its memory while others wait for it.
     allowance: Option<Allowance>,
-    /// How long that answer may send nothing, on top of the usual limit.
+    /// How long that response may send nothing, on top of the usual limit.
     pause: Duration,
     /// Set until the first request arrives. Until then, the connection is closed first when there are too many.
     newcomer: Option<Newcomer>,
 }
 
 impl Exchanges {
-    /// The state of a new connection, which may be silent for as long as a head may take.
+    /// The state of a new connection, which may be silent for as long as a header block may take.
     pub fn new(limits: HttpLimits, newcomer: Option<Newcomer>) -> Self {
         let until = Instant::now() + limits.header_timeout;
         let state = WireState {
@@ -102,7 +102,7 @@ impl Exchanges {
         Self { limits, state: Mutex::new(state) }
     }
 
-    /// A request's head is complete. `body_bytes` is the length of its body, if known. Returns the
+    /// A request's header block is complete. `body_bytes` is the length of its body, if known. Returns the
     /// line that the request began with, unless it arrived while the last request was being
     /// answered.
     pub fn begin(&self, body_bytes: Option<u64>) -> RequestLine {
@@ -113,8 +113,8 @@ impl Exchanges {
         std::mem::take(&mut state.line)
     }
 
-    /// An answer of ours is ready. `holds_memory`: others may wait for what it holds, though its length
-    /// is unknown. It may send nothing for `pause`, on top of the usual limit.
+    /// Announces one of our responses. `holds_memory`: it has an unknown length, and holds memory that others may wait
+    /// for. It may stall for `pause` longer than usual.
     pub(super) fn announce(&self, body: Extent, holds_memory: bool, pause: Duration) {
         let mut state = self.lock();
         state.pause = pause;
@@ -127,8 +127,7 @@ impl Exchanges {
         };
     }
 
-    /// The phase, and when it will have lasted too long, if it has a limit. `room` is where answers
-    /// have their memory.
+    /// The phase and its deadline, if it has one. `room` is the memory budget of responses.
     pub fn phase(&self, room: &Room) -> (Phase, Option<Instant>) {
         let state = self.lock();
         let until = match (state.phase, state.allowance) {
@@ -139,7 +138,7 @@ impl Exchanges {
         (state.phase, until)
     }
 
-    /// The status of hyper's own answer, if one was swallowed.
+    /// The status of hyper's own response, if one was swallowed.
     pub fn refused(&self) -> Option<StatusCode> {
         self.lock().refused
     }
@@ -174,7 +173,7 @@ impl Exchanges {
 
     fn sent(&self, bytes: usize, is_message_done: bool) {
         let mut state = self.lock();
-        // A pipelined request may have begun already: this answer must not end its phase.
+        // A pipelined request may have begun already: this response must not end its phase.
         if state.phase != Phase::Answering {
             return;
         }
@@ -199,7 +198,7 @@ pub struct Wire<S> {
     io: TokioIo<S>,
     exchanges: Arc<Exchanges>,
     app: Arc<App>,
-    /// What hyper is writing.
+    /// The message that hyper is writing.
     message: Outgoing,
     presence: Arc<Presence>,
     /// The bytes of further requests that came during a wait.
@@ -207,7 +206,6 @@ pub struct Wire<S> {
 }
 
 impl<S: Stream> Wire<S> {
-    /// Wraps a connection.
     pub fn new(
         stream: S,
         exchanges: Arc<Exchanges>,
@@ -233,13 +231,12 @@ impl<S: Stream> Wire<S> {
         }
     }
 
-    /// The connection.
     pub fn into_stream(self) -> S {
         self.io.into_inner()
     }
 
-    /// The message that begins with these bytes. hyper puts a whole head into one buffer. `None`: hyper
-    /// made it because it could not parse the request.
+    /// Starts tracking the message that begins with these bytes. Hyper puts all headers into one buffer. `None` if the
+    /// message is hyper's own parse error.
     fn begin(&self, bytes: &[u8]) -> Option<Outgoing> {
         const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
         if bytes.starts_with(CONTINUE) {
@@ -258,7 +255,7 @@ impl<S: Stream> Wire<S> {
         None
     }
 
-    /// Whether the next bytes may be sent. Those of hyper's own answers never are.
+    /// Whether the next bytes may be sent. False for hyper's own error responses.
     fn admits(&mut self, first: &[u8]) -> bool {
         if !self.message.has_ended() {
             return true;
@@ -345,7 +342,7 @@ impl<S: Stream> Write for Wire<S> {
         if !self.admits(buf) {
             return Poll::Ready(Ok(buf.len()));
         }
-        // Another message may follow: its beginning has to be the beginning of a buffer.
+        // Stop at the end of this message, so that the next one starts at the beginning of a buffer.
         let mut ahead = self.message;
         let buf = &buf[..ahead.pass(buf)];
         let written = ready!(Pin::new(&mut self.io).poll_write(cx, buf))?;

@@ -20,7 +20,7 @@ use starling_node::operation::{
 /// Carries out an atomic batch, whose body has these bytes.
 ///
 /// # Errors
-/// `precondition-failed`, `wrong-type` or `not-unique` with the result of each operation, `not-exact`, and those of a write. The error of a single
+/// `precondition-failed`, `wrong-type` or `not-unique` with the result of each operation, `not-exact`, and the errors of a write. The error of a single
 /// operation is that of the whole batch.
 pub async fn run(
     app: &App,
@@ -108,7 +108,7 @@ fn refusal_of(refusals: Vec<Failure>) -> Failure {
     failure.with_results(refusals)
 }
 
-/// The parts of the body between its session tokens. A client may have a later token when it repeats the batch.
+/// The parts of the body around its session tokens. The tokens are left out because a retry may carry newer ones.
 fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec<&'b [u8]> {
     let mut parts = Vec::new();
     for token in operations.iter().filter_map(|operation| operation.said.session.as_deref()) {
@@ -123,7 +123,7 @@ fn without_sessions<'b>(mut body: &'b [u8], operations: &[Operation<'_>]) -> Vec
     parts
 }
 
-/// Also gives `terms` the operation's session, if that has seen more.
+/// Also copies the operation's session into `terms`, if that session is newer.
 fn prepare<'a>(
     requested: &Requested<'_>,
     first: &Operation<'_>,

@@ -1,7 +1,7 @@
 //! `POST /v1/batch`: operations on many keys in one request.
 //!
-//! Unless the batch is atomic, each is done as a request of its own would be, and fails alone. Those on one key wait for one another, in their
-//! order; all others run at the same time.
+//! Unless the batch is atomic, each operation behaves like a single request, and fails independently. Operations on the
+//! same key run in order; all others run concurrently.
 
 mod atomic;
 mod operation;
@@ -31,16 +31,17 @@ use starling_api::batch::BatchMethod;
 use starling_protocol::causality::MOST_RECEIPTS;
 use starling_types::KeyPath;
 
-/// The largest body, and the largest answer.
+/// The largest body, and the largest response.
 const MAX_BYTES: usize = 16 << 20;
 
-/// How many keys are read ahead of the answer, which takes them in their order.
+/// How many keys are read ahead of the response, which is built in order.
 const READS_AT_ONCE: usize = 128;
 
-/// The same under a limit on bytes. A read is charged when it has ended, so this many can exceed the limit.
+/// The read-ahead under a byte rate limit. Reads are charged afterwards, so this many can exceed the limit.
 const LIMITED_READS_AT_ONCE: usize = 8;
 
-/// The most writes with an `idempotency_key` of one document. The other half of its receipts is left to other clients.
+/// The maximum number of writes with an `idempotency_key` to one document. Half of its receipts are left for other
+/// clients.
 const MOST_WRITES_OF_A_DOCUMENT: usize = MOST_RECEIPTS / 2;
 
 /// Carries out a batch.
@@ -77,7 +78,7 @@ pub async fn run(
     carry_out(&requested, &operations, Results::new(app, call, operations.len())).await
 }
 
-/// Refuses a batch whose edits would count twice if it was repeated, because its writes push out one another's receipts.
+/// Rejects a batch whose writes would evict one another's receipts, because a retry would then apply edits twice.
 fn check_receipts(app: &App, operations: &[Operation<'_>]) -> Result<(), Failure> {
     if operations.iter().all(|operation| operation.said.method != BatchMethod::Post) {
         return Ok(());
@@ -142,15 +143,15 @@ async fn perform<'a>(requested: &Requested<'_>, run: Run<'a>) -> Vec<EndedOperat
     ended
 }
 
-/// For each session token that operations on one key have sent, the token after the last of them.
+/// Maps each session token sent for a key to the token returned by the last operation that used it.
 type RenewedSessions = BTreeMap<String, String>;
 
-/// Operations that follow one another in a batch and are done together: all of them reads, or all writes.
+/// Consecutive operations that run together: either all reads or all writes.
 struct Run<'a> {
     operations: Vec<&'a Operation<'a>>,
-    /// What a single operation has to wait for.
+    /// Waits for the previous operation on the same key. Set only in a run of one operation.
     before: Option<oneshot::Receiver<RenewedSessions>>,
-    /// What a later one waits for. It is done alone, so that it is over once it has ended itself.
+    /// Signals the next operation on the same key. Such an operation runs alone, so that others can't delay the signal.
     own: Option<oneshot::Sender<RenewedSessions>>,
 }
 
@@ -160,7 +161,7 @@ impl Run<'_> {
         self.operations.iter().filter(|operation| operation.is_read()).count()
     }
 
-    /// Whether an operation that waits for no other, and for which none waits, can be done with these.
+    /// Whether `next`, which has no ordering dependencies, can join this run.
     fn takes(&self, next: &Operation<'_>, reads_at_once: usize) -> bool {
         let Some(last) = self.operations.last() else { return false };
         let is_full = next.is_read() && self.operations.len() >= reads_at_once;

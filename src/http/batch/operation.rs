@@ -1,4 +1,4 @@
-//! One operation of a batch: what a request of its own would do.
+//! Runs one operation of a batch like a single request.
 
 use http::{HeaderName, HeaderValue, Method};
 use tokio::time::Instant;
@@ -18,13 +18,13 @@ use starling_node::operation::{
 use starling_protocol::causality::{Content, Value};
 use starling_types::{Bucket, Key, KeyPath, Level, Lifespan, Limit, Right};
 
-/// The type of a text that names none.
+/// The default media type of a `text` value.
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
-/// What a batch asks for in its parameters.
+/// The parsed parameters of a batch.
 pub struct Requested<'a> {
     app: &'a App,
-    /// For reads, and for writes; `None` where the batch has none.
+    /// The options for reads and for writes; `None` if the batch has no such operation.
     terms: [Option<RequestOptions>; 2],
     call: &'a Call<'a>,
 }
@@ -32,22 +32,19 @@ pub struct Requested<'a> {
 /// An operation that has ended.
 pub struct EndedOperation<'a> {
     pub operation: &'a Operation<'a>,
-    /// What its client expected to find.
+    /// The operation's preconditions.
     pub expected: Both<'a>,
     pub outcome: Result<OperationOutcome, Failure>,
 }
 
-/// What an operation asks of the node.
+/// An operation as a request to the node.
 pub(super) enum Wanted {
     Read(Get),
     Write(Box<Write>),
 }
 
-/// What an operation did.
 pub enum OperationOutcome {
-    /// It has read the key.
     Read(GetAnswer),
-    /// It has written it.
     Wrote(WriteAnswer),
 }
 
@@ -67,7 +64,7 @@ impl Operation<'_> {
         self.said.method == BatchMethod::Get
     }
 
-    /// Adds to a failure what it means for this operation.
+    /// Adds details about this operation to a failure.
     pub(super) fn explain(&self, mut failure: Failure, expected: &Both<'_>) -> Failure {
         if self.said.method == BatchMethod::Post {
             let has_conditions =
@@ -110,7 +107,7 @@ impl<'a> Requested<'a> {
         Ok(Self { app, terms, call })
     }
 
-    /// The terms of an atomic batch with at least one operation. A level that is no quorum wins, so that it is refused.
+    /// The options of a non-empty atomic batch. Prefers a level other than quorum, so that it gets rejected.
     pub(super) fn atomic_terms(&self) -> RequestOptions {
         let is_usual =
             |terms: &&RequestOptions| terms.level.is_none_or(|level| level == Level::Quorum);
@@ -118,8 +115,8 @@ impl<'a> Requested<'a> {
         terms.cloned().expect("there are terms for each kind of operation in the batch")
     }
 
-    /// Does operations together: all of them reads, or all writes, and no two on one key. `session` takes the place of a
-    /// single operation's token.
+    /// Runs operations together. They must be all reads or all writes, on distinct keys. `session` overrides a single
+    /// operation's token.
     pub async fn perform<'o>(
         &self,
         operations: Vec<&'o Operation<'o>>,
@@ -292,7 +289,7 @@ impl<'a> Requested<'a> {
     }
 }
 
-/// What the client of an operation expects to find.
+/// Parses an operation's preconditions.
 pub(super) fn expected_by<'a>(operation: &'a Operation<'a>) -> Result<Both<'a>, Failure> {
     let said = &operation.said;
     preconditions::of_texts(said.if_match.as_deref(), said.if_none_match.as_deref())
@@ -316,7 +313,7 @@ pub(super) fn path(operation: &Operation<'_>) -> Result<KeyPath, Failure> {
     Ok(KeyPath { bucket, key })
 }
 
-/// A text that an answer can have as a header, as it would have come in one.
+/// Trims a text, and checks that it is a valid header value.
 fn header_text<'a>(name: &str, text: Option<&'a str>) -> Result<Option<&'a str>, Failure> {
     let text = text.map(|text| text.trim_matches([' ', '\t']));
     if text.is_some_and(|text| HeaderValue::from_str(text).is_err()) {
@@ -328,7 +325,7 @@ fn header_text<'a>(name: &str, text: Option<&'a str>) -> Result<Option<&'a str>,
     Ok(text)
 }
 
-/// The name of metadata as a header has it: in lower case.
+/// Validates a metadata name, and lowercases it like a header name.
 fn meta_name(name: &str) -> Result<String, Failure> {
     if name.is_empty() || HeaderName::from_bytes(name.as_bytes()).is_err() {
         let name = name.escape_debug();

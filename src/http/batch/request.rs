@@ -1,4 +1,4 @@
-//! Reads the body of a batch. What can't be read is refused as a whole, and the error names the place.
+//! Parses the body of a batch. A malformed batch is rejected as a whole, with the position of the error.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -21,7 +21,7 @@ use starling_types::text::BASE64;
 pub enum Form {
     /// One object with a list.
     Whole,
-    /// An operation a line.
+    /// One operation per line.
     Lines,
 }
 
@@ -47,7 +47,7 @@ impl Form {
             Ok(Self::Lines)
         } else {
             let detail = "a batch is JSON; send it with Content-Type: application/json, or with \
-                          application/x-ndjson for an operation a line";
+                          application/x-ndjson for one operation per line";
             Err(Failure::new(Code::UnsupportedMediaType, detail))
         }
     }
@@ -67,7 +67,7 @@ fn unreadable(what: &str) -> Failure {
     Failure::new(Code::InvalidRequest, detail)
 }
 
-/// Reads the operations, and whether they are atomic. Their values take their memory from the room of clients.
+/// Parses the operations, and whether they are atomic. Their values are charged to the clients' memory budget.
 ///
 /// # Errors
 /// `invalid-request`, which names the operation or the line.
@@ -111,7 +111,7 @@ fn whole(body: &[u8]) -> Result<Batch<'_>, Failure> {
     let mut from = serde_json::Deserializer::from_slice(body);
     let batch = read_object::<Batch<'_>, _>(&mut from).and_then(|batch| from.end().map(|()| batch));
     batch.map_err(|error| match error.to_string() {
-        // Where the list was too long says nothing.
+        // Drop the position, which is useless for this error.
         text if text.starts_with(TOO_MANY) => unreadable(TOO_MANY),
         text => unreadable(&text),
     })
@@ -127,7 +127,7 @@ fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
         let mut from = serde_json::Deserializer::from_slice(line);
         let operation = read_object(&mut from).and_then(|read| from.end().map(|()| read));
         let operation = operation.map_err(|error: serde_json::Error| {
-            // Each line is read by itself, so that the error calls it line 1.
+            // Each line is parsed separately, so the parser always reports line 1.
             Form::Lines
                 .wrong(number, &error.to_string().replace(" at line 1 column ", " at column "))
         })?;
@@ -136,7 +136,7 @@ fn lines(body: &[u8]) -> Result<Vec<(usize, BatchOperation<'_>)>, Failure> {
     Ok(operations)
 }
 
-/// Appends the value that an operation has in base64, and checks that it has one value if it needs one.
+/// Decodes an operation's base64 value into `decoded`, and checks that its value fields fit its method.
 fn decode(said: &BatchOperation<'_>, decoded: &mut Vec<u8>) -> Result<Range<usize>, String> {
     let values = [said.value.is_some(), said.text.is_some(), said.json.is_some()];
     let count = values.iter().filter(|is_there| **is_there).count();
@@ -155,7 +155,7 @@ fn decode(said: &BatchOperation<'_>, decoded: &mut Vec<u8>) -> Result<Range<usiz
     let start = decoded.len();
     if let Some(value) = &said.value {
         let done = BASE64.decode_vec(value.as_bytes(), decoded);
-        done.map_err(|error| format!("its value is no standard base64 (with + and /): {error}"))?;
+        done.map_err(|error| format!("its value is not standard base64 (with + and /): {error}"))?;
     }
     Ok(start..decoded.len())
 }
@@ -165,7 +165,7 @@ fn key(said: &BatchOperation<'_>) -> Result<Bytes, &'static str> {
         (Some(key), None) => Ok(Bytes::copy_from_slice(key.as_bytes())),
         (None, Some(key)) => {
             let key =
-                target::base64url_decode(key.as_bytes()).ok_or("its key64 is no base64url")?;
+                target::base64url_decode(key.as_bytes()).ok_or("its key64 is not base64url")?;
             Ok(key.into())
         }
         (None, None) => Err("it needs a key: key or key64"),
@@ -173,7 +173,7 @@ fn key(said: &BatchOperation<'_>) -> Result<Bytes, &'static str> {
     }
 }
 
-/// The bytes of a text; those of one that stands in the body as it is are shared with it.
+/// The bytes of `text`, without a copy if it is a slice of `body`.
 fn shared(body: &Bytes, text: &str) -> Bytes {
     let place = text.as_ptr().addr().checked_sub(body.as_ptr().addr());
     match place {
@@ -196,7 +196,7 @@ mod tests {
     const GET: &str = r#"{"method": "GET", "bucket": "b", "key": "k"}"#;
 
     #[test]
-    fn values_are_stored_as_they_stand_there() {
+    fn values_are_stored_verbatim() {
         for (value, bytes) in [
             (r#""value": "AP8=""#, &b"\0\xff"[..]),
             (r#""value": "AP8""#, b"\0\xff"),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_no_batch_is_refused() {
+    fn a_body_that_is_not_a_batch_is_rejected() {
         for wrong in [
             "",
             "[]",

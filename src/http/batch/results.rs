@@ -1,4 +1,4 @@
-//! The answer to a batch, which grows by a result at a time.
+//! Builds the response to a batch, one result at a time.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,21 +25,20 @@ use starling_protocol::causality::{Shown, Version};
 /// About how long a result is without its value.
 const RESULT_BYTES: usize = 512;
 
-/// Goes with an answer that is a success as such, and tells of operations that the nodes have failed to do.
+/// Marks a successful response in which some operation failed on the server's side.
 #[derive(Clone, Copy, Debug)]
 pub struct Trouble(pub Code);
 
-/// See the module's head.
 pub struct Results<'a> {
     app: &'a App,
     call: &'a Call<'a>,
     json: LateJson,
     failed: usize,
-    /// What has kept the first operation from being done that failed for a reason of the nodes' own.
+    /// The first server-side failure.
     trouble: Option<Trouble>,
     /// The operations that were not begun because the node is not ready.
     unready: Vec<Failure>,
-    /// How many there will be, and how many are still to come.
+    /// The total number of results, and how many are still missing.
     count: usize,
     left: usize,
     /// The memory reserved for values that were read.
@@ -47,7 +46,7 @@ pub struct Results<'a> {
 }
 
 impl<'a> Results<'a> {
-    /// None yet, of so many.
+    /// Starts an empty list for `count` results.
     pub fn new(app: &'a App, call: &'a Call<'_>, count: usize) -> Self {
         let json = LateJson::default();
         Self {
@@ -145,21 +144,21 @@ impl<'a> Results<'a> {
         } else {
             put_found(&mut json, operation, etag, &versions, &got);
         }
-        // The answer has a share of its own for the values.
+        // The response reserves its own memory for the values.
         drop(got.share.take());
         self.make_room(json.len())?;
         if self.call.may_be_limited && !is_known {
             usage::charge_bytes(self.app, self.call, &path(operation)?.bucket, bytes as u64);
         }
         if self.json.len() == 0 {
-            // The others are often as long.
+            // The other results often have a similar size.
             self.json.reserve((json.len() * self.count).min(SMALL_BYTES * 4));
         }
         self.json.append(json);
         Ok(())
     }
 
-    /// Reserves memory for a result of so many bytes.
+    /// Reserves `bytes` of memory for a result.
     fn make_room(&mut self, bytes: usize) -> Result<(), Failure> {
         // No retry of this batch would help, even if all other results were errors.
         if bytes + (self.count - 1) * RESULT_BYTES > MAX_BYTES {
@@ -168,9 +167,9 @@ impl<'a> Results<'a> {
             return Err(Failure::new(Code::ValueTooLarge, detail));
         }
         let all = self.json.len() + bytes;
-        // The others may all be errors, which are told whatever was found before.
+        // Leave space for the remaining results, because errors must always be reported.
         if all + self.left * RESULT_BYTES > MAX_BYTES {
-            let detail = "with this value the answer would be larger than 16 MiB; ask for it in another batch";
+            let detail = "with this value the response would be larger than 16 MiB; ask for it in another batch";
             return Err(Failure::new(Code::Overloaded, detail));
         }
         let has_room = all <= SMALL_BYTES
@@ -184,7 +183,7 @@ impl<'a> Results<'a> {
         if has_room { Ok(()) } else { Err(OperationError::Overloaded.into()) }
     }
 
-    /// The answer, once all operations have ended.
+    /// The response, once all operations have ended.
     ///
     /// # Errors
     /// `not-ready` if all operations got it. Proxies see only the status, and then try another node.
@@ -209,7 +208,7 @@ impl<'a> Results<'a> {
     }
 }
 
-/// Appends what a GET found: one value, or several versions.
+/// Appends the result of a GET: one value, or siblings.
 fn put_found(
     json: &mut LateJson,
     operation: &Operation<'_>,

@@ -1,4 +1,4 @@
-//! Changes as server-sent events: a page an event, for as long as the client stays.
+//! Changes as server-sent events, one page per event, until the client disconnects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct EventSource {
     pub with_values: bool,
 }
 
-/// The rest of a stream.
+/// The state of a running stream.
 struct EventStream {
     source: EventSource,
     service: Arc<dyn Service>,

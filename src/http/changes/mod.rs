@@ -22,7 +22,7 @@ use super::page_meter::PageMeter;
 use starling_node::memory::SMALL_BYTES;
 use starling_node::operation::{FollowError, Service};
 
-/// What changes can be sent as.
+/// The supported media types.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("text", "event-stream")];
 
 /// Responds with the next changes.
@@ -65,7 +65,7 @@ pub async fn follow(
     Ok(answer)
 }
 
-/// Has a large page hold a share of memory until it is sent.
+/// Charges a large page to the memory budget until it is sent.
 fn counted(service: &dyn Service, mut page: Payload) -> Payload {
     let bytes = usize::try_from(page.len()).unwrap_or(usize::MAX);
     if bytes > SMALL_BYTES {

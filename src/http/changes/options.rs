@@ -13,7 +13,7 @@ use starling_node::operation::{Follow, Since};
 const TAKES: &str =
     "changes take since, prefix, limit, values, wait, timeout, and are always read at quorum";
 
-/// Which changes the client follows, and how long it waits for one.
+/// Parses which changes the client follows, and how long it waits.
 ///
 /// # Errors
 /// `invalid-bucket`, `invalid-parameter`.

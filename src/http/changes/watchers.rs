@@ -21,7 +21,7 @@ pub struct Watchers {
     stop: CancellationToken,
 }
 
-/// One request's place among them.
+/// One waiting request's slot.
 #[derive(Debug)]
 pub struct Watcher {
     _place: OwnedSemaphorePermit,
@@ -37,13 +37,13 @@ impl Drop for Watcher {
 }
 
 impl Watchers {
-    /// Has places for so many requests.
+    /// Allows up to `most` waiting requests.
     pub fn new(most: usize) -> Self {
         let places = Arc::new(Semaphore::new(most.min(Semaphore::MAX_PERMITS)));
         Self { places, stop: CancellationToken::new() }
     }
 
-    /// Ends all waits, now and from now on: a stop must not wait for them.
+    /// Ends all current and future waits, so that they don't delay the shutdown.
     pub fn stop(&self) {
         self.stop.cancel();
     }

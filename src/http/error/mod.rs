@@ -1,4 +1,4 @@
-//! The only map from what can go wrong to status, code, detail and headers (RFC 9457).
+//! The only mapping from errors to status, code, detail and headers (RFC 9457).
 
 mod page;
 
@@ -41,17 +41,16 @@ struct Cause {
     replicas: Option<Vec<ReplicaReport>>,
     /// The unique index that has refused a write.
     index: Option<IndexName>,
-    /// Of the operations of an atomic batch.
+    /// The failure of each operation of an atomic batch.
     results: Option<Vec<Failure>>,
     headers: HeaderMap,
 }
 
-/// What an error answer holds besides its cause.
+/// The request details that an error response includes.
 #[derive(Clone, Copy, Debug)]
 pub struct ErrorContext<'a> {
-    /// The request it answers.
     pub request_id: &'a RequestId,
-    /// Whether that is a write: those always say `maybe_applied`.
+    /// Errors of writes always include `maybe_applied`.
     pub is_write: bool,
 }
 
@@ -78,7 +77,7 @@ impl Failure {
         Self::new(Code::MethodNotAllowed, detail).with(ALLOW, answer::text(allow))
     }
 
-    /// It is not known who calls. The challenge says how to prove that (RFC 6750).
+    /// The caller is not authenticated. `challenge` is the `WWW-Authenticate` value (RFC 6750).
     pub fn unauthenticated(challenge: &'static str, detail: String) -> Self {
         let challenge = HeaderValue::from_static(challenge);
         Self::new(Code::Unauthenticated, detail).with(WWW_AUTHENTICATE, challenge)
@@ -90,12 +89,12 @@ impl Failure {
             let detail = "nothing was ever written under this key, as far as the replicas know";
             return Self::new(Code::NotFound, detail);
         }
-        let detail = "the value was deleted; a PUT writes it anew";
+        let detail = "the value was deleted; a PUT writes it again";
         let yes = HeaderValue::from_static("true");
         Self::new(Code::NotFound, detail).with(headers::DELETED.clone(), yes)
     }
 
-    /// Closes the connection after this answer.
+    /// Closes the connection after this response.
     pub fn closing(self) -> Self {
         self.with(CONNECTION, HeaderValue::from_static("close"))
     }
@@ -106,7 +105,6 @@ impl Failure {
         self
     }
 
-    /// Replaces the detail.
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = detail.into();
         self
@@ -135,7 +133,7 @@ impl Failure {
         self.with_reached(reached).with(headers::EPOCH.clone(), epoch)
     }
 
-    /// Adds from when on the key reads as deleted, in ms since 1970.
+    /// Adds the key's expiry, in ms since 1970.
     pub fn with_expiry(self, expires_ms: Option<u64>) -> Self {
         match expires_ms {
             Some(ms) => self.with(headers::EXPIRES.clone(), answer::text(&answer::rfc3339(ms))),
@@ -150,7 +148,6 @@ impl Failure {
         self
     }
 
-    /// Adds a header.
     pub fn with(mut self, name: http::HeaderName, value: HeaderValue) -> Self {
         self.0.headers.insert(name, value);
         self
@@ -169,7 +166,6 @@ impl Failure {
         }
     }
 
-    /// Its code.
     pub fn code(&self) -> Code {
         self.0.code
     }
@@ -179,7 +175,7 @@ impl Failure {
         &self.0.detail
     }
 
-    /// The problem answer.
+    /// Converts the failure to a response with a problem document.
     pub fn into_answer(self, told: ErrorContext<'_>) -> Answer {
         let about = self.code().about();
         let body = serde_json::to_vec(&self.problem(told)).expect("no maps with odd keys in it");
@@ -199,7 +195,7 @@ impl Failure {
         answer
     }
 
-    /// The same as the result of an operation of a batch.
+    /// The failure as the result of a batch operation.
     pub fn as_result(&self) -> FailedOperation<'_> {
         let cause = &*self.0;
         let about = cause.code.about();
@@ -218,7 +214,7 @@ impl Failure {
         }
     }
 
-    /// The body of the problem answer.
+    /// The problem document.
     pub fn problem<'a>(&'a self, told: ErrorContext<'a>) -> Problem<'a> {
         let cause = &*self.0;
         let about = cause.code.about();

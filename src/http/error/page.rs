@@ -1,4 +1,4 @@
-//! `/errors/<code>`: what an error's `type` leads to.
+//! `/errors/<code>`: the page that an error's `type` links to.
 
 use super::{Code, Failure};
 use crate::answer::{self, Answer};
@@ -7,12 +7,12 @@ use starling_api::problem::ErrorPage;
 /// The page of a code, as JSON.
 ///
 /// # Errors
-/// `no-such-route` where there is no such code.
+/// `no-such-route` if there is no such code.
 pub fn error_page(name: &str) -> Result<Answer, Failure> {
     let Some(code) = Code::by_name(name) else {
         return Err(Failure::new(
             Code::NoSuchRoute,
-            "there is no error with this code; see /openapi.json for those there are",
+            "there is no error with this code; see /openapi.json for all codes",
         ));
     };
     let about = code.about();

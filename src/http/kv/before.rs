@@ -1,7 +1,7 @@
-//! Reads of a key whose write depends on what is there.
+//! Reads a key before a write that depends on its current value.
 //!
-//! Such a read decides nothing by itself. The write has the condition that the key still holds the set of versions that was
-//! read, and that is checked where the write is minted, as an `If-Match` is.
+//! The read alone guarantees nothing. The write gets the condition that the key still has the versions that were read.
+//! The minter checks that condition, as it does for `If-Match`.
 
 use crate::app::App;
 use starling_node::operation::{
@@ -10,14 +10,14 @@ use starling_node::operation::{
 use starling_node::view::LevelView;
 use starling_types::Level;
 
-/// What a read is for.
+/// How much to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// What the key holds, without the values.
+    /// The versions without their values.
     Heads,
     /// The value.
     Value,
-    /// The value, from all replicas: a stale one that keeps the write from finding what was read is repaired.
+    /// The value, from all replicas. This repairs a stale replica that would make the write's condition fail.
     ValueOfAll,
 }
 
@@ -51,12 +51,11 @@ pub(super) async fn read(
     get(level).await
 }
 
-/// The condition of a write whose key must not have changed after a date, in seconds since 1970. A key of which nothing is
-/// known has no date.
+/// The condition for `If-Unmodified-Since`, with the date in seconds since 1970. An unknown key counts as unmodified.
 pub(super) fn unchanged_since(date_s: u64, found: &GetAnswer, seen: &Seen) -> Condition {
     let is_unchanged = found.modified.is_none_or(|modified| modified.dated_s <= date_s);
     // A date can't say which of several siblings the client has seen. A context can.
     let are_seen = found.siblings < 2 || seen.is_told();
-    // The empty list never holds. So the answer is the usual one, or that of a write that was done before.
+    // An empty list never matches, so the write gets the normal 412, or the replayed result of an earlier attempt.
     Condition::SetIsOneOf(if is_unchanged && are_seen { vec![found.set] } else { Vec::new() })
 }

@@ -19,7 +19,7 @@ use starling_types::Lifespan;
 /// Edits a value.
 ///
 /// # Errors
-/// `documents-off`, `wrong-type`, and those of a PUT.
+/// `documents-off`, `wrong-type`, and the errors of a PUT.
 pub async fn edit(
     app: &App,
     call: &mut Call<'_>,
@@ -60,7 +60,7 @@ pub fn make_edit(write: &mut Write, source: Bytes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Says what a failure means for the edit with this JSON. `has_conditions`: it has a context or an entity tag.
+/// Adds edit-specific details to a failure. `has_conditions`: the edit has a context or an entity tag.
 pub fn explain_edit(failure: Failure, source: &[u8], has_conditions: bool) -> Failure {
     let has_bounds = || DocumentEdit::parse(source).is_ok_and(|edit| edit.has_bounds());
     let detail = if failure.code() == Code::PreconditionFailed && has_bounds() {

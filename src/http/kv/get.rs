@@ -1,4 +1,4 @@
-//! GET and HEAD: 200, 300, 304 or 404, by what the key holds.
+//! GET and HEAD of a key, which return 200, 300, 304 or 404.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub async fn get(
     respond(app, call, got, is_version, &conditions)
 }
 
-/// Reads a key again and again until the response is news: a value, or with `If-None-Match` anything but 304.
+/// Rereads a key until it has a value, or, with `If-None-Match`, until the status is not 304.
 async fn wait_for_change(
     app: &App,
     call: &mut Call<'_>,
@@ -98,7 +98,7 @@ async fn wait_for_change(
     }
 }
 
-/// Reads at the request's level. If a quorum is needed, that level is used only where there is none.
+/// Reads at the request's level. If the wait needs a quorum, tries that first, and falls back to the request's level.
 async fn read_in_wait(
     app: &App,
     call: &Call<'_>,
@@ -116,7 +116,7 @@ async fn read_in_wait(
     Ok(usage::read(app, call, get.clone()).await?)
 }
 
-/// The response to what a read has found.
+/// Builds the response from a read's result.
 fn respond(
     app: &App,
     call: &Call<'_>,
@@ -277,8 +277,7 @@ fn put_date(headers: &mut HeaderMap, got: &GetAnswer) {
     }
 }
 
-/// Type, encoding and metadata, as they were stored. A text that can't be a header's value (it
-/// did not come in through this API) is left out.
+/// Adds the stored type, encoding and metadata as headers. Skips invalid header values, which this API never stores.
 fn put_metadata(headers: &mut HeaderMap, value: &Value) {
     let content_type = match said(&value.content_type) {
         None => Ok(HeaderValue::from_static(DEFAULT_TYPE)),

@@ -1,4 +1,4 @@
-//! `Idempotency-Key`: names a write, so that sending it again has no second effect.
+//! `Idempotency-Key`: identifies a write, so that a retry has no second effect.
 
 use http::{HeaderMap, HeaderName, Method};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -8,12 +8,11 @@ use starling_protocol::causality::{Content, Intent};
 use starling_protocol::document::Sender;
 use starling_types::Lifespan;
 
-/// The header.
 pub static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const MAX_CHARS: usize = 255;
 
-/// What a write was sent as; `None` without a key.
+/// Hashes the idempotency key and the request; `None` without the header.
 ///
 /// # Errors
 /// `invalid-request` unless the key is one line of 1 to 255 visible characters.
@@ -27,8 +26,8 @@ pub fn intent(
     key.map(|key| named(("Idempotency-Key", key), method, (content, lifespan))).transpose()
 }
 
-/// The intent of an atomic batch with these parts of its body; `None` without a key. The holders of different prefixes
-/// don't know one another, so they may use the same key.
+/// The intent of an atomic batch, from the parts of its body; `None` without the header. It includes the token's
+/// prefix, because tenants with different prefixes may choose the same idempotency key.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
@@ -61,7 +60,7 @@ fn hashed(name: &str, key: &[u8]) -> Result<u128, Failure> {
     is_usable.then(|| xxh3_128(key)).ok_or_else(|| unusable(name))
 }
 
-/// The same for a key that came under this name.
+/// Like `intent`, for a given idempotency key. `name` is its header or field, for errors.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].
@@ -77,7 +76,7 @@ pub fn named(
     Ok(Intent { key: hashed(name, key)?, request: request.digest() })
 }
 
-/// The sender with this name. `field` is what the client calls it.
+/// Hashes a sender's name. `field` is its header or field, for errors.
 ///
 /// # Errors
 /// `invalid-request`, as for [`intent`].

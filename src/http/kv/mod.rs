@@ -1,4 +1,4 @@
-//! GET, HEAD, PUT, POST, PATCH and DELETE of keys. Operations of a batch share what they do with these.
+//! GET, HEAD, PUT, POST, PATCH and DELETE of keys. Batch operations share this code.
 
 mod before;
 mod edit;
@@ -47,7 +47,7 @@ pub fn terms(
     })
 }
 
-/// Opens a session token.
+/// Verifies and decodes a session token.
 ///
 /// # Errors
 /// `invalid-session`, `upgrade-unfinished`, `not-ready`.
@@ -63,7 +63,7 @@ pub fn session(
     })
 }
 
-/// A few texts only: they become labels of metrics.
+/// The metrics label of a level, from a small fixed set.
 fn level_label(level: Level) -> &'static str {
     match level {
         Level::Any => "any",

@@ -20,11 +20,11 @@ use starling_types::RequestId;
 pub enum Form {
     /// One object; values in base64.
     Json,
-    /// One part a sibling; values raw.
+    /// One part per sibling, with raw values.
     Multipart,
 }
 
-/// Chooses the form by `Accept`, JSON where both are as welcome. `None`: neither is acceptable.
+/// Chooses the format by `Accept`, and JSON in a tie. `None`: neither is acceptable.
 pub fn negotiate(headers: &HeaderMap) -> Option<Form> {
     let types = [("application", "json"), ("multipart", "mixed")];
     accept::preferred(headers, &types).map(|at| [Form::Json, Form::Multipart][at])
@@ -101,7 +101,7 @@ fn part_head(version: &Version) -> String {
     let mut line = |name: &str, value: &str| {
         // Values written through the API have no line ends. No other value may add lines here.
         if HeaderValue::from_str(value).is_ok() {
-            write!(head, "{name}: {value}\r\n").expect("a String takes everything");
+            write!(head, "{name}: {value}\r\n").expect("writing to a String can't fail");
         }
     };
     line("Content-Type", version.value().map_or(DEFAULT_TYPE, type_of));
@@ -152,7 +152,7 @@ mod tests {
             "multipart/mixed;q=0, */*;q=0.1",
             "text/html, application/json;q=0.001",
             "not a range",
-            // What Java's own client asks for.
+            // The default of Java's built-in client.
             "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2",
         ] {
             assert_eq!(form(accept), Some(Form::Json), "{accept}");

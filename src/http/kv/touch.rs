@@ -1,6 +1,6 @@
-//! PATCH: a new `ttl` for the value that is there.
+//! PATCH: sets a new `ttl` for the current value.
 //!
-//! The value is read, and written again if the key still holds just that. If another write came first, both are repeated.
+//! The value is read, and written back if the key is unchanged. If another write came first, both steps are repeated.
 
 use std::time::Duration;
 
@@ -27,13 +27,13 @@ use starling_protocol::causality::{Content, Shown, Value};
 /// How long to wait after another write came first, times the number of tries.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// After so many tries, other writes are not the only cause: a replica may be stale.
+/// After this many attempts, suspect a stale replica, and read from all replicas.
 const TRIES_AT_LEVEL: u32 = 3;
 
 /// Sets a new expiry, and keeps the value with its type and metadata.
 ///
 /// # Errors
-/// `not-found`, `has-siblings`, and those of a PUT.
+/// `not-found`, `has-siblings`, and the errors of a PUT.
 pub async fn touch(
     app: &App,
     call: &mut Call<'_>,
@@ -47,7 +47,7 @@ pub async fn touch(
         let detail = "PATCH of a key takes no body, as it keeps the value; PUT stores another one";
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
-    // The value is no part of it: it may be another one when the request is sent again.
+    // The intent excludes the value, which may differ on a retry.
     write.intent = intent(&head.headers, &head.method, &write.mutation.content, write.lifespan)?;
     let date_s = preconditions::unmodified_since(&head.headers);
     let bucket = app.service.bucket(&write.mutation.path.bucket)?;
@@ -74,9 +74,9 @@ pub async fn touch(
     Err(Failure::new(Code::Timeout, detail))
 }
 
-/// The log of an exact bucket does it in one step.
+/// An exact bucket sets the expiry in a single log entry.
 async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<WriteAnswer, Failure> {
-    // Counts and the audit log take a tombstone for a deletion.
+    // With a tombstone here, the statistics and the audit log would record a deletion.
     write.mutation.content = Content::Value(Value::default());
     let begun = BegunWrite::new(app, call, &write);
     let answer = app.service.atomic(Atomic::of(AtomicOperation::Touch, write.clone())).await;
@@ -101,7 +101,7 @@ async fn touch_exact(app: &App, call: &Call<'_>, mut write: Write) -> Result<Wri
     Err(failure)
 }
 
-/// The minter of a document does it in one step too, so that edits can't keep it from succeeding.
+/// The minter of a document sets the expiry in one step, so that concurrent edits can't starve the request.
 async fn touch_document(
     app: &App,
     call: &Call<'_>,
@@ -120,7 +120,7 @@ async fn touch_document(
     }
 }
 
-/// Writes what was found with its new expiry. `None`: another write came first.
+/// Writes the value back with its new expiry. `None`: another write came first.
 async fn write_again(
     app: &App,
     call: &Call<'_>,
@@ -150,8 +150,8 @@ async fn write_again(
     }
 }
 
-/// The answer to a request whose key has no value, or several: that of its first attempt if it was done before, else the
-/// failure.
+/// Handles a key with no value or with siblings. Replays the result of an earlier attempt if there was one, and
+/// otherwise returns `failure`.
 async fn done_before(
     app: &App,
     mut write: Write,
@@ -160,7 +160,7 @@ async fn done_before(
     if write.intent.is_none() {
         return Err(failure);
     }
-    // The empty list never holds, so nothing is written.
+    // An empty list never matches, so nothing is written.
     write.mutation.conditions = vec![Condition::SetIsOneOf(Vec::new())];
     match app.service.write(write).await {
         Err(OperationError::PreconditionFailed { .. }) => Err(failure),

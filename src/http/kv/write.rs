@@ -1,4 +1,4 @@
-//! PUT and DELETE: 204 with what the key holds now.
+//! PUT and DELETE, which return 204 with the key's new state in headers.
 
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG};
@@ -20,7 +20,7 @@ use starling_node::operation::{Mutation, Seen, TokenFailure, Write, WriteAnswer}
 use starling_protocol::causality::{Content, Text, Value};
 use starling_types::KeyPath;
 
-/// The longest context token that is looked at.
+/// The maximum length of a context token.
 const MAX_CONTEXT_BYTES: usize = 8 * 1024;
 
 /// Stores a value.
@@ -39,7 +39,7 @@ pub async fn put(
         return Err(Failure::new(Code::InvalidRequest, detail));
     }
     let mut write = prepare(app, call, path, |asked| value_head(&head.headers, asked))?;
-    // The body comes last, so that errors in the head are answered before the client sends it.
+    // The body comes last, so that errors in the header block are answered before the client sends it.
     let bytes = body.read(app.limits.max_value_bytes).await?;
     take_body(call, &mut write, bytes)?;
     heed_date(app, &head.headers, &mut write).await?;
@@ -55,7 +55,7 @@ pub(super) fn take_body(
     if let Content::Value(value) = &mut write.mutation.content {
         value.body = bytes;
     }
-    // Time counts from the whole request: a slow upload is not the replicas' fault.
+    // The deadline counts from the end of the upload, because a slow upload is not the replicas' fault.
     call.complete = Instant::now();
     write.terms.deadline += call.complete - call.started;
     let head = call.head;
@@ -109,7 +109,7 @@ pub(super) async fn heed_date(
     Ok(())
 }
 
-/// What a write says that it has seen.
+/// Decodes the context token of a write.
 ///
 /// # Errors
 /// `invalid-context`, `not-ready`.
@@ -169,7 +169,7 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a st
     }
 }
 
-/// In the order of their names, so that the same metadata is always the same value.
+/// Checks the metadata and sorts it by name, so that equal metadata is stored identically.
 fn sorted(mut pairs: Vec<(&str, &str)>) -> Result<Vec<(Text, Text)>, Failure> {
     let bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
     if bytes > MOST_META_BYTES {

@@ -1,7 +1,7 @@
-//! A list that is sent a key a line, page after page, as the client takes it.
+//! Streams a list with one key per line, and reads pages as the client consumes them.
 //!
-//! The last line says that these were all keys, or where to go on and why the list ends. Pages are admitted as
-//! requests are, so that many lists leave others their turn.
+//! The last line marks the list as complete, or has an error and a cursor to resume from. Each page passes admission
+//! control, so that lists can't starve other requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::page_meter::PageMeter;
 use starling_api::keys::EndOfKeys;
 use starling_node::operation::{BoxFuture, ListAnswer, Scope, Service};
 
-/// How soon a page is tried again that was not admitted.
+/// The delay before retrying a page that was not admitted.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
-/// What a list holds while it is sent, beside its values.
+/// The memory that a streamed list holds, apart from its values.
 const HELD_BYTES: usize = 256 << 10;
 
-/// The rest of a list.
+/// The state of a streamed list.
 struct Lines {
     service: Arc<dyn Service>,
     admission: Arc<Admission>,
@@ -40,10 +40,10 @@ struct Lines {
     listing: Listing,
     /// How long each page may take.
     timeout: Duration,
-    /// How long nothing may be sent.
+    /// The longest silence before a keep-alive is sent.
     pause: Duration,
     next: Next,
-    /// What all pages are read in.
+    /// The tracing scope for the reads of all pages.
     scope: Scope,
 }
 
@@ -53,7 +53,7 @@ enum Next {
     Done,
 }
 
-/// The answer that begins with this page.
+/// The response that begins with this page.
 ///
 /// # Errors
 /// `overloaded`.
@@ -86,7 +86,7 @@ pub(super) async fn stream(
     Ok(answer)
 }
 
-/// Shows the client that the list goes on. JSON allows spaces before a line's object.
+/// A keep-alive. JSON allows spaces before a line's object.
 fn sign_of_life() -> Payload {
     Payload::from(Bytes::from_static(b" "))
 }
@@ -110,9 +110,9 @@ impl Lines {
         }
     }
 
-    /// The keys of a page. Has the next one read, or ends the list.
+    /// Renders a page, and starts reading the next one or ends the list.
     fn lines_of(&mut self, page: ListAnswer) -> Payload {
-        // The empty page that ends a list was not read from anywhere.
+        // Don't charge for the empty last page, which needed no read.
         if !page.keys.is_empty() {
             self.meter.note_page(&page);
         }
@@ -135,7 +135,7 @@ impl Lines {
         Payload::from(all)
     }
 
-    /// Has a payload hold a share of memory until it is sent.
+    /// Charges a payload to the memory budget until it is sent.
     fn counted(&self, mut lines: Payload) -> Payload {
         let bytes = usize::try_from(lines.len()).unwrap_or(usize::MAX);
         lines.keep(Arc::new(self.service.memory().clients.take_anyway(bytes)));

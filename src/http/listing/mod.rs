@@ -1,4 +1,4 @@
-//! `GET /v1/keys/{bucket}` and `GET /v1/index/{bucket}/{name}`: keys of a bucket, as one document a page or as a key a line.
+//! `GET /v1/keys/{bucket}` and `GET /v1/index/{bucket}/{name}`: a bucket's keys, as pages or as a stream of lines.
 
 mod lines;
 pub(super) mod options;
@@ -19,7 +19,7 @@ use super::parameters::{self, Kind};
 use super::{kv, target};
 use starling_node::operation::{FindError, IndexQuery, List, ListAnswer, Service};
 
-/// What a list can be sent as.
+/// The supported media types.
 const FORMS: [(&str, &str); 2] = [("application", "json"), ("application", "x-ndjson")];
 
 /// A page of a list, or of a query of an index.
@@ -41,7 +41,7 @@ impl Listing {
     }
 }
 
-/// The failure of a query whose token has a prefix. It names no other keys.
+/// The failure of a query whose token has a prefix. It must not reveal keys outside that prefix.
 fn failure_under_prefix(error: FindError, deadline: Instant) -> Failure {
     if let FindError::Failed(index, ..) = error {
         let detail = format!(
@@ -62,7 +62,7 @@ fn failure_under_prefix(error: FindError, deadline: Instant) -> Failure {
 /// Lists keys.
 ///
 /// # Errors
-/// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, `upgrade-unfinished`, and those of reads.
+/// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, `upgrade-unfinished`, and the errors of reads.
 pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let bucket = target::bucket(call.rest())?;
     let head = call.head;
@@ -85,7 +85,7 @@ pub async fn list(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
 ///
 /// # Errors
 /// `invalid-bucket`, `invalid-parameter`, `invalid-cursor`, `no-such-index`, `index-building`, `index-failed`,
-/// `upgrade-unfinished`, and those of reads.
+/// `upgrade-unfinished`, and the errors of reads.
 pub async fn find(app: &App, call: &mut Call<'_>) -> Result<Answer, Failure> {
     let (bucket, index) = call.rest().split_once('/').unwrap_or_default();
     let (bucket, index) = (target::bucket(bucket)?, target::index(index)?);

@@ -13,7 +13,7 @@ use starling_types::{Bucket, IndexName, Order};
 
 /// How many keys a page has if the client does not say.
 const DEFAULT_LIMIT: usize = 100;
-/// The most keys of a page.
+/// The maximum number of keys in a page.
 const MOST_KEYS: usize = 1_000;
 
 /// The names of each option: as a parameter and as a header.
@@ -27,11 +27,10 @@ const NAMES: [[&str; 2]; 7] = [
     ["cursor", "Starling-Cursor"],
 ];
 
-/// The options that came, not parsed yet, in the order of [`NAMES`].
+/// The unparsed options, in the order of [`NAMES`].
 #[derive(Debug, Default)]
 pub struct Options<'a>([Option<Given<'a>>; NAMES.len()]);
 
-/// The parsed options.
 #[derive(Debug)]
 pub struct ListOptions {
     pub selection: Selection,
@@ -41,10 +40,10 @@ pub struct ListOptions {
 }
 
 impl<'a> Options<'a> {
-    /// Takes an option, if it is one of these.
+    /// Stores an option. Returns false if its name is unknown.
     ///
     /// # Errors
-    /// `invalid-parameter` if it came before with another value, or goes only with single keys.
+    /// `invalid-parameter` if it is repeated with another value, or applies only to single keys.
     pub fn take(&mut self, name: &str, is_header: bool, text: &'a str) -> Result<bool, Failure> {
         if name == "sloppy" {
             return Err(query::unknown(name, "lists are read from replicas alone"));
@@ -70,7 +69,7 @@ impl<'a> Options<'a> {
                 bucket,
                 prefix: bytes(prefix)?.unwrap_or_default(),
                 start: bytes(start)?.unwrap_or_default(),
-                // No key is empty, so an empty end is none.
+                // No key is empty, so an empty `end` means no bound.
                 end: bytes(end)?.filter(|end| !end.is_empty()),
                 order: if is_reversed { Order::Descending } else { Order::Ascending },
             },
@@ -89,7 +88,7 @@ pub struct QueryOptions<'a> {
 }
 
 impl<'a> QueryOptions<'a> {
-    /// Takes an option, if it is one of these.
+    /// Stores an option. Returns false if its name is unknown.
     ///
     /// # Errors
     /// `invalid-parameter` if it came before with another value, or is a consistency level.
@@ -130,7 +129,7 @@ impl<'a> QueryOptions<'a> {
     }
 }
 
-/// Any bytes, as forms and HTTP libraries write them: `+` is a space, and `%XX` any byte.
+/// Decodes form encoding: `+` is a space, and `%XX` any byte.
 fn decode(Given { name, text }: &Given<'_>) -> Result<Bytes, Failure> {
     let spaced = text.replace('+', " ");
     let decoded = percent_decode(spaced.as_bytes()).ok_or_else(|| {
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_any_bytes_as_forms_write_them() {
+    fn keys_are_form_decoded_to_any_bytes() {
         let asked = parse(&[("prefix", false, "a+b%2B%00%ff/"), ("end", false, "")]);
         let ListOptions { selection, limit, with_values, cursor } = asked.expect("valid");
         assert_eq!(&selection.prefix[..], b"a b+\0\xff/");

@@ -29,7 +29,7 @@ pub fn page(page: &ListAnswer, with_values: bool) -> Payload {
     json.into_payload()
 }
 
-/// A page as a key a line.
+/// A page with one key per line.
 pub fn lines(page: &ListAnswer, with_values: bool) -> Payload {
     let mut json = LateJson::default();
     for key in &page.keys {
@@ -43,7 +43,7 @@ fn put_key(json: &mut LateJson, key: &ListedKey, with_values: bool) {
     put_key_as(json, key, with_values, |view| view);
 }
 
-/// A key as the object that `wrap` makes of it. The key's own fields have to be the last ones of that object.
+/// Appends a key, wrapped by `wrap`. The key's own fields must come last in the resulting object.
 pub fn put_key_as<T: Serialize>(
     json: &mut LateJson,
     key: &ListedKey,
@@ -86,7 +86,7 @@ fn put_version(json: &mut LateJson, version: &Version, with_values: bool) {
     }
 }
 
-/// All of a key but its versions and values.
+/// A key's view without its versions and values.
 fn view_of(listed: &ListedKey) -> KeyView {
     let versions = listed.shown.versions();
     let only = match versions {

@@ -1,4 +1,4 @@
-//! The description of who may do what: tokens, and what each call needs.
+//! The description of tokens, and of each call's access requirement.
 
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ pub fn tokens() -> Paths {
         with_errors(reply("The tokens", "Tokens"), &[400, 405, 409, 429, 500, 503]),
     );
     let made =
-        one_of(201, "The token, for once with its secret", "application/json", schema("MadeToken"));
+        one_of(201, "The token with its secret, which is returned only once", "application/json", schema("MadeToken"));
     let mut create = operation(
         "cluster",
         "postToken",
@@ -60,7 +60,7 @@ pub fn tokens() -> Paths {
     ]
 }
 
-/// How callers prove who they are.
+/// The authentication schemes.
 pub fn schemes() -> Value {
     json!({"token": {
         "type": "http",
@@ -70,7 +70,7 @@ pub fn schemes() -> Value {
     }})
 }
 
-/// Says of each call what it needs, and how it is refused without that.
+/// Adds the security requirement and its error responses to each call.
 pub fn secure(paths: &mut Map<String, Value>) {
     for route in &ROUTES {
         for method in route.methods() {
@@ -81,7 +81,7 @@ pub fn secure(paths: &mut Map<String, Value>) {
             let needs = match need {
                 Need::Nothing => json!([]),
                 Need::AdminAlways => json!([{"token": []}]),
-                // Without a token, too: the setting auth decides.
+                // The token is optional, depending on the setting `auth`.
                 _ => json!([{"token": []}, {}]),
             };
             call.insert("security".into(), needs);

@@ -21,7 +21,7 @@ pub(super) fn certificates() -> Paths {
     let mut redeem = operation(
         "cluster",
         "redeemInvitation",
-        "Have the key of an invited node certified, once",
+        "Redeem an invitation for a certificate, once",
         parameters(&["InvitationId", "RequestId"]),
         with_errors(reply("The certificate", "Certified"), &codes),
     );
@@ -29,9 +29,9 @@ pub(super) fn certificates() -> Paths {
     let revoked = operation(
         "cluster",
         "getCertificates",
-        "The certificates that no longer count",
+        "The revoked certificates",
         parameters(&["RequestId"]),
-        with_errors(reply("Those that have not expired", "Revoked"), &[400, 405, 429, 500, 503]),
+        with_errors(reply("The revoked certificates that have not expired", "Revoked"), &[400, 405, 429, 500, 503]),
     );
     let done = json!({"204": {"description": "Every node that is up refuses it"}});
     let revoke = operation(

@@ -13,8 +13,8 @@ pub fn changes() -> Paths {
         parameters.extend(own_parameters());
     }
     let found = json!({"200": {
-        "description": "The latest state of each key that has changed, a page at a time. As text/event-stream: a page \
-            an event, with `next` as its id. An event named `problem` holds a Problem, and ends the stream",
+        "description": "The latest state of each key that has changed, a page at a time. As text/event-stream: one \
+         page per event, with `next` as its id. An event named `problem` holds a Problem, and ends the stream",
         "headers": {"Starling-Request-Id": {"$ref": "#/components/headers/Starling-Request-Id"}},
         "content": {
             "application/json": {"schema": schema("Changes")},
@@ -43,7 +43,7 @@ fn own_parameters() -> Vec<Value> {
     let flag = json!({"enum": ["true", "false"], "default": "false"});
     let limit = json!({"type": "integer", "minimum": 1, "maximum": 1_000, "default": 100});
     let own = [
-        ("since", "query", "`now`, `beginning`, or `next` of the page before", &since),
+        ("since", "query", "`now`, `beginning`, or `next` of the previous page", &since),
         ("Last-Event-ID", "header", "A position; wins over `since`", &text),
         (
             "prefix",
@@ -51,8 +51,8 @@ fn own_parameters() -> Vec<Value> {
             "Only keys that begin with this. + is a space here, %XX any byte",
             &text,
         ),
-        ("limit", "query", "At most so many changes a page", &limit),
-        ("values", "query", "Whether the values come too", &flag),
+        ("limit", "query", "The maximum number of changes per page", &limit),
+        ("values", "query", "Whether to include the values", &flag),
     ];
     let own = own.map(|(name, place, description, schema)| {
         json!({"name": name, "in": place, "description": description, "schema": schema})

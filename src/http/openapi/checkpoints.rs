@@ -8,7 +8,7 @@ use super::{Paths, operation, reading};
 /// `/v1/holds`, `/v1/checkpoints` and `/v1/backups`.
 pub fn checkpoints() -> Paths {
     let holds = [
-        "Whether a hold has lasted since it began",
+        "Check that a hold was not interrupted",
         "Stop purges, and keep delivered hints and moved vnodes, for one minute",
         "End a hold",
     ];
@@ -24,7 +24,7 @@ pub fn checkpoints() -> Paths {
         parameter("RequestId")
     ]);
     let piece =
-        one_of(200, "Up to 4 MiB; empty behind the end", "application/octet-stream", bytes());
+        one_of(200, "Up to 4 MiB; empty past the end", "application/octet-stream", bytes());
     let summary = "A piece of a file of a checkpoint";
     let file = operation("operations", "getCheckpointFile", summary, parameters, failing(piece));
     let noted = json!({"204": {"description": "The cluster knows the time"}});
@@ -40,7 +40,7 @@ pub fn checkpoints() -> Paths {
     ]
 }
 
-/// GET, PUT and DELETE of what has this schema.
+/// GET, PUT and DELETE of a resource with this schema.
 fn resource(schema: &str, [get, put, delete]: [&str; 3]) -> Value {
     let call = |method: &str, summary: &str, response: Value| {
         let parameters = json!([id(), parameter("RequestId")]);

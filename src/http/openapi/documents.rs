@@ -1,11 +1,10 @@
-//! What explains the API, and the page for browsers.
+//! The description of the routes for documentation and for the web UI.
 
 use serde_json::{Value, json};
 
 use super::parts::{one_of, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
-/// The paths of documents.
 pub fn documents() -> Paths {
     let document = one_of(200, "This", "application/json", json!({"type": "object"}));
     let openapi = operation(
@@ -38,7 +37,7 @@ fn index() -> Value {
     operation(
         "operations",
         "getIndex",
-        "Where to go on; a browser is sent to /ui",
+        "Links to the main routes; a browser is sent to /ui",
         parameters(&["RequestId"]),
         with_errors(responses, &[400, 405, 429]),
     )

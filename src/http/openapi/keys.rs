@@ -36,13 +36,12 @@ fn batch() -> Value {
             "RequestId",
         ]),
         with_errors(
-            reply("What became of each operation", "BatchResults"),
+            reply("The result of each operation", "BatchResults"),
             &[400, 405, 408, 409, 412, 413, 415, 422, 429, 500, 503, 504, 507],
         ),
     );
-    // Generators of clients know no application/x-ndjson in requests.
-    let description = "At most 1,000 operations and 16 MiB. As application/x-ndjson: an operation a \
-                       line, and no list around them";
+    // Client generators don't support application/x-ndjson in requests.
+    let description = "At most 1,000 operations and 16 MiB. As application/x-ndjson: one operation per line, and no list around them";
     post["requestBody"] = body(description, "application/json", schema("Batch"));
     json!({"post": post})
 }
@@ -137,7 +136,7 @@ fn put(id: &str, write: Value) -> Value {
 }
 
 fn edit(id: &str, write: Value) -> Value {
-    let mut done = reply("Done to the level", "Edited");
+    let mut done = reply("Written at the requested level", "Edited");
     done["200"]["headers"] = kv_write()["204"]["headers"].take();
     let mut edit = operation(
         "keys",

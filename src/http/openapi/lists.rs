@@ -71,8 +71,7 @@ fn find() -> Value {
 
 fn pages_of(keys: &str) -> Value {
     json!({"200": {
-        "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, a Key a \
-            line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}"),
+        "description": format!("{keys}, a page at a time. As application/x-ndjson: all of them, one Key per line. The last line is {{\"next\": null}}, or {{\"next\": \"<cursor>\", \"error\": <Problem>}}"),
         "headers": headers(&["Starling-Request-Id", "Starling-Session", "Starling-Staleness"]),
         "content": {
             "application/json": {"schema": schema("Keys")},
@@ -81,16 +80,16 @@ fn pages_of(keys: &str) -> Value {
     }})
 }
 
-/// The shared parameters with these names, the texts that choose the keys, and the parameters of pages.
+/// Combines the named shared parameters, the string parameters that select keys, and the paging parameters.
 fn with_paging(shared: &[&str], texts: &[(&str, &str)], reverse: &str) -> Value {
     let text = json!({"type": "string"});
     let flag = json!({"enum": ["true", "false"], "default": "false"});
     let limit = json!({"type": "integer", "minimum": 1, "maximum": 1_000, "default": 100});
     let own = texts.iter().map(|(name, description)| (*name, *description, &text)).chain([
-        ("limit", "At most so many keys a page", &limit),
+        ("limit", "The maximum number of keys per page", &limit),
         ("reverse", reverse, &flag),
-        ("values", "Whether the values come too", &flag),
-        ("cursor", "`next` of the page before; holds for 24 hours. Empty: the first page", &text),
+        ("values", "Whether to include the values", &flag),
+        ("cursor", "`next` of the previous page; valid for 24 hours. Empty: the first page", &text),
     ]);
     let mut all = parameters(shared);
     if let Some(all) = all.as_array_mut() {

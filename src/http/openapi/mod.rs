@@ -1,6 +1,5 @@
-//! `/openapi.json`: the description of the API (OpenAPI 3.1). Its schemas are made of the types of the
-//! bodies. The rest is kept by hand, in JSON that reads like the document that it makes; tests hold it
-//! to the router's table and to the table of errors.
+//! `/openapi.json`: the description of the API (OpenAPI 3.1). The schemas are generated from the body types. The rest
+//! is written as JSON literals, which tests check against the tables of routes and of errors.
 
 mod access;
 mod certificates;
@@ -37,7 +36,6 @@ pub async fn document(call: &Call<'_>) -> Result<Answer, Failure> {
     Ok(answer::with_type(HeaderValue::from_static("application/json"), bytes.clone()))
 }
 
-/// The document.
 pub fn describe() -> Value {
     let lists = lists::lists();
     let paths = [
@@ -69,12 +67,11 @@ pub fn describe() -> Value {
             "description": "A leaderless key-value store. Concurrent writes stay side by side as \
                 siblings until a write with their context replaces them. Conditional writes are \
                 checked against a read at the request's level; they are not linearizable. \
-                Parameters are percent-decoded once; in queries as in keys, + is a plus, but where a \
-                parameter says otherwise. Any other \
-                parameter than those named is a 400, and so is one that is asked for twice (also \
-                as a header) with different values. Pages in browsers may send what changes something \
-                if they come from the node itself, or from an origin in its setting cors.origins. Answers \
-                to the latter, errors too, have Access-Control-Allow-Origin, and name their headers in \
+                Parameters are percent-decoded once; in queries as in keys, + is a plus, unless a parameter says \
+                otherwise. An unknown parameter is a 400, and so is one that is given twice (also as a header) with \
+                different values. Web pages may send updates only if they come from the node itself, or from an \
+                origin in its setting cors.origins. Responses to those origins, including errors, \
+                have Access-Control-Allow-Origin, and name their headers in \
                 Access-Control-Expose-Headers; preflights are answered with 204."
         },
         "servers": [{"url": "/"}],
@@ -136,7 +133,7 @@ fn explain() -> Paths {
 
 fn buckets() -> Paths {
     let changed = || {
-        let mut responses = reply("What the bucket has now", "Bucket");
+        let mut responses = reply("The bucket's new properties", "Bucket");
         let moves = one_of(202, "Its data moves", "application/json", parts::schema("Bucket"));
         let both = responses.as_object_mut().expect("responses by status");
         both.extend(moves.as_object().expect("responses by status").clone());
@@ -256,7 +253,7 @@ fn cluster() -> Paths {
         "Raise the feature level now, though nodes could still go back to the release before",
         parameters(&["RequestId"]),
         with_errors(
-            reply("What all nodes support now", "Upgraded"),
+            reply("The new feature level", "Upgraded"),
             &[400, 405, 409, 429, 500, 503],
         ),
     );
@@ -268,8 +265,8 @@ fn cluster() -> Paths {
             "/v1/cluster/plan".into(),
             change(
                 "planLayout",
-                "What a change would do",
-                reply("What it would move", "Plan"),
+                "Plan a change of the layout",
+                reply("The data that would move", "Plan"),
                 "LayoutChange",
             ),
         ),
@@ -291,12 +288,12 @@ fn cluster() -> Paths {
     ]
 }
 
-/// What nodes do beside requests.
+/// The routes for repair and background tasks.
 fn upkeep() -> Paths {
     let mut repair = reading(operation(
         "cluster",
         "getRepair",
-        "How far this node's replicas agree with others, and what it keeps for them",
+        "This node's anti-entropy state and hints",
         parameters(&["RequestId"]),
         with_errors(reply("What is known", "Repair"), &[400, 405, 429, 500, 503]),
     ));
@@ -312,7 +309,7 @@ fn upkeep() -> Paths {
     let tasks = operation(
         "cluster",
         "getTasks",
-        "What a node does beside requests: what runs, since when, how far it is",
+        "A node's background tasks, with their states and progress",
         parameters(&["TasksNode", "RequestId"]),
         with_errors(reply("The tasks", "Tasks"), &[400, 405, 429, 500, 503]),
     );
@@ -397,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn references_lead_somewhere_and_operations_have_ids_of_their_own() {
+    fn references_resolve_and_operation_ids_are_unique() {
         let document = describe();
         let mut ids = BTreeSet::new();
         walk(&document, &mut |name, value| {

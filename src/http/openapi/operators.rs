@@ -5,16 +5,15 @@ use serde_json::{Value, json};
 use super::parts::{json_body, parameters, reply, with_errors};
 use super::{Paths, operation, reading};
 
-/// Their paths.
 pub fn operators() -> Paths {
     let summary = "Stop reporting the alarms that this node has raised so far";
     let alarms =
-        call("deleteAlarms", summary, reply("Their kinds", "Acknowledged"), &[400, 405, 429]);
+        call("deleteAlarms", summary, reply("The kinds of the alarms", "Acknowledged"), &[400, 405, 429]);
     let summary = "The busiest buckets and keys of the last minute, and keys with many siblings";
     let top = call(
         "getTop",
         summary,
-        reply("What clients use through this node", "Top"),
+        reply("The usage through this node", "Top"),
         &[400, 405, 429],
     );
     vec![
@@ -30,7 +29,7 @@ fn call(id: &str, summary: &str, response: Value, errors: &[u16]) -> Value {
 
 fn log() -> Value {
     let filter = || reply("The filter", "Log");
-    let mut log = reading(call("getLog", "What this node logs", filter(), &[400, 405, 429]));
+    let mut log = reading(call("getLog", "This node's log filter", filter(), &[400, 405, 429]));
     let summary = "Change what this node logs, until its next restart or SIGHUP";
     let mut put = call("putLog", summary, filter(), &[400, 405, 408, 413, 415, 429]);
     put["requestBody"] = json_body("LogChange");

@@ -1,4 +1,4 @@
-//! What several paths share: parameters, headers, answers.
+//! The parameters, headers and responses that several paths share.
 
 use serde_json::{Map, Value, json};
 
@@ -26,7 +26,7 @@ pub fn headers(names: &[&str]) -> Value {
     names.iter().map(reference).collect::<Map<_, _>>().into()
 }
 
-/// The only successful answer of a call.
+/// The only successful response of a call.
 pub fn one_of(status: u16, description: &str, media_type: &str, schema: Value) -> Value {
     json!({ status.to_string(): {
         "description": description,
@@ -40,7 +40,7 @@ pub fn reply(description: &str, name: &str) -> Value {
     one_of(200, description, "application/json", schema(name))
 }
 
-/// Any bytes. Generators of clients know this form, and make nothing of a body of any type.
+/// The schema of a binary body. Client generators support this form, but not a body of any type.
 pub fn bytes() -> Value {
     json!({"type": "string", "format": "binary"})
 }
@@ -57,7 +57,7 @@ pub fn with_errors(mut responses: Value, statuses: &[u16]) -> Value {
     responses
 }
 
-/// Adds the error that pages of other origins get, to each operation of a path that changes something.
+/// Adds the `foreign-origin` error to each mutating operation of a path.
 pub fn refuse_foreign_pages(path: &mut Value) {
     for (method, operation) in path.as_object_mut().into_iter().flatten() {
         if !["get", "head"].contains(&method.as_str()) {
@@ -91,7 +91,7 @@ fn kv_headers(more: &[&str]) -> Value {
     headers(&[&common[..], &PROTECTION, more].concat())
 }
 
-/// The successful answers to reads of keys.
+/// The successful responses to reads of keys.
 pub fn kv_read() -> Value {
     let value_headers = [
         "Starling-Version",
@@ -119,7 +119,7 @@ pub fn kv_read() -> Value {
                 "application/json": {"schema": schema("Siblings")},
                 "multipart/mixed": {"schema": {
                     "type": "array",
-                    "description": "One part a sibling, raw, each with its Content-Type and \
+                    "description": "One part per sibling, raw, each with its Content-Type and \
                         Starling-Version; a deleted one is empty, with Starling-Deleted: true",
                     "items": {}
                 }}
@@ -132,10 +132,10 @@ pub fn kv_read() -> Value {
     })
 }
 
-/// The successful answer to writes of keys.
+/// The successful response to writes of keys.
 pub fn kv_write() -> Value {
     json!({"204": {
-        "description": "Done to the level; ETag where one version stands",
+        "description": "Written at the requested level; with an ETag if there is a single version",
         "headers":
             kv_headers(&[
                 "Starling-Version", "Starling-Siblings", "Starling-Replayed", "Starling-Expires", "Starling-Revision", "ETag",
@@ -232,7 +232,7 @@ pub fn shared_parameters() -> Value {
             both(
                 "ttl",
                 "Starling-Ttl",
-                "How long the value lives, up to 3650d; none: without end; keep: as long as the \
+                "How long the value lives, up to 3650d; none: no expiry; keep: as long as the \
                  longest-lived of the values that it replaces. Default: the bucket's",
                 json!({"type": "string", "pattern": format!("^({PATTERN}|none|keep)$")}),
             ),
@@ -242,7 +242,7 @@ pub fn shared_parameters() -> Value {
             both(
                 "ttl",
                 "Starling-Ttl",
-                "How long the value lives from now on, up to 3650d; none: without end. Needed, in either form",
+                "How long the value lives from now on, up to 3650d; none: no expiry. Needed, in either form",
                 json!({"type": "string", "pattern": format!("^({PATTERN}|none)$")}),
             ),
         ),
@@ -267,7 +267,7 @@ fn single_parameters() -> Map<String, Value> {
     let bucket_name = json!({"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"});
     let entries = [
         ("SiteName", path("name", "This cluster's name for the site", bucket_name.clone())),
-        ("Bucket", path("bucket", "The namespace; needs not be created", bucket_name)),
+        ("Bucket", path("bucket", "The namespace; need not be created", bucket_name)),
         (
             "Key",
             path(
@@ -309,11 +309,11 @@ fn single_parameters() -> Map<String, Value> {
         ),
         (
             "RingN",
-            query("n", "Of another replication factor", json!({"type": "integer", "minimum": 1})),
+            query("n", "The ring of another replication factor", json!({"type": "integer", "minimum": 1})),
         ),
         (
             "TasksNode",
-            query("node", "Of another node, which is up. Default: the one that answers", text()),
+            query("node", "Ask another node, which must be up. Default: the one that answers", text()),
         ),
         (
             "RingNext",
@@ -338,8 +338,8 @@ fn request_headers() -> [(&'static str, Value); 10] {
             "Context",
             header(
                 "Starling-Context",
-                "The token of what this write replaces, from an earlier answer; none: nothing is \
-                 replaced; absent: what a read at the write's own level shows",
+                "The versions that this write replaces, as a token from an earlier response; none: replace nothing; \
+                 absent: replace the result of a read at the write's level",
             ),
         ),
         (
@@ -380,8 +380,8 @@ fn request_headers() -> [(&'static str, Value); 10] {
             "IfUnmodifiedSince",
             header(
                 "If-Unmodified-Since",
-                "The Last-Modified of an earlier answer: the write fails if the key was changed after it. Ignored beside \
-                 If-Match, and if it is no date",
+                "The Last-Modified of an earlier response: the write fails if the key was changed after it. Ignored beside \
+                 If-Match, and if it is not a date",
             ),
         ),
         (
@@ -396,9 +396,9 @@ pub fn shared_headers() -> Value {
     let entries = [
         ("Starling-Context", "Opaque token of the versions that the client has now seen"),
         ("Starling-Version", "The version's public name"),
-        ("Starling-Siblings", "How many versions stand side by side"),
+        ("Starling-Siblings", "The number of concurrent versions"),
         ("Starling-Deleted", "true: a tombstone is there"),
-        ("Starling-Expires", "From when on the key reads as deleted (RFC 3339); absent: never"),
+        ("Starling-Expires", "When the key expires (RFC 3339); absent: never"),
         ("Starling-Acks", "<got>/<required>/<n>, where replicas were asked"),
         ("Starling-Epoch", "The version of the cluster state"),
         ("Starling-Replayed", "Whether the write had been done before; with an Idempotency-Key"),
@@ -412,7 +412,7 @@ pub fn shared_headers() -> Value {
         ),
         ("Starling-Session", "The token for the session's next request"),
         ("Starling-Staleness", "With max_staleness: the proven age in ms; 0 after a quorum read"),
-        ("Starling-Request-Id", "The request's, or a new one"),
+        ("Starling-Request-Id", "The id from the request, or a generated one"),
         ("Starling-Error", "The code of the error"),
         ("Starling-Meta-name", "As stored; any name"),
         ("ETag", "\"<set>\" for a value, \"<set>.j\" and \"<set>.m\" for the forms of siblings"),
@@ -423,7 +423,7 @@ pub fn shared_headers() -> Value {
         ("Content-Encoding", "As stored"),
         ("Retry-After", "Whole seconds"),
         ("Allow", "The methods that the path takes"),
-        ("WWW-Authenticate", "How to prove who calls (RFC 6750)"),
+        ("WWW-Authenticate", "How to authenticate (RFC 6750)"),
         ("Cache-Control", "no-store"),
         ("Vary", "Accept; Origin too where the node has cors.origins"),
         ("X-Content-Type-Options", "nosniff"),

@@ -1,4 +1,4 @@
-//! `components.schemas`: the JSON bodies, as the types of [`starling_api`] say.
+//! `components.schemas`: the JSON bodies, generated from the types of [`starling_api`].
 
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
@@ -35,7 +35,7 @@ macro_rules! define {
     ($generator:ident: $($body:ty),+ $(,)?) => { $($generator.subschema_for::<$body>();)+ };
 }
 
-/// All schemas. Those of requests say what a node takes, those of answers what it sends.
+/// The schemas of all request and response bodies.
 pub fn schemas() -> Value {
     let mut settings = SchemaSettings::draft2020_12().with_transform(RecursiveTransform(simplify));
     settings.definitions_path = "/components/schemas".into();
@@ -73,8 +73,8 @@ fn join_variants(schema: &mut Value, tag: &str) {
     }
 }
 
-/// Brings a schema into the form that generators of clients know best: an enum is a list of values, and any element is `{}`.
-/// Says neither what an absent field stands for nor that there are no others, as later releases add some.
+/// Simplifies a schema for client generators: an enum becomes a list of values, and an untyped element `{}`. Removes
+/// defaults, and allows additional fields, because later releases add some.
 fn simplify(schema: &mut Schema) {
     schema.remove("default");
     if schema.get("additionalProperties") == Some(&false.into()) {
@@ -100,7 +100,7 @@ mod tests {
     use super::schemas;
 
     #[test]
-    fn schemas_say_what_is_required_and_which_values_there_are() {
+    fn schemas_list_required_fields_and_enum_values() {
         let schemas = schemas();
         let node = &schemas["Cluster"]["properties"]["nodes"]["items"];
         assert_eq!(node["properties"]["state"]["enum"], json!(["up", "suspect", "down"]));

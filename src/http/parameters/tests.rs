@@ -66,7 +66,7 @@ fn a_batch_has_a_level_for_reads_and_one_for_writes() {
 }
 
 #[test]
-fn the_same_twice_is_fine_and_a_contradiction_is_not() {
+fn a_repeated_option_must_have_the_same_value() {
     assert!(terms("r=2&r=2&&timeout=1s", Kind::Read).is_ok());
     assert!(terms("%72=%32", Kind::Read).is_ok(), "names and values are decoded");
     for bad in ["r=2&r=1", "timeout=1s&timeout=1000ms", "R=1", "foo=1", "r", "r=%zz", "r=%FF"] {
@@ -97,7 +97,7 @@ fn a_ttl_goes_with_writes() {
 }
 
 #[test]
-fn a_header_asks_like_a_parameter() {
+fn a_header_works_like_a_parameter() {
     let mut headers = HeaderMap::new();
     headers.insert("starling-r", HeaderValue::from_static("2"));
     headers.insert("starling-sloppy", HeaderValue::from_static("true"));
@@ -122,14 +122,14 @@ fn errors_name_what_the_client_wrote() {
         ),
         ("r=1", ("starling-w", "1"), Kind::Write, "r goes with reads; writes take w,"),
         ("", ("starling-consistency", "most"), Kind::Read, "Starling-Consistency: \"most\""),
-        ("", ("starling-r", "0"), Kind::Read, "Starling-R: \"0\" is no number"),
+        ("", ("starling-r", "0"), Kind::Read, "Starling-R: \"0\" is not a number"),
         ("r=1", ("starling-r", "2"), Kind::Read, "r and Starling-R ask for the same"),
         ("r=1&r=2", ("starling-w", "2"), Kind::Read, "r is asked for twice"),
         ("", ("starling-mine", "2"), Kind::Read, "there is no header Starling-mine"),
         ("", ("starling-meta-a", "\u{e9}"), Kind::Write, "the value of the header Starling-meta-a"),
     ] {
         let mut headers = HeaderMap::new();
-        // As Latin-1, which is no UTF-8 beyond ASCII.
+        // Encode as Latin-1, so that non-ASCII characters are invalid UTF-8.
         let value: Vec<u8> = header.1.chars().map(|c| c as u8).collect();
         headers.insert(header.0, HeaderValue::from_bytes(&value).expect("a value"));
         let asked = RawParameters::collect(Some(query), &headers, kind);

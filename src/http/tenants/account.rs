@@ -1,4 +1,4 @@
-//! The use that one token or bucket makes of this node, measured against its limits.
+//! One tenant's usage of this node, measured against its limits.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub struct RequestCost {
 #[derive(Debug)]
 pub(super) struct TenantAccount {
     limits: Limits,
-    /// For each of [`RATES`]. It may be negative: otherwise a value above the rate could never pass.
+    /// A balance for each of [`RATES`]. It may be negative, or a value larger than the rate could never pass.
     balances: [f64; 2],
     refilled: Instant,
     pub open_requests: u64,
@@ -62,7 +62,7 @@ impl TenantAccount {
         self.limits.get(Limit::RequestsAtOnce).is_some_and(|most| self.open_requests >= most)
     }
 
-    /// Whether a new account would be the same.
+    /// Whether the account equals a new one, so that it can be removed.
     pub fn is_idle(&mut self, now: Instant) -> bool {
         self.refill(self.limits, now);
         let is_full =
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_gets_the_rate_and_one_seconds_worth_however_long_it_has_paused() {
+    fn the_burst_is_one_second_of_the_rate_after_any_pause() {
         let (limits, start) = (only(Limit::RequestsPerSecond, 100), Instant::now());
         let (mut account, mut admitted) = (TenantAccount::new(start), 0);
         account.refill(limits, start);

@@ -7,7 +7,8 @@ use tokio::time::Instant;
 const SHORTEST: Duration = Duration::from_millis(250);
 const LONGEST: Duration = Duration::from_millis(500);
 
-/// Connections that are refused together would return together, and their burst would delay other tenants.
+/// The gap between rejections. Clients that are rejected together would retry together, and their burst would delay
+/// other tenants.
 const SPACING: Duration = Duration::from_millis(4);
 
 #[derive(Debug, Default)]
@@ -16,7 +17,7 @@ pub(super) struct HoldBack {
 }
 
 impl HoldBack {
-    /// The time at which one more refusal is sent.
+    /// Schedules the next rejection, and returns its time.
     pub fn next_release(&mut self, now: Instant) -> Instant {
         let spaced = self.last.map(|last| last + SPACING).filter(|it| *it <= now + LONGEST);
         *self.last.insert(spaced.unwrap_or(now).max(now + SHORTEST))

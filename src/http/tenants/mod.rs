@@ -27,7 +27,7 @@ use starling_types::{AuthMode, Bucket, Limit, Limits};
 /// No limit counts the type and encoding of a value, so a tenant could keep its data there.
 const MAX_TYPE_BYTES: usize = 512;
 
-/// Idle accounts are removed each time that so many more have been opened.
+/// Idle accounts are removed whenever the number of accounts reaches a multiple of this.
 const PRUNE_EVERY: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +62,7 @@ impl TenantAccounts {
     }
 }
 
-/// One of a tenant's `requests_at_once`, until it is dropped.
+/// One of a tenant's `requests_at_once` slots. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct TenantPlace {
     accounts: Arc<Mutex<TenantAccounts>>,
@@ -77,13 +77,13 @@ impl Drop for TenantPlace {
     }
 }
 
-/// The places that one request holds, and whether a limit has refused it or one of its operations.
+/// The slots that a request holds, and whether a limit has rejected it or one of its operations.
 #[derive(Debug, Default)]
 pub struct Metered {
     places: Vec<TenantPlace>,
     /// Set by a refusal: the response waits until then.
     held_until: Option<Instant>,
-    /// The token has paid for the head of a batch. That pays for its first operation too.
+    /// The batch was charged to the token on admission. That covers its first operation.
     is_prepaid: bool,
 }
 
@@ -93,7 +93,7 @@ impl Metered {
         self.held_until.is_some() || !self.places.is_empty()
     }
 
-    /// Holds a refusal back, or has a response keep the places while it is sent.
+    /// Delays a rejection, and moves the slots to the response body until it is sent.
     pub async fn finish(self, body: &mut Payload) {
         body.keep_places(self.places);
         if let Some(release) = self.held_until {
@@ -121,7 +121,7 @@ impl Limiter {
         }
     }
 
-    /// Admits a request by its head, and charges it as one request. The buckets of a batch are not known yet.
+    /// Admits a request by its header block, and charges it as one request. The buckets of a batch are not known yet.
     pub(super) fn admit_request(
         &self,
         call: &mut Call<'_>,
@@ -139,8 +139,8 @@ impl Limiter {
         bucket.filter(|_| stores).map_or(Ok(()), |bucket| self.check_quota(&bucket))
     }
 
-    /// Charges a cost, unless the token or the bucket is at a limit. A request takes one place of each tenant, however many
-    /// of its operations are admitted.
+    /// Charges a cost, unless the token or the bucket is at a limit. A request takes one slot per tenant, however many
+    /// operations it has.
     pub fn admit(
         &self,
         call: &Call<'_>,
@@ -241,7 +241,8 @@ impl Limiter {
         self.tenants(caller, Some(bucket)).into_iter().filter_map(debt).max()
     }
 
-    /// The token and the bucket, as far as they have limits. Without `enforce`, a client could just leave its token out.
+    /// The token and the bucket, if they have limits. Token limits apply only with `enforce`, because otherwise a
+    /// client could omit its token.
     fn tenants(&self, caller: Option<&Caller>, bucket: Option<&Bucket>) -> Vec<(Tenant, Limits)> {
         let entry = caller.filter(|_| self.service.auth() == AuthMode::Enforce).map(|it| &it.entry);
         let token = entry.map(|it| (Tenant::Token(it.holder.clone()), it.grant.tenancy().limits));
