@@ -1,4 +1,4 @@
-//! How a command gets in: whom it trusts, and what it proves itself with.
+//! The TLS trust and the credentials of commands.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ use rustls::ClientConfig;
 use super::exit::WrongUsage;
 use starling_tls::{PairFiles, trust};
 
-/// The variable that may hold the token itself. There is no flag for that: other users see flags.
+/// The environment variable for the token. There is no flag for it, because other users can see flags.
 const TOKEN: &str = "STARLING_TOKEN";
 
-/// See the module.
+/// Flags for TLS and authentication.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct AccessArgs {
     /// The certificates to trust for https, such as the authority.pem of `starling cert` [default: those that
@@ -22,11 +22,11 @@ pub(super) struct AccessArgs {
     /// A file with the token to send; or put the token itself into STARLING_TOKEN
     #[arg(long, value_name = "FILE", env = "STARLING_TOKEN_FILE", hide_env_values = true)]
     token_file: Option<PathBuf>,
-    /// The client's certificate to show, as made by `starling cert client`
+    /// The client certificate to present, as made by `starling cert client`
     #[arg(long, value_name = "FILE", requires = "client_key")]
     #[arg(env = "STARLING_CLIENT_CERTIFICATE", hide_env_values = true)]
     client_certificate: Option<PathBuf>,
-    /// Its private key
+    /// The private key of the client certificate
     #[arg(long, value_name = "FILE", requires = "client_certificate")]
     #[arg(env = "STARLING_CLIENT_KEY", hide_env_values = true)]
     client_key: Option<PathBuf>,
@@ -37,12 +37,12 @@ impl AccessArgs {
         Self { token_file, ..Self::default() }
     }
 
-    /// The URL of a node as it was typed.
+    /// Completes a node's address to a URL.
     pub(super) fn url(&self, node: &str) -> String {
         with_scheme(node, self.ca.is_some())
     }
 
-    /// What connections with TLS trust and show.
+    /// Loads the trusted certificate authorities and the client certificate.
     pub(super) fn tls(&self) -> Result<ClientConfig, WrongUsage> {
         let pair = self.client_certificate.clone().zip(self.client_key.clone());
         let shown = pair.map(|(certificate, key)| PairFiles { certificate, key });
@@ -59,7 +59,7 @@ impl AccessArgs {
         let token = token.map(|token| token.trim().to_owned());
         let is_wrong =
             token.as_ref().is_some_and(|token| !token.bytes().all(|b| b.is_ascii_graphic()));
-        ensure!(!is_wrong, "the token has characters that no token has");
+        ensure!(!is_wrong, "the token contains invalid characters");
         Ok(token)
     }
 }

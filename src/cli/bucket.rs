@@ -18,7 +18,7 @@ use crate::output::tell;
 use starling_api::buckets::{BucketPatch, BucketView, BucketsView, Resolve};
 use starling_types::{Bucket, Level, Separator, SeparatorError, Ttl, TtlError};
 
-/// What to do with buckets.
+/// The subcommands of `starling bucket`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BucketCommand {
     /// Show the buckets that have properties of their own, or with --all every bucket and its size
@@ -45,7 +45,7 @@ pub(super) struct ListArgs {
     /// Show every bucket that holds keys, with their number and size. ~ marks an estimate
     #[arg(long)]
     all: bool,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub(super) struct ListArgs {
 pub(super) struct BucketArgs {
     /// The bucket
     bucket: Bucket,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -95,7 +95,7 @@ struct ChangeArgs {
     /// Default consistency level of writes: a name or a number of replicas
     #[arg(long, value_name = "LEVEL", value_parser = level::parse_any)]
     w: Option<Level>,
-    /// What a read returns for concurrent writes: all of them (siblings), or the newest (lww)
+    /// How reads resolve concurrent writes: return all of them (siblings), or the newest (lww)
     #[arg(long, value_name = "POLICY", value_parser = policy())]
     resolve: Option<Resolve>,
     /// Whether other nodes stand in for replicas that are down, unless a request says otherwise
@@ -114,7 +114,7 @@ struct ChangeArgs {
     /// The bucket must be empty
     #[arg(long, value_name = "TEXT", value_parser = separator)]
     group_by: Option<GroupBy>,
-    /// How long values live that are written without a ttl, such as 30m (ms, s, m, h or d); `none`: no expiry
+    /// Default ttl of values, such as 30m (ms, s, m, h or d); `none`: no expiry
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
     ttl: Option<Lifetime>,
     /// Set a limit, or remove it with NAME=none; repeat for several. On each node: requests_per_second, bytes_per_second and
@@ -129,14 +129,14 @@ struct ChangeArgs {
     min_revision: Option<u64>,
 }
 
-/// How long values live; `None`: without end.
+/// The default ttl; `None`: no expiry.
 type Lifetime = Option<Ttl>;
 
 fn lifetime(text: &str) -> Result<Lifetime, TtlError> {
     if text == "none" { Ok(None) } else { text.parse().map(Some) }
 }
 
-/// What ends the group of a key; `None`: no groups.
+/// The separator of key groups; `None`: no key groups.
 type GroupBy = Option<Separator>;
 
 fn separator(text: &str) -> Result<GroupBy, SeparatorError> {
@@ -239,7 +239,7 @@ impl BucketArgs {
         })
     }
 
-    /// Sends a change, and shows what the bucket has then.
+    /// Sends an update, and shows the bucket's new properties.
     async fn change(&self, request: Request) -> anyhow::Result<()> {
         let answer = send(request).await?;
         self.show(&json(&answer)?)?;

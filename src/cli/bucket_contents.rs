@@ -115,7 +115,7 @@ pub(super) async fn clear(args: &ClearArgs) -> anyhow::Result<()> {
         return Err(WrongUsage(why).into());
     }
     let style = ProgressStyle::with_template("{spinner} deleted {human_pos} keys");
-    let bar = ProgressBar::new_spinner().with_style(style.expect("a template that was tried"));
+    let bar = ProgressBar::new_spinner().with_style(style.expect("a valid template"));
     let cleared = delete_all(&client, args, &bar).await;
     let deleted = bar.position();
     bar.finish_and_clear();

@@ -21,7 +21,8 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 /// How long the command looks for a key before the drop.
 const LOOKING: Duration = Duration::from_secs(1);
 
-/// How often the drop is asked for while the node is not ready, or drops another bucket. Nothing has changed then.
+/// How often to request the drop while the node is not ready, or is dropping another bucket. Such failed attempts
+/// change nothing.
 const ATTEMPTS: u32 = 60;
 
 #[derive(Args, Debug)]
@@ -78,14 +79,15 @@ pub(super) async fn run(args: &DropArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a name has neither values nor properties, as a mistyped one has. False if that is not known soon.
+/// Whether the bucket has neither values nor properties, which suggests a typo. False if the check times out.
 async fn is_unused(client: &Client, bucket: &Bucket) -> anyhow::Result<bool> {
     let named: BucketsView<String> = client.get_patiently("/v1/buckets").await?;
     let has_keys = timeout(LOOKING, Pages::new(client.clone(), bucket, None).may_have_keys());
     Ok(!named.buckets.contains_key(bucket) && matches!(has_keys.await, Ok(Ok(false))))
 }
 
-/// Waits for the end of a drop. A node that has not heard of the drop shows no `dropping` either, so the number decides.
+/// Waits for the end of a drop. Compares drop numbers, because `dropping` is also absent on a node that has not heard
+/// of the drop yet.
 async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyhow::Result<()> {
     let (number, mut running, mut told) = (dropping.number, Some(dropping), String::new());
     loop {
@@ -108,7 +110,7 @@ async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyho
     }
 }
 
-/// How many drops have ended, as far as the node knows that responds.
+/// How many drops have ended, according to the responding node.
 pub(super) async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
     let cluster: Value = client.get_patiently("/v1/cluster").await?;
     Ok(cluster["finished_drops"].as_u64().unwrap_or_default())

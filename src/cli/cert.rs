@@ -1,4 +1,4 @@
-//! `starling cert`: the cluster's authority, and certificates of nodes and clients, as files.
+//! `starling cert`: creates the files of the certificate authority, and of node and client certificates.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ use starling_tls::issue::{self, Authority, Issued, PrivateKey, Wanted};
 use starling_tls::{Kind, PUBLIC, SECRET, certificate_in, write_file};
 use starling_types::{NodeId, Serial};
 
-/// The names of the authority's files, without their ending.
+/// The base name of the certificate authority's files.
 const AUTHORITY: &str = "authority";
 
-/// Make the cluster's authority, and certificates of nodes and clients
+/// Create the cluster's certificate authority, and certificates of nodes and clients
 #[derive(Debug, Subcommand)]
 pub(super) enum CertCommand {
-    /// Make the cluster's authority, which signs all other certificates
+    /// Create the cluster's certificate authority, which signs all other certificates
     Init(InitArgs),
     /// Make a certificate for a node, and print the settings that use it
     Node(NodeCertArgs),
@@ -34,7 +34,7 @@ pub(super) enum CertCommand {
 /// Where the files are.
 #[derive(Args, Debug)]
 struct Folder {
-    /// The folder with the authority's files, for the new ones too
+    /// The folder with the certificate authority's files. New files are written there too
     #[arg(long, value_name = "DIR", default_value = "starling-certs")]
     dir: PathBuf,
     /// Replace files that are there already
@@ -80,10 +80,10 @@ pub(super) struct ClientCertArgs {
     folder: Folder,
 }
 
-/// Has all nodes refuse a certificate. Returns once every node that is up does, on open connections too.
+/// Revokes a certificate. Returns once every node that is up rejects it, on open connections too.
 #[derive(Args, Debug)]
 pub(super) struct RevokeArgs {
-    /// Its serial number, or its file
+    /// The certificate's serial number, or its file
     serial: String,
     #[command(flatten)]
     node: NodeArgs,
@@ -112,7 +112,7 @@ fn init(args: &InitArgs) -> anyhow::Result<Outcome> {
     if before.is_empty() {
         tell!("next, for each node: starling cert node ID --address HOST{}", folder.flag());
     } else {
-        tell!("the one before stays in that file, so that its certificates count");
+        tell!("the previous certificate authority stays in that file, so its certificates remain valid");
         tell!(
             "next, copy the file to all nodes and clients, and only then renew their certificates: see docs/security.md"
         );
@@ -138,7 +138,7 @@ fn make_for_node(args: &NodeCertArgs) -> anyhow::Result<Outcome> {
 }
 
 fn make_for_client(args: &ClientCertArgs) -> anyhow::Result<Outcome> {
-    // The name is also that of a file.
+    // The name is also used as a file name.
     let name = NodeId::new(&args.name);
     let name = name.map_err(|_| {
         WrongUsage(
@@ -148,7 +148,7 @@ fn make_for_client(args: &ClientCertArgs) -> anyhow::Result<Outcome> {
     let wanted =
         Wanted { kind: Kind::Client, name: name.as_str(), addresses: &[], days: args.days };
     let (certificate, key) = args.folder.make(&wanted)?;
-    tell!("commands take it so:");
+    tell!("to use it with commands:");
     let authority = absolute(&args.folder.file(AUTHORITY))?;
     output::write_line(&format!(
         "--ca {authority} --client-certificate {} --client-key {}",
@@ -185,7 +185,7 @@ impl Folder {
         self.dir.join(format!("{name}-key.pem"))
     }
 
-    /// The flag that leads other commands here.
+    /// The `--dir` flag for suggested commands. Empty for the default folder.
     fn flag(&self) -> String {
         match self.dir == Path::new("starling-certs") {
             true => String::new(),
@@ -207,7 +207,7 @@ impl Folder {
         Ok(Authority::open(&certificate, &read(&certificate)?, (&key, &read(&key)?))?)
     }
 
-    /// Makes a certificate with a new key, and tells people about it.
+    /// Creates a certificate with a new key, and reports it to the user.
     fn make(&self, wanted: &Wanted<'_>) -> anyhow::Result<(PathBuf, PathBuf)> {
         let authority = self.authority()?;
         let key = PrivateKey::generate()?;
@@ -217,7 +217,7 @@ impl Folder {
         tell!("{}: serial number {}, valid until {}", wanted.name, issued.serial, day(&issued));
         if let Some(serial) = before {
             tell!(
-                "the one before stays good; if its key has leaked: starling cert revoke {serial}"
+                "the previous certificate remains valid; if its key has leaked: starling cert revoke {serial}"
             );
         }
         Ok(files)
@@ -247,7 +247,7 @@ fn day(issued: &Issued) -> String {
     end.map_or_else(|_| "for ever".into(), |end| end.date().to_string())
 }
 
-/// For settings, which may be read from another folder.
+/// Settings need absolute paths, because they may be read from another folder.
 fn absolute(path: &Path) -> anyhow::Result<String> {
     let path = path.canonicalize().with_context(|| format!("can't find {}", path.display()))?;
     path.into_os_string().into_string().ok().context("the path must be UTF-8")

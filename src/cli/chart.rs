@@ -62,7 +62,7 @@ pub(super) fn render(page: &Page<'_>) -> anyhow::Result<String> {
     ))
 }
 
-/// Where the axis of time ends.
+/// The end of the time axis.
 fn end(points: &[Point]) -> f64 {
     points.last().map_or(1.0, |point| point.start_seconds + 1.0)
 }
@@ -124,7 +124,7 @@ where
     Ok(svg)
 }
 
-/// A number of an axis.
+/// Formats an axis label.
 fn short(value: f64) -> String {
     match value {
         0.0 | 10.0.. => format!("{value:.0}"),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_stands_alone_whatever_there_is_to_draw() {
+    fn the_page_is_self_contained_for_any_data() {
         for points in [0, 1, 60] {
             let page = page(points, "");
             assert_eq!(page.matches("<svg").count(), 2, "{points}");

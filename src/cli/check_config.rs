@@ -58,7 +58,7 @@ fn check(args: &CheckConfigArgs) -> anyhow::Result<(Loaded, Option<MemoryPlan>)>
     Ok((loaded, memory))
 }
 
-/// Each thing that is wrong.
+/// One line for each error.
 fn lines(error: &anyhow::Error) -> Vec<String> {
     match error.downcast_ref::<SettingsErrors>() {
         Some(errors) => errors.iter().map(ToString::to_string).collect(),

@@ -1,4 +1,4 @@
-//! The client that commands ask with: the library of `clients/rust`, as a command line needs it.
+//! The HTTP client of commands: a wrapper around the library in `clients/rust`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -20,20 +20,20 @@ use starling_api::cluster::{ClusterView, NodeView};
 use starling_api::problem::Problem;
 use starling_types::{Bucket, Key};
 
-/// The time for a request, of which each try gets a third. That is longer than any deadline that a node accepts: its answer
-/// says more than a timeout here.
+/// The total timeout of a request. Each attempt gets a third, which exceeds any deadline that a node accepts, because
+/// the node's error is more useful than a local timeout.
 pub(super) const LONGEST: Duration = Duration::from_secs(3 * 65);
-/// The same for what takes a node no long time, where others can be asked.
+/// The total timeout of quick requests, if there are other nodes to try.
 const SHORT: Duration = Duration::from_secs(3 * 15);
 
-/// How long a command that waits for something puts up with a node that does not answer, and how often it asks again.
+/// How long a waiting command tolerates an unresponsive node, and how often it retries.
 const PATIENCE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The deadline that nodes set where a request for a key names none. The library would name another one.
+/// The nodes' default deadline for key requests. The library would otherwise send a different one.
 pub(super) const USUAL_DEADLINE: &str = "timeout=5s";
 
-/// What a node begins with that was sent a request without TLS and takes none.
+/// The start of the response that a TLS port sends to a plain HTTP request.
 const SPEAKS_TLS: &[u8] = b"This port speaks TLS";
 
 /// Which nodes are asked.
@@ -58,13 +58,13 @@ impl NodeArgs {
         Client::with(&self.node, &self.access)
     }
 
-    /// A client of one node of the same cluster alone, at the address (`HOST:PORT`) that it gives.
+    /// A client for a single node of the same cluster, at its advertised address (`HOST:PORT`).
     pub(super) fn client_of(&self, http: &str) -> anyhow::Result<Client> {
         let scheme = if self.node.contains("https://") { "https://" } else { "" };
         Client::with(&format!("{scheme}{http}"), &self.access)
     }
 
-    /// A client of exactly one node of the cluster that these nodes have described.
+    /// A client for exactly one node of `cluster`.
     pub(super) fn client_for(
         &self,
         cluster: &ClusterView,
@@ -79,7 +79,7 @@ impl NodeArgs {
         self.client_of(node.http.as_ref().with_context(unknown)?)
     }
 
-    /// A client of one of [`Self::urls`] alone.
+    /// A client for just one of [`Self::urls`].
     pub(super) fn client_at(&self, url: &str) -> anyhow::Result<Client> {
         Client::with(url, &self.access)
     }
@@ -130,24 +130,24 @@ impl KeyName {
         Self { bucket, key }
     }
 
-    /// The key in a sentence.
+    /// Quotes the key for a message.
     pub(super) fn quoted(&self) -> String {
         quoted_key(&self.key)
     }
 
-    /// The path of a call for it, encoded.
+    /// The percent-encoded path of `call` for this key.
     pub(super) fn path(&self, call: &str) -> String {
         let key = starling_client::Key::from(self.key.as_bytes());
         key.path(call, self.bucket.as_str()).expect("both are valid")
     }
 }
 
-/// A key in a sentence.
+/// Quotes the key for a message.
 pub(super) fn quoted_key(key: &Key) -> String {
     format!("\"{}\"", super::list::shown(key.as_bytes()))
 }
 
-/// A client of the nodes that were named: it goes on with the next one when one does not answer.
+/// A client for the given nodes. It fails over to the next node if one does not respond.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     nodes: starling_client::Client,
@@ -155,7 +155,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// A client that proves nothing.
+    /// A client without credentials.
     pub(super) fn new(nodes: &str) -> anyhow::Result<Self> {
         Self::with(nodes, &AccessArgs::default())
     }
@@ -166,19 +166,19 @@ impl Client {
         if let Some(token) = access.token()? {
             client = client.token(token);
         }
-        // Reading what this machine trusts takes longer than most requests.
+        // Loading the system's root certificates takes longer than most requests.
         if has_tls(&urls) {
             client = client.tls(access.tls()?);
         }
-        // Nothing else can be wrong.
+        // Only an invalid URL can make this fail.
         let client = client.build().map_err(|_| {
             WrongUsage(format!("--node {nodes}: must be http://HOST:PORT or https://HOST:PORT"))
         })?;
         Ok(Self { nodes: client, are_several: urls.len() > 1 })
     }
 
-    /// A request for a path that is encoded already. It goes to each node once, until one answers; a POST whose answer is
-    /// lost goes to no other, unless it is made `repeatable`.
+    /// Builds a request for an already encoded path. Each node is tried once, until one responds. A POST whose response
+    /// is lost is not retried, unless it is marked `repeatable`.
     pub(super) fn request(&self, method: &str, path: &str) -> Request {
         let is_short = method == "GET" || path.starts_with("/v1/kv");
         let time = if is_short && self.are_several { SHORT } else { LONGEST };
@@ -193,28 +193,28 @@ impl Client {
         self.nodes.bytes(bucket.as_str())
     }
 
-    /// How long a node may be silent before what it said last counts as old. Of several, the next one has to get its turn.
+    /// How long a node may be silent before its last response counts as stale. With several nodes, this leaves time to
+    /// fail over.
     pub(super) fn silence(&self) -> Duration {
         if self.are_several { SHORT } else { Duration::from_secs(10) }
     }
 
-    /// Fetches JSON. An error answer of the node is returned as an error.
+    /// Fetches JSON. An error response is returned as an error.
     pub(super) async fn get_json(&self, path: &str) -> anyhow::Result<Value> {
         json(&send(self.request("GET", path)).await?)
     }
 
-    /// Fetches an answer. An error answer of the node is returned as an error.
+    /// Fetches and deserializes JSON. An error response is returned as an error.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         read(&self.get_json(path).await?)
     }
 
-    /// Fetches an answer for a command that waits for something. A node that does not answer, or can't just now, is asked
-    /// again for a minute: it may be restarting.
+    /// Like `get`, but retries for a minute if the node is unresponsive or unavailable: it may be restarting.
     pub(super) async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         read(&json(&self.send_patiently(|| self.request("GET", path)).await?)?)
     }
 
-    /// Sends a request that may be repeated, with the patience of [`Self::get_patiently`].
+    /// Sends a repeatable request, with the retries of [`Self::get_patiently`].
     pub(super) async fn send_patiently(
         &self,
         request: impl Fn() -> Request,
@@ -239,7 +239,7 @@ impl Client {
         }
     }
 
-    /// Sends JSON and fetches JSON. An error answer of the node is returned as an error.
+    /// Posts JSON, and returns the response's JSON. An error response is returned as an error.
     pub(super) async fn post_json(
         &self,
         path: &str,
@@ -249,16 +249,16 @@ impl Client {
     }
 }
 
-/// The advice after a request that has got no response, if there is no better one.
+/// The default advice after a request that got no response.
 pub(super) const MAYBE_DONE: &str = "it may have done what it was asked for";
 
-/// Sends a request. Answers of any status come back; failing to get one is an error.
+/// Sends a request. Returns a response of any status, and fails only if there is none.
 pub(super) async fn send(request: Request) -> anyhow::Result<Answer> {
     Ok(send_write(request, MAYBE_DONE).await?.0)
 }
 
-/// Like [`send`]. Says besides whether a write that has failed may have been done by an earlier try. `in_doubt` is the
-/// advice if no response came.
+/// Like [`send`], but also returns whether an earlier attempt may have applied a failed write. `in_doubt` is the advice
+/// if no response came.
 pub(super) async fn send_write(request: Request, in_doubt: &str) -> anyhow::Result<(Answer, bool)> {
     match request.await {
         Ok(answer) => Ok((answer, false)),
@@ -306,20 +306,20 @@ fn describe(error: &Error, in_doubt: &str) -> String {
     format!("{told}; {advice}")
 }
 
-/// The JSON of an answer. An error answer of the node is returned as an error.
+/// Parses the JSON of a response. An error response is returned as an error.
 pub(super) fn json(answer: &Answer) -> anyhow::Result<Value> {
     if !answer.status.is_success() {
         return Err(problem(answer));
     }
-    serde_json::from_slice(&answer.body).context("the node's answer is no JSON")
+    serde_json::from_slice(&answer.body).context("the node's response is not JSON")
 }
 
-/// Reads what the JSON of an answer says.
+/// Deserializes the JSON of a response.
 pub(super) fn read<T: DeserializeOwned>(answer: &Value) -> anyhow::Result<T> {
-    T::deserialize(answer).context("the answer can't be read")
+    T::deserialize(answer).context("the response can't be read")
 }
 
-/// An answer that says what went wrong, as an error in one line.
+/// Converts an error response to a one-line error.
 pub(super) fn problem(answer: &Answer) -> anyhow::Error {
     match serde_json::from_slice::<Problem<'_>>(&answer.body) {
         Ok(Problem { code, detail, request_id, .. }) if request_id.is_empty() => {
@@ -334,19 +334,19 @@ pub(super) fn problem(answer: &Answer) -> anyhow::Error {
             )
         }
         Err(_) => {
-            anyhow!("the node answers {}, which is no answer of Starling's", answer.status)
+            anyhow!("the node responded with {}, but this is not a Starling response", answer.status)
         }
     }
 }
 
-/// Shows the ETag of an answer on stderr.
+/// Shows the ETag of a response on stderr.
 pub(super) fn show_etag(answer: &Answer) {
     if let Some(etag) = answer.header("etag") {
         tell!("etag: {etag}");
     }
 }
 
-/// Shows the context of an answer on stderr.
+/// Shows the context of a response on stderr.
 pub(super) fn show_context(answer: &Answer) {
     if let Some(context) = answer.header("starling-context") {
         tell!("context: {context}");

@@ -63,7 +63,7 @@ impl CsvRows {
         Ok(())
     }
 
-    /// Escapes the cells of a row. Returns false if none could run.
+    /// Escapes the cells of a row. Returns false if no cell could run as a formula.
     fn escape(&mut self, cells: &mut [String]) -> bool {
         if !cells.iter().any(|cell| could_run(cell)) {
             return false;

@@ -8,7 +8,7 @@ use super::client::KeyName;
 use super::exit::Outcome;
 use super::put::{IN_DOUBT, WriteArgs};
 
-/// Deletes a value. Deleting what is not there succeeds.
+/// Deletes a value. Deleting a missing key succeeds.
 #[derive(Args, Debug)]
 pub(super) struct DeleteArgs {
     /// The bucket

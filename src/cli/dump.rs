@@ -1,4 +1,5 @@
-//! The lines of exported files: a key with its value or its siblings, and now and then where the export goes on.
+//! The lines of an export file: keys with their values or siblings, and occasional marks from which the export can
+//! resume.
 
 use std::collections::BTreeMap;
 
@@ -29,37 +30,36 @@ pub(super) struct Entry {
     pub content_encoding: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
-    /// When it was written; for people.
+    /// When the value was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub modified: Option<String>,
-    /// When it expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
     /// In base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// The value as text, in files for people.
+    /// The value as text, in human-readable files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// The value as JSON, in such files.
+    /// The value as JSON, in human-readable files.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(serialize_with = "write_json", deserialize_with = "read_json")]
     pub json: Option<String>,
     /// The siblings, in place of a value; one without a value is a deletion.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<Entry>,
-    /// Makes the line a mark: all lines before it are complete, and the export goes on with this cursor. `null`: it is the
+    /// Makes the line a mark: all earlier lines are complete, and the export resumes from this cursor. `null` marks the
     /// last line.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "read_present")]
     pub next: Option<Option<String>>,
 }
 
-/// A field that is there, even if it is `null`.
+/// Reads a field as `Some` even if it is `null`, to distinguish it from an absent one.
 fn read_present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<String>>, D::Error> {
     Option::deserialize(from).map(Some)
 }
 
-/// JSON as it is written. `null` is a value here, too.
+/// Reads JSON verbatim. `null` counts as a value.
 fn read_json<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     Box::<RawValue>::deserialize(from).map(|json| Some(json.get().to_owned()))
 }
@@ -97,14 +97,14 @@ impl TryFrom<KeyView> for Entry {
         };
         anyhow::ensure!(
             entry.value.is_some() || !entry.versions.is_empty(),
-            "the answer has a key without a value"
+            "the response has a key without a value"
         );
         Ok(entry)
     }
 }
 
 impl Entry {
-    /// Checks all that can be wrong with an entry that is to be imported.
+    /// Validates an entry for import.
     pub(super) fn check(&self) -> anyhow::Result<()> {
         self.name()?;
         let has_value = self.has_value();
@@ -121,7 +121,7 @@ impl Entry {
         Ok(())
     }
 
-    /// What is stored under the key: its siblings, or the one value.
+    /// The key's siblings, or its single value.
     pub(super) fn all_versions(&self) -> &[Self] {
         if self.versions.is_empty() { std::slice::from_ref(self) } else { &self.versions }
     }
@@ -131,35 +131,35 @@ impl Entry {
         self.all_versions().iter().all(|version| version.modified.is_some())
     }
 
-    /// Whose entry it is.
+    /// The entry's key.
     pub(super) fn name(&self) -> anyhow::Result<Key> {
         let bytes = match (&self.key, &self.key64) {
             (Some(key), None) => key.clone().into_bytes(),
-            (None, Some(key)) => URL_SAFE_NO_PAD.decode(key).context("key64 is no base64url")?,
+            (None, Some(key)) => URL_SAFE_NO_PAD.decode(key).context("key64 is not base64url")?,
             _ => anyhow::bail!("it needs either key or key64"),
         };
         Ok(Key::new(bytes)?)
     }
 
-    /// How long it still lives, in milliseconds; 0 if it has expired, `None` if it lives without end.
+    /// The remaining lifetime in milliseconds; 0 if expired, `None` if the entry never expires.
     pub(super) fn left_ms(&self, now: OffsetDateTime) -> anyhow::Result<Option<u64>> {
         let Some(expires) = &self.expires else { return Ok(None) };
         let expires =
-            OffsetDateTime::parse(expires, &Rfc3339).context("expires is no RFC 3339 date")?;
+            OffsetDateTime::parse(expires, &Rfc3339).context("expires is not an RFC 3339 date")?;
         Ok(Some(u64::try_from((expires - now).whole_milliseconds()).unwrap_or_default()))
     }
 
-    /// Whether it stores something, and is no deletion.
+    /// False for a deletion.
     pub(super) fn has_value(&self) -> bool {
         self.value.is_some() || self.text().is_some()
     }
 
-    /// The value where it is given as text or JSON.
+    /// The value, if it is given as text or JSON.
     pub(super) fn text(&self) -> Option<&str> {
         self.text.as_deref().or(self.json.as_deref())
     }
 
-    /// The type of the value. Where the entry does not say it, it is the one that a batch gives.
+    /// The value's media type, with the same defaults as in a batch.
     pub(super) fn type_of_value(&self) -> Option<&str> {
         let usual = match (&self.text, &self.json) {
             (Some(_), _) => Some("text/plain; charset=utf-8"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_and_keys_are_told_apart_and_written_as_they_are_read() {
+    fn marks_and_keys_are_distinguished_and_round_trip() {
         for (line, next) in [
             (r#"{"next":null}"#, Some(None)),
             (r#"{"next":"abc"}"#, Some(Some("abc".to_owned()))),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_has_no_time_left() {
+    fn an_expired_entry_has_no_time_left() {
         let now = OffsetDateTime::from_unix_timestamp(784_111_777).expect("in range");
         for (expires, left_ms) in [
             (r#""1994-11-06T08:49:38.500Z""#, Some(1_500)),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_refused() {
+    fn incomplete_and_invalid_entries_are_rejected() {
         for wrong in [r#"{"value":""}"#, r#"{"key":"","value":""}"#, r#"{"key64":"%","value":""}"#]
         {
             assert!(read(wrong).name().is_err(), "{wrong}");
@@ -253,7 +253,7 @@ mod tests {
             (r#"{"key":"a","text":"","versions":[{"text":"b"}]}"#, "both versions and a value"),
             (r#"{"key":"a","value":"_w=="}"#, "value is not standard base64"),
             (r#"{"key":"a","versions":[{"value":"%"}]}"#, "value is not standard base64"),
-            (r#"{"key":"a","text":"","expires":"soon"}"#, "expires is no RFC 3339 date"),
+            (r#"{"key":"a","text":"","expires":"soon"}"#, "expires is not an RFC 3339 date"),
         ] {
             let error = read(wrong).check().expect_err(wrong).to_string();
             assert!(error.contains(why), "{wrong}: {error}");

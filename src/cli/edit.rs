@@ -30,8 +30,8 @@ pub(super) struct EditArgs {
     /// How long the value lives from now on, such as 30m (ms, s, m, h or d); `none`: no expiry. Default: keep its expiry
     #[arg(long, value_name = "TIME")]
     ttl: Option<Lifespan>,
-    /// Runs of one edit with the same text count once, in a document bucket if fewer than 128 writes of the key come in
-    /// between. Default: a random text
+    /// Repeating an edit with the same text applies it only once. In a document bucket, this holds if fewer than 128
+    /// writes of the key come in between. Default: a random text
     #[arg(long, value_name = "TEXT")]
     idempotency_key: Option<String>,
     #[command(flatten)]
@@ -92,7 +92,7 @@ fn quoted(text: &str) -> String {
 }
 
 impl Operations {
-    /// The JSON of the edit. It is joined from texts, so that numbers are not rounded, and the node sees a path that came twice.
+    /// Builds the edit's JSON by concatenation, so that numbers are not rounded and the node sees duplicate paths.
     fn to_json(&self) -> String {
         let single = |operands: &[Operand]| -> Vec<String> {
             operands.iter().map(|it| format!("{}:{}", quoted(&it.path), it.json)).collect()

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use crate::output::tell;
 use starling_config::SettingsErrors;
 
-/// What `--help` says of exit codes.
+/// The section on exit codes in `--help`.
 pub(super) const CODES: &str = "\
 Exit codes: 0 done; 1 failed, or the key is not there, or no node answers; 2 wrong usage;
 3 `get` found siblings; 4 and 5 `cluster status --check` found a warning, or worse";
@@ -16,11 +16,10 @@ const WRONG_SETTINGS_OF_SERVICE: u8 = 78;
 /// The result of a command that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// What was asked for is done.
     Done,
     /// A `get` found siblings, which the caller has to resolve.
     Siblings,
-    /// A signal has ended it before there was anything to show.
+    /// A signal ended the command before it had a result.
     Interrupted,
     /// The command has reported its result, and ends with this exit code.
     Code(u8),
@@ -31,7 +30,7 @@ pub enum Outcome {
 #[error("{0}")]
 pub(super) struct WrongUsage(pub(super) String);
 
-/// No answer: no node could be reached, or the answer never came.
+/// No node could be reached, or the response never came.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Unanswered(pub(super) String);
@@ -108,13 +107,13 @@ mod tests {
     use super::{in_one_line, without_breaks};
 
     #[test]
-    fn causes_that_are_told_already_are_not_told_again() {
+    fn repeated_causes_are_shown_once() {
         let error = anyhow!("no such file").context("can't read a: no such file").context("b");
         assert_eq!(in_one_line(&error), "b: can't read a: no such file");
     }
 
     #[test]
-    fn what_clap_tells_is_one_line() {
+    fn a_clap_error_becomes_one_line() {
         let told = "error: required arguments were not provided:\n  <BUCKET>\n  <KEY>\n\n  tip: x\n\n\
                     Usage: starling get <BUCKET> <KEY>\n\nFor more information, try '--help'.\n";
         let line = "required arguments were not provided: <BUCKET> <KEY>; tip: x; \

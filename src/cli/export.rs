@@ -21,12 +21,13 @@ use super::readable::{self, ExportFormat};
 use crate::output::tell;
 use starling_types::{Bucket, Level};
 
-/// After so many bytes, or so long, what was written is made durable, and marked as a place to go on from.
+/// After this many bytes or this much time, the file is synced and gets a mark to resume from.
 const MARK_EVERY_BYTES: u64 = 16 << 20;
 const MARK_EVERY: Duration = Duration::from_secs(2);
 
-/// Writes the keys of a bucket with their values and siblings, a JSON object a line, for `starling import`. An export that was
-/// cut off goes on where it was when it is called again with the same file. `--format json` and `--format csv` are for people.
+/// Writes the keys of a bucket with their values and siblings, one JSON object per line, for `starling import`. An
+/// interrupted export resumes when it is run again with the same file. `--format json` and `--format csv` are
+/// human-readable.
 #[derive(Args, Debug)]
 pub(super) struct ExportArgs {
     /// The bucket
@@ -36,7 +37,7 @@ pub(super) struct ExportArgs {
     /// Only keys that begin with this
     #[arg(long, value_name = "TEXT")]
     prefix: Option<OsString>,
-    /// The form of the file
+    /// The format of the file
     #[arg(long, value_enum, default_value_t = ExportFormat::Ndjson)]
     format: ExportFormat,
     /// With `--format csv`: escape no cell. Otherwise, cells that a spreadsheet could run as formulas get a leading apostrophe
@@ -55,9 +56,9 @@ pub(super) struct ExportArgs {
 /// Where an export goes.
 struct Output {
     writer: BufWriter<Box<dyn Write>>,
-    /// The same file, to make it durable.
+    /// A second handle of the file, for fsync.
     file: Option<File>,
-    /// How much of the file stays. The rest goes once there is something to write.
+    /// The length to truncate the file to, just before the first write.
     end: Option<u64>,
     keys: u64,
     bytes: u64,
@@ -78,7 +79,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
         .with("values", Some("true".as_ref()));
     let bar = ProgressBar::new_spinner();
     bar.set_style(
-        ProgressStyle::with_template("{spinner} {msg}").expect("a template that was tried"),
+        ProgressStyle::with_template("{spinner} {msg}").expect("a valid template"),
     );
     if args.format != ExportFormat::Ndjson {
         let mut rows = (args.format == ExportFormat::Csv).then(|| CsvRows::new(args.raw));
@@ -93,7 +94,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
     }
     let (mut output, next) = match path {
         None => (Output::new(Box::new(stdout()), None), None),
-        // A pipe, such as that of `>(gzip > FILE)`: there is nothing to go on with.
+        // An export to a pipe, such as `>(gzip > FILE)`, can't be resumed.
         Some(path) if path.metadata().is_ok_and(|found| !found.is_file()) => {
             let file = File::options().write(true).open(path);
             let file = file.with_context(|| format!("can't write to {}", path.display()))?;
@@ -104,7 +105,7 @@ pub(super) async fn run(args: ExportArgs) -> anyhow::Result<Outcome> {
             let ExportFile { file, next, end } = open(path, args.fresh).with_context(reading)?;
             if next == Some(None) {
                 let path = path.display();
-                let why = format!("{path} has a whole export already; --fresh writes it anew");
+                let why = format!("{path} has a whole export already; --fresh writes it again");
                 return Err(WrongUsage(why).into());
             }
             let copy = file.try_clone().context("can't open the file twice")?;
@@ -128,7 +129,7 @@ async fn write_all(mut pages: Pages, output: &mut Output, bar: &ProgressBar) -> 
             Ok(Some(page)) => page,
             Ok(None) => return Ok(()),
             Err(error) => {
-                // The next export goes on behind what there is.
+                // Write a mark, so that the next run resumes after these lines.
                 if output.unmarked_bytes > 0 {
                     output.mark(next)?;
                 }
@@ -150,18 +151,18 @@ async fn write_all(mut pages: Pages, output: &mut Output, bar: &ProgressBar) -> 
 }
 
 impl Output {
-    /// `file` is the same once more, and how much of it stays.
+    /// `file` is a second handle of the writer's file, and the length to keep.
     fn new(writer: Box<dyn Write>, file: Option<(File, u64)>) -> Self {
         let writer = BufWriter::with_capacity(1 << 20, writer);
         let (file, end) = file.unzip();
         Self { writer, file, end, keys: 0, bytes: 0, unmarked_bytes: 0, marked: Instant::now() }
     }
 
-    /// Cuts off what the file has behind its last mark.
+    /// Truncates the file after its last mark.
     fn begin(&mut self) -> anyhow::Result<()> {
         if let (Some(file), Some(end)) = (&mut self.file, self.end.take()) {
-            file.set_len(end).context("can't cut the file behind its last mark")?;
-            // Both share one place in the file.
+            file.set_len(end).context("can't truncate the file after its last mark")?;
+            // Both handles share one file offset.
             file.seek(SeekFrom::Start(end)).context("can't go to the end of the file")?;
         }
         Ok(())
@@ -180,7 +181,7 @@ impl Output {
         Ok(())
     }
 
-    /// Makes all lines durable, then says that they are complete.
+    /// Syncs all lines, and then writes a mark.
     fn mark(&mut self, next: Option<String>) -> anyhow::Result<()> {
         self.sync()?;
         self.write(&Entry { next: Some(next), ..Entry::default() })?;
@@ -201,9 +202,9 @@ impl Output {
     }
 }
 
-/// What a line of a file is that an export may go on with.
+/// The kind of a line in an existing file.
 enum Line {
-    /// Where the export goes on; `None`: it is complete.
+    /// The cursor to resume from; `None` if the export is complete.
     Mark(Option<String>),
     /// A key, or the beginning of a line that was cut off.
     Exported,
@@ -226,16 +227,16 @@ impl Line {
     }
 }
 
-/// A file to go on with, as it was found.
+/// An existing file to resume.
 struct ExportFile {
     file: File,
-    /// What its last mark says, if it has one.
+    /// The cursor of the last mark, if there is a mark.
     next: Option<Option<String>>,
     /// Where that mark ends.
     end: u64,
 }
 
-/// Opens a file, and leaves it as it is.
+/// Opens a file without changing its contents.
 fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
     let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
     let (mut next, mut end) = (None, 0);
@@ -253,7 +254,7 @@ fn open(path: &Path, is_fresh: bool) -> anyhow::Result<ExportFile> {
         match Line::of(&line) {
             Line::Mark(cursor) => (next, end) = (Some(cursor), at),
             Line::Foreign if end == 0 => {
-                let why = "it is no export; name another file, or overwrite it with --fresh";
+                let why = "it is not an export; name another file, or overwrite it with --fresh";
                 return Err(WrongUsage(why.into()).into());
             }
             Line::Exported | Line::Foreign => {}
@@ -269,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_export_goes_on_behind_its_last_mark() {
+    fn an_export_resumes_after_its_last_mark() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("export");
         let key = "{\"key\":\"a\",\"modified\":\"2026-12-19T10:00:00Z\",\"value\":\"\"}\n";

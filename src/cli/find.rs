@@ -18,7 +18,7 @@ A VALUE is JSON, such as 123, -1.5, true or null. Any other text is a string.
 To find the string \"123\", keep its quotes from the shell: '\"123\"'.
 `starling import` stores the cells of a CSV file as strings.";
 
-/// Lists the keys whose values match in an index, one a line. They are sorted by the index's fields, and then by key. A key
+/// Lists the keys whose values match in an index, one per line. They are sorted by the index's fields, and then by key. A key
 /// comes once for each matching element of an array.
 #[derive(Args, Debug)]
 pub(super) struct FindArgs {
@@ -79,7 +79,7 @@ mod tests {
     use super::as_json;
 
     #[test]
-    fn an_argument_that_is_no_json_is_a_string() {
+    fn an_argument_that_is_not_json_is_a_string() {
         for json in ["123", "-1.5", "18446744073709551615", "true", "null", "\"123\""] {
             assert_eq!(as_json(json), json);
         }

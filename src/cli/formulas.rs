@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formulas_are_recognised_also_behind_white_space() {
+    fn formulas_are_recognised_after_white_space() {
         let cells = "=1+1|=5|-1+2|@SUM(1,2)|+A1|-e1|-inf|-1e|+(49)|+1-555-0100|+1-(555)-0100|+49 30/1234|\
                      +1 (2)+cmd|\t=1|\r=1| \n@A1|\0=1|＝1+1|- item";
         for cell in cells.split('|') {
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_phone_numbers_and_texts_are_no_formulas() {
+    fn numbers_phone_numbers_and_texts_are_not_formulas() {
         let cells = "|-|=|a=1|'=1|\ttext|5|-5|-5\n|+0.5|-.5|-1,234.50|-1 234,5|-1.5E-3|-5%|+4930123456|\
                      +49 30 123456|+(49) 30 123456|+1 (555) 123-4567|+33.1.23.45.67.89|030 1234-56";
         for cell in cells.split('|') {

@@ -47,7 +47,7 @@ pub(super) struct GetArgs {
     /// Show the ETag on stderr, for `put --if-match`
     #[arg(long)]
     show_etag: bool,
-    /// Write everything that is known of the value as JSON
+    /// Write the value and its metadata as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -111,7 +111,7 @@ fn write_value_json(answer: &Answer) -> anyhow::Result<Outcome> {
 }
 
 fn write_siblings(body: &[u8], as_json: bool) -> anyhow::Result<Outcome> {
-    let found: Siblings = serde_json::from_slice(body).context("the answer can't be read")?;
+    let found: Siblings = serde_json::from_slice(body).context("the response can't be read")?;
     if as_json {
         output::write_json(&serde_json::from_slice(body)?)?;
     } else {
@@ -145,13 +145,13 @@ fn render_content(sibling: &Sibling) -> anyhow::Result<String> {
         return Ok("  deleted\n".into());
     }
     let value = STANDARD.decode(sibling.value.as_deref().unwrap_or_default());
-    let value = value.context("a value in the answer is no base64")?;
+    let value = value.context("a value in the response is not base64")?;
     let content_type = sibling.content_type.as_deref().unwrap_or("unknown");
     let shown = readable(&value);
     Ok(format!("  type      {content_type}\n  value     {shown}\n"))
 }
 
-/// What was stored with the value in `Starling-Meta-` headers, without that prefix.
+/// The value's `Starling-Meta-` headers, without that prefix.
 fn metadata(answer: &Answer) -> BTreeMap<&str, Cow<'_, str>> {
     let named = answer.headers.iter().filter_map(|(name, value)| {
         let name = name.as_str().strip_prefix("starling-meta-")?;
@@ -160,8 +160,7 @@ fn metadata(answer: &Answer) -> BTreeMap<&str, Cow<'_, str>> {
     named.collect()
 }
 
-/// Text as it is, with its further lines indented. Anything that would disturb a terminal, in
-/// base64.
+/// Returns text with its continuation lines indented, or base64 if the value is not safe for a terminal.
 fn readable(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\t')) => {

@@ -4,12 +4,12 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use starling_types::{Level, LevelError, duration};
 
-/// Takes the levels of reads.
+/// The parser of consistency levels for reads.
 pub(super) fn of_reads() -> impl TypedValueParser<Value = Level> {
     named(Level::NAMES_FOR_READS)
 }
 
-/// Takes the levels of writes.
+/// The parser of consistency levels for writes.
 pub(super) fn of_writes() -> impl TypedValueParser<Value = Level> {
     named(Level::NAMES_FOR_READS.into_iter().chain(["any"]))
 }

@@ -1,4 +1,4 @@
-//! The command line: one file a subcommand.
+//! The command line, with one file per subcommand.
 //!
 //! Values and tables go to stdout, everything else to stderr. Exit codes: 0 success, 1 failure,
 //! 2 wrong usage, 3 a `get` that found siblings, 4 and 5 `cluster status --check`, 4 a `verify` that proved nothing.
@@ -112,10 +112,10 @@ enum Command {
     /// Connect this cluster to others, to share buckets across data centres
     #[command(subcommand)]
     Site(site::SiteCommand),
-    /// Make the cluster's authority, and certificates of nodes and clients
+    /// Create the cluster's certificate authority, and certificates of nodes and clients
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Make, show, limit and revoke the tokens with which clients call
+    /// Create, show, limit and revoke access tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
     /// Show the busiest buckets, keys and tokens, and keys with many siblings
@@ -135,7 +135,7 @@ enum Command {
 }
 
 impl Cli {
-    /// Reads the command line of this process. Help and version end it here.
+    /// Parses the command line. `--help` and `--version` exit the process here.
     ///
     /// # Errors
     /// The exit code for a wrong command line; the reason is on stderr then.

@@ -13,7 +13,7 @@ use starling_types::Limit;
 /// The code of a request that has met a rate limit.
 pub(super) const RATE_LIMITED: &str = "rate-limited";
 
-/// A node saves up one second of a rate, so a longer pause would waste some of it.
+/// A node allows bursts of one second's rate, so a longer pause would waste capacity.
 const PAUSE: Duration = Duration::from_millis(500);
 
 const UNITS: [(&str, u64); 5] =

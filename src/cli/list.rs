@@ -18,8 +18,8 @@ use super::{level, output};
 use starling_api::keys::KeyView;
 use starling_types::{Bucket, Level};
 
-/// Lists the keys of a bucket that have values, one a line. Those of one group of a bucket with group_by come in order, all
-/// others in none.
+/// Lists the keys of a bucket that have values, one per line. A single group of a bucket with group_by is listed in
+/// order; otherwise the order is undefined.
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {
     /// The bucket
@@ -57,7 +57,7 @@ pub(super) struct KeyLinesArgs {
     /// Also show when each was written, and its size in bytes
     #[arg(long, short, conflicts_with = "json")]
     long: bool,
-    /// Write what is known of each key as JSON, an object a line
+    /// Write each key and its metadata as JSON, one object per line
     #[arg(long)]
     json: bool,
 }
@@ -85,7 +85,7 @@ impl KeyLinesArgs {
             for key in &page.keys {
                 self.write_line(&mut lines, key)?;
             }
-            // A reader that has gone away (`| head`) wants no more.
+            // Stop if the pipe was closed, as by `| head`.
             if !output::write_on(&lines)? {
                 break;
             }
@@ -113,7 +113,7 @@ impl KeyLinesArgs {
     }
 }
 
-/// A key as the node tells it.
+/// A listed key, as the node returns it.
 #[derive(Serialize)]
 struct KeyLine {
     #[serde(flatten)]
@@ -130,7 +130,7 @@ impl TryFrom<&KeyView> for KeyLine {
         let versions = key.versions.take().map(|versions| {
             let versions = versions.iter().map(|version| {
                 let mut told = serde_json::to_value(version)?;
-                // `null` would say that it is deleted. A list without values tells none of the others.
+                // `null` would mean deleted, so omit the field for live siblings in a list without values.
                 if let Some(fields) = told.as_object_mut().filter(|_| !version.deleted) {
                     fields.retain(|name, value| name != "value" || !value.is_null());
                 }
@@ -147,13 +147,13 @@ pub(super) fn name_of(key: &KeyView) -> anyhow::Result<Vec<u8>> {
     match (&key.key, &key.key64) {
         (Some(text), _) => Ok(text.clone().into_bytes()),
         (None, Some(encoded)) => {
-            URL_SAFE_NO_PAD.decode(encoded).context("a key in the answer is no base64url")
+            URL_SAFE_NO_PAD.decode(encoded).context("a key in the response is not base64url")
         }
-        (None, None) => anyhow::bail!("the answer has a key without a name"),
+        (None, None) => anyhow::bail!("the response has a key without a name"),
     }
 }
 
-/// A key without anything that would disturb a terminal.
+/// Escapes a key for display in a terminal.
 pub(super) fn shown(name: &[u8]) -> String {
     match std::str::from_utf8(name) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),

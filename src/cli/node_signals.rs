@@ -1,4 +1,4 @@
-//! What signals do to a node.
+//! A node's signal handling.
 //!
 //! | signal | effect |
 //! |---|---|
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::signals::ignores_hangup;
 use starling_server::Controls;
 
-/// The signals of a node, caught from the moment this is made.
+/// The signal handlers of a node, installed on creation.
 pub(super) struct NodeSignals {
     terminate: Signal,
     interrupt: Signal,
@@ -26,7 +26,7 @@ pub(super) struct NodeSignals {
 
 impl NodeSignals {
     pub(super) fn catch() -> std::io::Result<Self> {
-        // A handler replaces what `nohup` has set, so look first.
+        // Check first, because installing a handler overrides `nohup`.
         let ends_with_terminal = has_terminal() && !ignores_hangup();
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,

@@ -1,4 +1,4 @@
-//! Writing to stdout and to files, and lines for people to stderr.
+//! Output to stdout and files, and messages to stderr.
 
 use std::fmt::Arguments;
 use std::io::{ErrorKind, IsTerminal, Write};
@@ -10,23 +10,23 @@ use serde_json::Value;
 
 use super::client::read;
 
-/// Writes a line to stderr. A command does its work even where nobody can read of it: `eprintln!` would end it.
+/// Writes a line to stderr. Unlike `eprintln!`, it does not panic if stderr is closed.
 macro_rules! tell {
     ($($text:tt)*) => { $crate::output::write_note(format_args!($($text)*)) };
 }
 pub(crate) use tell;
 
-/// What `tell!` does.
+/// The implementation of `tell!`.
 pub(crate) fn write_note(text: Arguments<'_>) {
     drop(std::io::stderr().lock().write_all(format!("{text}\n").as_bytes()));
 }
 
-/// Writes all of it. A reader that has gone away (`| head`) is no failure.
+/// Writes to stdout. A closed pipe (`| head`) is not an error.
 pub(super) fn write(bytes: &[u8]) -> std::io::Result<()> {
     write_on(bytes).map(drop)
 }
 
-/// Writes all of it. Returns false if the reader has gone away, so that there is no use in writing more.
+/// Writes to stdout. Returns false if the pipe is closed.
 pub(super) fn write_on(bytes: &[u8]) -> std::io::Result<bool> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
@@ -35,7 +35,6 @@ pub(super) fn write_on(bytes: &[u8]) -> std::io::Result<bool> {
     }
 }
 
-/// Writes one line.
 pub(super) fn write_line(line: &str) -> std::io::Result<()> {
     write(format!("{line}\n").as_bytes())
 }
@@ -45,7 +44,7 @@ pub(super) fn write_json(value: &Value) -> std::io::Result<()> {
     write_line(&format!("{value:#}"))
 }
 
-/// Writes an answer: as the node gave it, or as a page for people.
+/// Prints a response, as JSON or with `render`.
 pub(super) fn show<T: DeserializeOwned>(
     answer: &Value,
     as_json: bool,
@@ -57,7 +56,7 @@ pub(super) fn show<T: DeserializeOwned>(
     Ok(write(render(&read(answer)?).as_bytes())?)
 }
 
-/// Checks that a file can be written before a long run begins. Leaves it as it is, or missing.
+/// Checks that a file is writable before a long run begins. Leaves no change behind.
 pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
     let is_new = path.symlink_metadata().is_err();
     let opened = std::fs::File::options().append(true).create(true).open(path);
@@ -65,17 +64,16 @@ pub(super) fn check_writable(path: &Path) -> anyhow::Result<()> {
     checked.with_context(|| format!("can't write {}", path.display()))
 }
 
-/// Writes a whole file.
 pub(super) fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     std::fs::write(path, bytes).with_context(|| format!("can't write {}", path.display()))
 }
 
-/// Whether stdout takes colours: a terminal whose user has not said no (no-color.org).
+/// Whether to use colours: stdout is a terminal, and `NO_COLOR` is not set (no-color.org).
 pub(super) fn has_colours() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty())
 }
 
-/// Writes over what stands on the terminal, line by line, so that nothing flickers.
+/// Overwrites the screen line by line, to avoid flicker.
 pub(super) fn redrawn(text: &str) -> String {
     let (to_top, clear_line, clear_below) = ("\x1b[H", "\x1b[K\n", "\x1b[J");
     format!("{to_top}{}{clear_below}", text.replace('\n', clear_line))

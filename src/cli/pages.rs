@@ -1,4 +1,4 @@
-//! The keys of a bucket or of a query, page after page, and requests that are sent again while a node is busy.
+//! Pages through the keys of a bucket or a query, and retries requests while a node is busy.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -17,10 +17,10 @@ use starling_api::batch::{BatchResults, OperationResult};
 use starling_api::keys::KeysView;
 use starling_types::{Bucket, IndexName, Level};
 
-/// The most keys that a page can have.
+/// The maximum number of keys that a page can have.
 pub(super) const MOST_KEYS: usize = 1_000;
 
-/// How long to wait before a request is sent again that the node could not serve then.
+/// The delays before each retry.
 pub(super) const WAITS: [Duration; 5] = [
     Duration::from_millis(200),
     Duration::from_millis(500),
@@ -29,7 +29,7 @@ pub(super) const WAITS: [Duration; 5] = [
     Duration::from_secs(5),
 ];
 
-/// The answers after which a request is sent again: the node is too busy, or lacks replicas.
+/// The statuses that are retried: the node is too busy, or lacks replicas.
 pub(super) const PASSING: [StatusCode; 3] =
     [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
@@ -37,7 +37,7 @@ pub(super) const PASSING: [StatusCode; 3] =
 pub(super) struct Pages {
     client: Client,
     path: String,
-    /// Of the next page; `None`: the first one.
+    /// The cursor of the next page; `None` for the first page.
     cursor: Option<String>,
     is_done: bool,
 }
@@ -64,14 +64,14 @@ impl Pages {
         self
     }
 
-    /// Goes on from a cursor.
+    /// Resumes from a cursor.
     #[must_use]
     pub(super) fn from(mut self, cursor: Option<String>) -> Self {
         self.cursor = cursor;
         self
     }
 
-    /// The next page with at most so many keys; `None` after the last one. It may have none.
+    /// The next page of at most `limit` keys, which may be empty. `None` after the last page.
     pub(super) async fn next(&mut self, limit: usize) -> anyhow::Result<Option<KeysView>> {
         if self.is_done {
             return Ok(None);
@@ -100,8 +100,8 @@ impl Pages {
     }
 }
 
-/// Sends a request, and once more as long as the node is too busy or lacks replicas. Fails with the answer if that lasts.
-/// Waits for a rate limit as long as it takes.
+/// Sends a request, and retries a few times if the node is too busy or lacks replicas. Waits indefinitely for a rate
+/// limit.
 pub(super) async fn send_again(
     request: impl Fn() -> anyhow::Result<Request>,
 ) -> anyhow::Result<Answer> {
@@ -119,7 +119,7 @@ pub(super) async fn send_again(
     }
 }
 
-/// Sends operations as a batch, and again those that the node can't do now. Returns their results, in their order.
+/// Sends operations as a batch, and retries those that fail transiently. Returns the results in order.
 pub(super) async fn run_batch(
     client: &Client,
     parameters: &str,

@@ -29,7 +29,7 @@ pub(super) struct PutArgs {
     /// The value; `-` or nothing: read it from stdin
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
-    /// What the value is, stored with it
+    /// The media type to store with the value
     #[arg(long, value_name = "TYPE", default_value = "application/octet-stream")]
     content_type: String,
     /// How long the value lives, such as 30m (ms, s, m, h or d); `none`: no expiry; `keep`: the expiry of the value it
@@ -40,10 +40,10 @@ pub(super) struct PutArgs {
     write: WriteArgs,
 }
 
-/// What all writes of a key have in common.
+/// The flags that all writes of a key share.
 #[derive(Args, Debug)]
 pub(super) struct WriteArgs {
-    /// How many replicas must have it
+    /// How many replicas must acknowledge the write
     #[arg(long, value_name = "LEVEL", value_parser = level::of_writes())]
     consistency: Option<Level>,
     /// Context from `get --show-context`: replace exactly the versions that it showed. `none`: replace nothing. Default:
@@ -62,7 +62,7 @@ pub(super) struct WriteArgs {
     /// Show the ETag of the write on stderr
     #[arg(long)]
     show_etag: bool,
-    /// Write what is known of the new version as JSON
+    /// Write the new version's metadata as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -100,22 +100,22 @@ pub(super) fn value(argument: Option<OsString>) -> anyhow::Result<Vec<u8>> {
     Ok(value)
 }
 
-/// What to do after a condition that did not hold.
+/// The advice after a failed condition.
 const LOOK_AGAIN: &str =
-    "look at it with `starling get --show-etag`, decide anew, and name that ETag with --if-match";
+    "look at it with `starling get --show-etag`, decide again, and name that ETag with --if-match";
 
-/// What to do where nobody knows whether a write was done.
+/// The advice after a write whose outcome is unknown.
 pub(super) const IN_DOUBT: &str =
     "it may have been written all the same: read the key before you write it again";
 
-/// An ETag as the header has it. Its quotes may be left out: shells drop them.
+/// Adds the quotes to an ETag that lacks them, because shells strip them.
 fn quoted(etag: &str) -> String {
     if etag == "*" || etag.contains('"') { etag.into() } else { format!("\"{etag}\"") }
 }
 
 impl WriteArgs {
-    /// Sends the write with what `complete` adds to it, and shows its result. `in_doubt` says what to do if the write
-    /// fails and may have been applied.
+    /// Sends the write, after `complete` has added to the request, and shows its result. `in_doubt` is the advice if
+    /// the write fails but may have been applied.
     pub(super) async fn send(
         &self,
         method: &str,
@@ -145,7 +145,7 @@ impl WriteArgs {
         if self.show_etag {
             show_etag(&answer);
         }
-        // An edit without a condition has failed for its bounds.
+        // Without a condition, a 412 means that an edit violated its bounds.
         let has_condition =
             self.context.is_some() || self.if_match.is_some() || self.if_none_match.is_some();
         if answer.status == StatusCode::PRECONDITION_FAILED && has_condition {

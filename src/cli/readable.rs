@@ -1,4 +1,4 @@
-//! `export --format json` and `--format csv`: values as people can read them.
+//! The human-readable exports: `export --format json` and `--format csv`.
 
 use std::io::{BufWriter, Write, stdout};
 use std::path::Path;
@@ -16,9 +16,9 @@ use super::pages::{MOST_KEYS, Pages};
 /// The form of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum ExportFormat {
-    /// A JSON object a line, with values in base64
+    /// One JSON object per line, with values in base64
     Ndjson,
-    /// A JSON array. Values appear as JSON or text if they are such
+    /// A JSON array. Values appear as JSON or text where possible
     Json,
     /// A table with a row for each value, which `import` reads back
     Csv,
@@ -83,7 +83,7 @@ async fn write_all(
     ended.context("can't write the export").map(|()| keys)
 }
 
-/// Turns the values that are JSON or text from base64 into that.
+/// Replaces base64 values with JSON or text where possible.
 fn readable(mut entry: Entry) -> anyhow::Result<Entry> {
     entry.versions = entry.versions.into_iter().map(readable).collect::<anyhow::Result<_>>()?;
     let is_binary =

@@ -193,7 +193,7 @@ impl ServerArgs {
     }
 }
 
-/// Reads an invitation from a file, or from standard input: arguments are there for everybody to see.
+/// Reads an invitation from a file or stdin. It is not an argument, because other users can see arguments.
 fn read_invitation(path: &Path) -> anyhow::Result<Invitation> {
     let text = match path == Path::new("-") {
         true => std::io::read_to_string(std::io::stdin().lock()),

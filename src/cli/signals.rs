@@ -2,8 +2,7 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGTERM, SIGINT (Ctrl-C) and, unless the process was told to ignore it, SIGHUP (the terminal is
-/// gone); caught from the moment this is made.
+/// Catches SIGTERM, SIGINT (Ctrl-C) and SIGHUP (the terminal is gone). An ignored SIGHUP stays ignored.
 #[derive(Debug)]
 pub struct StopSignals {
     terminate: Signal,
@@ -12,10 +11,10 @@ pub struct StopSignals {
 }
 
 impl StopSignals {
-    /// Begins to catch them; from now on they no longer end the process by themselves.
+    /// Installs the handlers. The signals then no longer end the process by themselves.
     ///
     /// # Errors
-    /// Where the system refuses the handler.
+    /// A handler can't be installed.
     pub fn catch() -> std::io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -25,7 +24,7 @@ impl StopSignals {
         })
     }
 
-    /// Waits for one of them. May be dropped and called again without losing a signal.
+    /// Waits for one of the signals. Cancel-safe.
     pub async fn received(&mut self) {
         tokio::select! {
             biased;

@@ -1,13 +1,11 @@
-//! Tables for people: aligned columns, two spaces apart.
+//! Text tables with aligned columns, two spaces apart.
 
-/// On which side a column is flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Align {
     Left,
     Right,
 }
 
-/// Rows under a head.
 #[derive(Debug)]
 pub(super) struct Table {
     columns: Vec<(&'static str, Align)>,
@@ -44,7 +42,7 @@ impl Table {
         self.rows.push(row.into());
     }
 
-    /// The table as text, each line ended.
+    /// Renders the table, with a newline after each row.
     pub(super) fn render(&self) -> String {
         let widths: Vec<usize> = (0..self.columns.len()).map(|at| self.width(at)).collect();
         let head: Vec<Cell> = self.columns.iter().map(|(name, _)| (*name).into()).collect();
@@ -72,7 +70,7 @@ impl Table {
 impl Cell {
     fn render(&self, width: usize, align: Align) -> String {
         let padding = " ".repeat(width.saturating_sub(self.text.chars().count()));
-        // Colours stand inside the padding, so that escapes never count as width.
+        // Add colours inside the padding, so that escape codes don't count as width.
         let text = match self.colour {
             Some(colour) => format!("\x1b[{colour}m{}\x1b[0m", self.text),
             None => self.text.clone(),

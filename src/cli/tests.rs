@@ -154,7 +154,7 @@ fn wrong_use_ends_with_2() {
 }
 
 #[test]
-fn keys_of_any_bytes_make_paths_that_no_one_rewrites() {
+fn keys_of_any_bytes_give_paths_that_survive_normalization() {
     for (key, path) in [
         (b"plain-key_1.~".as_slice(), "/v1/kv/b/plain-key_1.~"),
         (b"a/b/c", "/v1/kv/b/a/b/c"),

@@ -15,15 +15,15 @@ use crate::output::tell;
 use starling_api::tokens::{MadeToken, TokenPatch, TokenRequest, TokenView, TokensView};
 use starling_types::{BucketPattern, CallerName, Right, Rights};
 
-/// What the name of a node's own token begins with.
+/// The name prefix of a node's own token.
 const OF_NODE: &str = "admin-token of ";
 
-/// What to do with tokens.
+/// The subcommands of `starling token`.
 #[derive(Debug, Subcommand)]
 pub(super) enum TokenCommand {
-    /// Make a token: it alone goes to stdout
+    /// Create a token, and print only its secret to stdout
     Create(CreateArgs),
-    /// Show the tokens there are, without their secrets
+    /// List the tokens, without their secrets
     List(ListArgs),
     /// Change the limits of a token, and of all others with its name
     Set(TokenSetArgs),
@@ -31,22 +31,22 @@ pub(super) enum TokenCommand {
     Revoke(RevokeArgs),
 }
 
-/// Makes a token. Only it goes to stdout, so that `starling token create ... > file` works. It takes a token with admin to
-/// make one: the first is in the file admin-token in each node's data directory.
+/// Creates a token. Only its secret goes to stdout, so `starling token create ... > file` works. This needs a token
+/// with admin: the first is in the file admin-token in each node's data directory.
 #[derive(Args, Debug)]
 pub(super) struct CreateArgs {
-    /// What to call it. To renew a token, use its name again
+    /// The token's name. To renew a token, use its name again
     name: CallerName,
-    /// What its holder may do: read, write, replicate (for another site), admin (everything)
+    /// The token's rights: read, write, replicate (for another site), admin (everything)
     #[arg(long, value_name = "RIGHT,...", value_delimiter = ',', default_value = "read")]
     rights: Vec<Right>,
-    /// In which buckets: names, beginnings of names (logs-*), or * for all
+    /// The buckets in which the rights apply: names, prefixes (logs-*), or * for all
     #[arg(long, value_name = "BUCKET,...", value_delimiter = ',')]
     buckets: Vec<BucketPattern>,
     /// Expiry: a duration such as 90d, or a date such as 2027-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     expires: Option<String>,
-    /// The name in a client's certificate that may stand for it
+    /// The name in a client certificate that can be used instead of the token
     #[arg(long, value_name = "NAME")]
     certificate: Option<CallerName>,
     /// Allow only keys that begin with this text. Implies --isolated
@@ -59,7 +59,7 @@ pub(super) struct CreateArgs {
     /// (such as 10MiB) and requests_at_once. Tokens of one name share their limits
     #[arg(long, value_name = "NAME=VALUE", value_parser = limits::parse_for_token)]
     limit: Vec<LimitArg>,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(super) struct CreateArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub(super) struct ListArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct TokenSetArgs {
-    /// Its id or its name
+    /// The token's id or name
     token: String,
     /// Set a limit on each node, or remove it with NAME=none; repeat for several: requests_per_second, bytes_per_second
     /// (such as 10MiB) and requests_at_once. Tokens of one name share their limits
@@ -92,7 +92,7 @@ pub(super) struct TokenSetArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct RevokeArgs {
-    /// Its id, or its name if no other token has that
+    /// The token's id, or its name if that is unique
     token: String,
     #[command(flatten)]
     node: NodeArgs,
@@ -161,7 +161,7 @@ fn find<'a>(tokens: &'a [TokenView], token: &str) -> anyhow::Result<Vec<&'a Toke
     let named: Vec<_> = tokens.iter().filter(|it| it.id == token || it.name == token).collect();
     ensure!(
         !named.is_empty(),
-        "there is no token {token:?}; `starling token list` shows those there are"
+        "there is no token {token:?}; `starling token list` lists the tokens"
     );
     Ok(named)
 }
@@ -204,7 +204,7 @@ async fn revoke(RevokeArgs { token, node }: &RevokeArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether people have no other token with which they could make one.
+/// Whether `revoked` is the last admin token, except for the nodes' own.
 fn is_last_admin(revoked: &TokenView, all: &[TokenView]) -> bool {
     let rules = |token: &TokenView| token.rights.iter().any(|right| right == Right::Admin.name());
     let mut others = all.iter().filter(|it| it.id != revoked.id && !it.name.starts_with(OF_NODE));
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_token_of_people_with_admin_is_told_from_the_others() {
+    fn the_last_admin_token_is_detected_without_counting_node_tokens() {
         let own = token("1", "admin-token of node-1", &["read", "write", "admin"]);
         let (ada, ci) = (token("2", "ada", &["admin"]), token("3", "ci", &["read"]));
         let all = [own.clone(), ada.clone(), ci.clone()];

@@ -55,7 +55,7 @@ pub(super) async fn run(args: FollowArgs) -> anyhow::Result<Outcome> {
     let client = args.node.client()?;
     let mut saved = args.save.as_deref().map(load).transpose()?.flatten();
     if saved.is_none() {
-        // The library would try an address with a typing error for ever.
+        // Check the address first: the library would retry a mistyped one forever.
         tokio::select! {
             reached = send(client.request("GET", "/healthz")) => drop(reached?),
             () = signals.received() => return Ok(Outcome::Done),
@@ -74,7 +74,8 @@ pub(super) async fn run(args: FollowArgs) -> anyhow::Result<Outcome> {
         if !output::write_on(args.lines(&page, &mut is_copying)?.as_bytes())? {
             return Ok(Outcome::Done);
         }
-        // A run that continued in the middle of a copy could not tell where the copy ends. It starts the copy again.
+        // Don't save a position during a copy: a resumed run could not tell where the copy ends, so it has to restart
+        // the copy.
         let is_news = !is_copying && saved.as_ref() != Some(&page.next);
         if let Some(file) = args.save.as_ref().filter(|_| is_news) {
             save(file, &page.next).with_context(|| format!("can't write {}", file.display()))?;

@@ -64,7 +64,7 @@ async fn bench_counts_what_it_asked_for_and_keeps_its_results() {
     assert!(text(&compared.stdout).contains("1.000"), "{}", text(&compared.stdout));
     let other = bench(&node, &format!("--compare {save} {}", log.display())).await;
     assert_eq!(other.status.code(), Some(1));
-    assert!(text(&other.stderr).contains("no file of starling bench"), "{}", text(&other.stderr));
+    assert!(text(&other.stderr).contains("not written by starling bench"), "{}", text(&other.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! What is where in a target.
+//! The layout of the files in a backup target.
 //!
 //! ```text
 //! backups/NAME/plan.json          stored first
@@ -52,13 +52,13 @@ pub(super) fn is_plain(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'))
 }
 
-/// Whether a file manager or a NAS has made a file or folder of this name by itself.
+/// Whether this is the name of a file or folder that a file manager or a NAS creates automatically.
 pub(super) fn is_litter(name: &str) -> bool {
     name.starts_with(['.', '@', '#'])
         || ["thumbs.db", "desktop.ini"].iter().any(|known| name.eq_ignore_ascii_case(known))
 }
 
-/// Which documents a backup has.
+/// The JSON files that are present in a backup's folder.
 #[derive(Debug, Default)]
 pub(super) struct BackupFolder {
     pub is_complete: bool,
@@ -74,7 +74,7 @@ pub(super) struct UsedFiles {
 }
 
 impl UsedFiles {
-    /// Whether a sound manifest names a file.
+    /// Whether an undamaged manifest lists the file.
     pub(super) fn names(&self, path: &Path) -> bool {
         self.files.contains(path)
     }

@@ -113,7 +113,7 @@ impl BackupContents {
         let mut merged = MergedCheckpoints::open(folders, n_of)?;
         for (bucket, copies) in exact.iter().filter(|(bucket, _)| is_wanted(bucket)) {
             let group = GroupId::parse_hex(copies.id).context("the id of a group can't be read")?;
-            // What former members have kept may be damaged. It is used only if the backup has nothing else.
+            // The copies of former members may be damaged. Use them only if the backup has no others.
             let is_used =
                 |node: &&NodeId| copies.members.is_empty() || copies.members.contains_key(node);
             let nodes: Vec<NodeId> = plan.nodes.keys().filter(is_used).cloned().collect();

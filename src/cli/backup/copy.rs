@@ -19,14 +19,13 @@ use super::target::BackupTarget;
 use starling_api::checkpoints::{Manifest, SavedFile};
 use starling_server::backup::hashes;
 
-/// One backup on its way to the target.
+/// A backup that is being copied to the target.
 pub(super) struct Copying<'a> {
     pub target: &'a BackupTarget,
     pub name: &'a str,
     pub plan: &'a BackupPlan,
 }
 
-/// What a command has copied.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Copied {
     pub files: u64,
@@ -50,7 +49,7 @@ impl Copying<'_> {
             let new = manifest.files.iter().filter(is_new);
             lacking.extend(new.enumerate().map(|(turn, file)| (turn, node, file)));
         }
-        // The nodes take turns: each deletes a checkpoint that is not read for a while.
+        // Interleave the nodes, because a node deletes a checkpoint that is not read for a while.
         lacking.sort_by_key(|(turn, ..)| *turn);
         let bytes = lacking.iter().map(|(.., file)| file.bytes).sum();
         let bar = super::bytes_bar("copied", bytes);
@@ -62,7 +61,7 @@ impl Copying<'_> {
         Ok(Copied { files: lacking.len() as u64, bytes })
     }
 
-    /// Waits until the nodes have hashed their files. Each round asks all, which keeps their checkpoints in use.
+    /// Waits until the nodes have hashed their files. Each round polls all nodes, which keeps their checkpoints alive.
     async fn wait_for_manifests(
         &self,
         nodes: &[BackupMember],
@@ -103,7 +102,7 @@ impl Copying<'_> {
         let Some(completion) = self.take_stock().await? else { return Ok(None) };
         let path = completion_path(self.name);
         self.target.write(&path, &completion).await?;
-        // Another command may have taken this backup for an abandoned one just before.
+        // Another command may just have started to delete this backup as abandoned.
         wait_for_deletions(self.target).await?;
         if self.take_stock().await?.is_none() {
             self.target.remove(&path).await?;

@@ -30,7 +30,8 @@ pub(super) fn of_exact_buckets(plan: &BackupPlan) -> Vec<String> {
     lacking.map(gap).collect()
 }
 
-/// The member with the latest log knows who the voters are: a later change would have reached one of a majority.
+/// Takes the voters from the member with the latest log. A later membership change would have reached at least one
+/// member of any majority.
 fn has_majority(copies: &GroupCopies<'_>) -> bool {
     let members = || copies.members.values();
     let Some(latest) = members().max_by_key(|member| &member.position) else { return false };
@@ -50,7 +51,7 @@ fn of_partitions(plan: &BackupPlan, has_n: impl Fn(u8) -> bool) -> Vec<String> {
         }
     }
     let gap = |((n, replicas), copies): ((u8, u8), Vec<u8>)| {
-        // So many replicas share one with every quorum.
+        // This many replicas overlap with every quorum.
         let needed = replicas - replicas / 2;
         let lacking = copies.iter().enumerate().filter(|(_, count)| **count < needed);
         let lacking: Vec<String> = lacking.map(|(partition, _)| partition.to_string()).collect();

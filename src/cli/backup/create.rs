@@ -61,7 +61,7 @@ struct BackupAttempt<'a> {
     is_shared: bool,
 }
 
-/// What an attempt has done.
+/// The result of an attempt.
 struct Created {
     name: String,
     plan: BackupPlan,

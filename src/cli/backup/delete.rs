@@ -1,4 +1,4 @@
-//! `starling backup delete`. `marker` keeps it apart from a `create`.
+//! `starling backup delete`. The `marker` module protects a concurrent `create` from it.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use crate::output::{self, tell};
 /// How many files are deleted in one step.
 const AT_ONCE: usize = 16;
 
-/// How often a deletion looks at the target before it gives up.
+/// How often a deletion scans the target before it gives up.
 const ATTEMPTS: u32 = 20;
 
 #[derive(Args, Debug)]
@@ -53,7 +53,7 @@ pub(super) async fn run(args: DeleteBackupArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// The backups that are older than the latest `keep` whole ones of their cluster. A partial or damaged backup must not
+/// The backups that are older than the latest `keep` intact ones of their cluster. A partial or damaged backup must not
 /// displace a good one.
 pub(super) async fn older_than_latest(
     target: &BackupTarget,
@@ -73,7 +73,7 @@ pub(super) async fn older_than_latest(
                 false
             }
             Some(_) => true,
-            // It may belong to any of them.
+            // The backup's cluster is unknown, so it may belong to any.
             None => !kept.is_empty() && kept.values().all(|count| *count == keep),
         };
         older.extend(is_older.then(|| backup.name.clone()));
@@ -88,8 +88,8 @@ pub(super) async fn delete(target: &BackupTarget, names: &[String]) -> anyhow::R
     let marker = Marker::new(target)?;
     match marker.store().await {
         Ok(()) => sweep.under(marker).await,
-        // A full target takes no marker. Nodes never go back to the files that a later backup has replaced, so no
-        // `create` relies on those.
+        // A full target can't store the marker. Deleting superseded backups is still safe: nodes never reuse files that
+        // a later backup has replaced, so no `create` relies on them.
         Err(refusal) => {
             let replaced = older_than_latest(target, 1).await?;
             if names.iter().any(|name| !replaced.contains(name)) {
@@ -103,7 +103,7 @@ pub(super) async fn delete(target: &BackupTarget, names: &[String]) -> anyhow::R
     }
 }
 
-/// Like [`delete`], but a backup stays that has been completed meanwhile.
+/// Like [`delete`], but keeps a backup that has been completed meanwhile.
 pub(super) async fn remove_unfinished(
     target: &BackupTarget,
     names: &[String],
@@ -125,7 +125,7 @@ struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    /// Deletes while a stored marker lasts, and begins again whenever it has lapsed.
+    /// Deletes while the marker is valid, and starts over whenever it has expired.
     async fn under(&self, marker: Marker<'_>) -> anyhow::Result<u64> {
         let swept = async {
             for _ in 0..ATTEMPTS {
@@ -137,11 +137,11 @@ impl Sweep<'_> {
                 if is_done {
                     return Ok(self.freed.get());
                 }
-                tell!("starling: the deletion has stood still, so it looks at the backups again");
+                tell!("starling: the deletion has stalled, so it looks at the backups again");
                 marker.store().await.context("start the command again to continue")?;
             }
             bail!(
-                "the deletion has stood still {ATTEMPTS} times; start the command again to continue"
+                "the deletion has stalled {ATTEMPTS} times; start the command again to continue"
             )
         };
         let freed = swept.await;
@@ -149,8 +149,8 @@ impl Sweep<'_> {
         freed.and_then(|freed| unmarked.map(|()| freed))
     }
 
-    /// Looks at the target, and deletes. Returns false if the marker has lapsed. Without a marker, it deletes only files
-    /// that the deleted backups name.
+    /// Scans the target, and deletes. Returns false if the marker has expired. Without a marker, it deletes only files
+    /// that the deleted backups list.
     async fn run(&self, marker: Option<&Marker<'_>>) -> anyhow::Result<bool> {
         let (target, has_lapsed) =
             (self.target, || marker.is_some_and(|it| it.time_left().is_none()));

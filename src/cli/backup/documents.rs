@@ -39,7 +39,7 @@ impl Sealed for Completion {
     }
 }
 
-/// What a backup is made of. It is stored once the nodes have their checkpoints.
+/// The description of a backup. It is stored once the nodes have their checkpoints.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BackupPlan {
     /// Names the checkpoints on the nodes.
@@ -55,7 +55,7 @@ pub(super) struct BackupPlan {
     pub defaults: Value,
     /// The nodes that take part, with their complete replicas.
     pub nodes: BTreeMap<NodeId, Vec<SavedTable>>,
-    /// What each of these nodes has of the exact buckets.
+    /// Each of these nodes' copies of the exact buckets.
     pub groups: BTreeMap<NodeId, Vec<SavedGroup>>,
     /// The nodes that take no part, and why.
     pub absent: BTreeMap<NodeId, String>,
@@ -138,7 +138,7 @@ pub(super) struct Completion {
     pub bytes: u64,
 }
 
-/// One of these files, as it was found.
+/// The result of reading one of these files.
 #[derive(Debug)]
 pub(super) enum Document<T> {
     Sound(T),
@@ -214,7 +214,7 @@ mod tests {
     impl Sealed for Value {}
 
     #[test]
-    fn each_flipped_bit_and_each_cut_is_damage() {
+    fn every_bit_flip_and_truncation_is_detected() {
         let file = seal(&json!({"name": "a"}));
         let read = |file: &[u8]| unseal::<Value>(file).expect("no other format").sound();
         assert_eq!(read(&file).expect("sound")["name"], "a");
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_an_error_and_no_damage() {
+    fn a_newer_format_is_an_error_and_not_damage() {
         assert!(unseal::<Value>(&wrap(br#"{"format":3}"#)).is_err());
     }
 }

@@ -93,7 +93,7 @@ impl BackupTarget {
     }
 }
 
-/// Appends a backup, after those that it follows.
+/// Appends a backup to `ordered`, after its predecessors.
 fn append(
     backup: StoredBackup,
     left: &mut BTreeMap<String, StoredBackup>,

@@ -36,7 +36,7 @@ impl SavedIndexes {
         send(client, bucket, &drops).await.context("its unique indexes can't be dropped")
     }
 
-    /// Names those of these indexes that the backup lacks.
+    /// Reports the indexes among `names` that are dropped because the backup lacks them.
     fn tell_removals<'a>(&self, bucket: &Bucket, names: impl Iterator<Item = &'a String>) {
         for name in names.filter(|name| self.properties["indexes"][name].is_null()) {
             tell!("starling: the index {name} of {bucket} is dropped, because the backup lacks it");
@@ -101,7 +101,7 @@ pub(super) fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
     names.map(|name| (name.clone(), saved["indexes"][name].clone())).collect()
 }
 
-/// Declarations or a [`patch`], for people.
+/// Formats declarations or a [`patch`] for display.
 pub(super) fn describe(indexes: &Map<String, Value>) -> String {
     let one = |(name, declaration): (&String, &Value)| match read(declaration) {
         Ok(Some(declaration)) => index::describe(name, &declaration),

@@ -16,7 +16,7 @@ use starling_types::Bucket;
 pub(super) struct SavedLimits {
     /// The field `limits`, or `null`.
     pub values: Value,
-    /// In such a cluster, a bucket that loses its last property takes no writes.
+    /// With `declared_only`, a bucket that loses its last property rejects writes.
     pub is_declared_only: bool,
 }
 

@@ -1,11 +1,11 @@
-//! Keeps a deletion and a `create` apart.
+//! Keeps a deletion from removing files that a concurrent `create` needs.
 //!
 //! A `create` may rely on a file that only a deleted backup uses so far. So a deletion first stores a marker, and then
 //! reads the manifests. A `create` first stores its manifests, then waits until no marker is left, and only then looks
 //! which files exist. Whichever comes first, no file that a backup needs is lost.
 //!
-//! A `create` ignores a marker that has not changed for a minute. So a deletion that could not renew its marker for half
-//! that time deletes nothing more before it has looked again.
+//! A `create` ignores a marker that has not changed for a minute. So a deletion that could not renew its marker for
+//! half that time rescans the target before it deletes more.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -23,10 +23,10 @@ use crate::output::tell;
 
 const MARKERS: &str = "deleting";
 
-/// A marker that stays unchanged for so long was left by a command that has died.
+/// A marker that is unchanged for this long was left by a command that has died.
 const LASTS: Duration = Duration::from_secs(60);
 
-/// A deletion relies on its marker for so long. The rest of the time is for requests that are on their way.
+/// How long a deletion relies on its marker. The rest of `LASTS` is a margin for requests in flight.
 const TRUSTED: Duration = Duration::from_secs(30);
 
 const RENEW_EVERY: Duration = Duration::from_secs(5);
@@ -36,7 +36,8 @@ pub(super) struct Marker<'a> {
     target: &'a BackupTarget,
     path: Path,
     count: Cell<u64>,
-    /// When the last successful request to store it began. Only the wall clock runs while a machine is suspended.
+    /// When the last successful upload of the marker began, by both clocks. Only the wall clock runs while a machine is
+    /// suspended.
     stored: Cell<(Instant, u64)>,
 }
 
@@ -47,7 +48,7 @@ impl<'a> Marker<'a> {
         Ok(Self { target, path, count: Cell::new(0), stored: Cell::new((Instant::now(), 0)) })
     }
 
-    /// Stores the marker. Whatever was read before this is out of date.
+    /// Stores the marker. Anything read from the target before this call is out of date.
     pub(super) async fn store(&self) -> anyhow::Result<()> {
         self.stored.set(self.put().await?);
         Ok(())
@@ -60,14 +61,14 @@ impl<'a> Marker<'a> {
         Ok(began)
     }
 
-    /// For how much longer no `create` can have passed the marker; `None` if one may have.
+    /// How much longer the marker is certain to block every `create`; `None` if it has expired.
     pub(super) fn time_left(&self) -> Option<Duration> {
         let (instant, wall_ms) = self.stored.get();
         let by_wall = Duration::from_millis(now_ms().saturating_sub(wall_ms));
         TRUSTED.checked_sub(instant.elapsed().max(by_wall)).filter(|left| !left.is_zero())
     }
 
-    /// Renews the marker again and again. Returns once it has lapsed.
+    /// Keeps renewing the marker. Returns once it has expired.
     pub(super) async fn until_lapsed(&self) {
         while let Some(left) = self.time_left() {
             let renewal = async {

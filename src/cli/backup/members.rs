@@ -19,7 +19,8 @@ use starling_api::checkpoints::{CheckpointView, HoldView, SavedFile};
 use starling_api::cluster::{ClusterView, NodeRole, NodeState};
 use starling_types::{BackupId, NodeId};
 
-/// The time for a call that is quick on a healthy node. A node that hangs must not use up the minute of the others' holds.
+/// The timeout for calls that are quick on a healthy node. Holds last a minute, and a hanging node must not use that
+/// up.
 const QUICK: Duration = Duration::from_secs(10);
 
 /// A failure after which the backup begins again, with new checkpoints.
@@ -31,7 +32,6 @@ pub(super) struct BeginAgain {
     pub why: String,
 }
 
-/// One node.
 #[derive(Clone, Debug)]
 pub(super) struct BackupMember {
     pub id: NodeId,
@@ -59,7 +59,7 @@ impl BackupMember {
         })
     }
 
-    /// What the node's checkpoint has.
+    /// Fetches the description of the node's checkpoint.
     pub(super) async fn checkpoint(&self, id: BackupId) -> Result<CheckpointView, BeginAgain> {
         self.call("GET", &format!("/v1/checkpoints/{id}")).await
     }
@@ -107,7 +107,7 @@ impl BackupMember {
         let has_ended = answer.as_ref().is_ok_and(|it| it.status == StatusCode::NOT_FOUND);
         answer.and_then(|answer| parsed(&answer)).map_err(|error| {
             let failed = self.failed(&error);
-            // A new cluster state ends the holds of all nodes. That is no fault of this one.
+            // A new cluster state ends the holds of all nodes, so don't blame this node.
             BeginAgain { node: failed.node.filter(|_| !has_ended), ..failed }
         })
     }
@@ -128,7 +128,7 @@ pub(super) struct BackupMembers {
 }
 
 impl BackupMembers {
-    /// Asks for the nodes of the cluster. Those in `absent` take no part.
+    /// Fetches the nodes of the cluster, and leaves out those in `absent`.
     pub(super) async fn find(
         args: &NodeArgs,
         mut absent: BTreeMap<NodeId, String>,
@@ -153,7 +153,7 @@ impl BackupMembers {
         Ok(Self { cluster_id: cluster.cluster_id, partitions: cluster.partitions, present, absent })
     }
 
-    /// Has all nodes hold, and then make their checkpoints. The checkpoints count only if all still hold afterwards.
+    /// Starts a hold on every node, and then makes the checkpoints. They are valid only if no hold has ended meanwhile.
     pub(super) async fn make_checkpoints(
         &mut self,
         id: BackupId,

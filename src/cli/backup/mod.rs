@@ -1,7 +1,7 @@
 //! `starling backup`.
 //!
-//! `target` opens a folder or an S3 bucket, and `catalog` knows what is where in it, and `history` orders its backups.
-//! `contents` reads the keys of one. `members` calls the nodes. The other files are the commands and their steps.
+//! `target` opens a folder or an S3 bucket, `catalog` defines its layout, and `history` orders its backups. `contents`
+//! reads a backup's keys. `members` calls the nodes. The other files are the commands and their steps.
 
 mod catalog;
 mod contents;
@@ -29,7 +29,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::exit::Outcome;
 
-/// What to do with backups.
+/// The subcommands of `starling backup`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
     /// Copy the data of all nodes to a folder or to S3
@@ -70,19 +70,19 @@ pub(super) async fn run(command: BackupCommand) -> anyhow::Result<Outcome> {
     }
 }
 
-/// Takes how many files are transferred at once.
+/// The parser of `--jobs`.
 fn jobs() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=64)
 }
 
-/// A progress bar for so many bytes. It disappears when it is dropped.
+/// A progress bar that counts bytes. It disappears when it is dropped.
 fn bytes_bar(doing: &'static str, bytes: u64) -> ProgressBar {
     let template = "{bar:24} {percent:>3} %  {msg} {bytes} of {total_bytes}, {bytes_per_sec}";
     bar(bytes, template).with_message(doing)
 }
 
 fn bar(length: u64, template: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template(template).expect("a template that was tried");
+    let style = ProgressStyle::with_template(template).expect("a valid template");
     ProgressBar::new(length).with_style(style.progress_chars("━━ "))
 }
 

@@ -20,11 +20,11 @@ use starling_api::buckets::BucketPatch;
 use starling_api::cluster::{ClusterView, NodeState};
 use starling_types::{Bucket, DROPS_SINCE};
 
-/// The properties of the buckets of the cluster that is restored into.
+/// The bucket properties of the destination cluster.
 pub(super) struct ClusterBuckets {
     /// The buckets with properties of their own.
     own: BTreeMap<Bucket, Value>,
-    /// `None` if an isolated token may not read them. Those of the backup count then.
+    /// `None` if an isolated token may not read the defaults. The backup's defaults are used then.
     defaults: Option<Value>,
     is_declared_only: bool,
     knows_declared: bool,
@@ -85,7 +85,8 @@ impl ClusterBuckets {
         let defaults = self.defaults.as_ref().unwrap_or(&plan.defaults);
         let (present, saved) = (self.own.get(bucket), plan.buckets.get(source));
         let mut wanted = saved.unwrap_or(defaults).clone();
-        // A backup does not tell whether this `n` was chosen. The default of a small cluster must not follow its buckets.
+        // A backup does not record whether `n` was set explicitly. Don't carry a small cluster's default over to a
+        // larger cluster.
         if wanted["n"] == plan.defaults["n"] && wanted["n"].as_u64() < defaults["n"].as_u64() {
             wanted["n"] = defaults["n"].clone();
         }
@@ -168,12 +169,14 @@ impl PropertyChange {
 async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
     let present = client.get_patiently(&path).await?;
-    // These kinds of bucket can't have their own values for some properties. So the kind changes first, and resets those.
+    // Exact and document buckets don't allow custom values for some properties. So change the kind first, and reset
+    // those properties with it.
     let mut first = difference(&present, saved);
     first.retain(|name, _| ["exact", "documents"].contains(&name.as_str()));
     if !first.is_empty() {
         first.extend(["r", "w", "resolve", "sloppy"].map(|name| (name.into(), Value::Null)));
-        // Only an exact bucket can have these. In the same request, they stay if the kind can't change.
+        // Only exact buckets can have unique indexes. Drop them in the same request, so that they stay if the kind
+        // can't change.
         let drops = indexes::unique_drops(&present);
         first.extend((!drops.is_empty()).then(|| ("indexes".into(), drops.into())));
         change(client, bucket, || client.request("PATCH", &path).json(&first)).await?;
@@ -187,7 +190,7 @@ async fn set(client: &Client, bucket: &Bucket, saved: &Value) -> anyhow::Result<
     change(client, bucket, || client.request("PATCH", &path).json(&rest)).await
 }
 
-/// Sends a change of properties. Waits for a transition that is in its way, and for one that it begins.
+/// Updates the properties. Waits for a transition that blocks the update, and for one that the update starts.
 async fn change(
     client: &Client,
     bucket: &Bucket,
@@ -209,7 +212,7 @@ async fn change(
     Ok(())
 }
 
-/// Sends a change of properties, and again after a transition that is in its way.
+/// Sends an update of properties. If a transition blocks it, retries after the transition.
 pub(super) async fn send_between_transitions(
     client: &Client,
     bucket: &Bucket,
@@ -224,7 +227,7 @@ pub(super) async fn send_between_transitions(
     }
 }
 
-/// Properties and their values, for people.
+/// Formats properties and their values for display.
 pub(super) fn describe(properties: &Map<String, Value>) -> String {
     let one = |(name, value): (&String, &Value)| match value {
         Value::String(text) => format!("{name}={text}"),
@@ -241,7 +244,7 @@ pub(super) fn describe(properties: &Map<String, Value>) -> String {
     properties.iter().map(one).collect::<Vec<_>>().join(" ")
 }
 
-/// Has an exact bucket give out only revisions above those of the backup, whatever the clocks say.
+/// Makes an exact bucket assign only revisions above those in the backup, regardless of the clocks.
 pub(super) async fn raise_revisions(
     client: &Client,
     bucket: &Bucket,

@@ -1,4 +1,4 @@
-//! Opens a bucket of S3, and repeats the requests that fail for a while.
+//! Opens an S3 bucket, and retries requests after transient failures.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,10 +20,10 @@ const LONGEST_TROUBLE: Duration = Duration::from_secs(10 * 60);
 /// The first and the longest pause before a request is repeated.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// After so long without progress, a request counts as hanging. The time doubles with each such attempt.
+/// A request times out after this long without progress. The timeout doubles after each such attempt.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A request has made no progress in its time.
+/// A request has made no progress within its timeout.
 #[derive(Debug, thiserror::Error)]
 #[error("the server has not responded in time")]
 pub(super) struct Hanging;
@@ -32,9 +32,9 @@ pub(super) struct Hanging;
 pub(super) struct S3Server {
     /// Sends checksums with uploads, as Object Lock requires, and deletes in bulk.
     full: Arc<dyn ObjectStore>,
-    /// Does neither: some servers refuse them.
+    /// A client without checksums and bulk deletes, which some servers reject.
     plain: Arc<dyn ObjectStore>,
-    /// By [`S3Call`]: the server takes only the plain form.
+    /// For each [`S3Call`]: whether the server needs the `plain` client.
     needs_plain: [AtomicBool; 3],
     /// The server has responded once. Until then, a failed connection means a wrong address or certificate.
     is_reached: AtomicBool,
@@ -93,7 +93,7 @@ impl S3Server {
         match self.repeat(&*self.full, &request).await {
             Err(refusal) if is_unknown(&refusal) => {
                 let plain = self.repeat(&*self.plain, &request).await;
-                // The 404 of a bulk delete must not pass for a file that is gone already.
+                // Don't mistake the 404 of a bulk delete for a file that is already gone.
                 let done =
                     plain.map_err(|error| if kind == S3Call::Delete { error } else { refusal })?;
                 needs_plain.store(true, Ordering::Relaxed);
@@ -168,7 +168,7 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
 
 /// The client's settings, from the environment.
 fn configured(uses_instance_role: bool) -> anyhow::Result<AmazonS3Builder> {
-    // The library would also repeat requests that can never succeed, and none that hangs.
+    // The library's retries repeat requests that can never succeed, and don't cover requests that hang.
     let retry = RetryConfig { max_retries: 1, ..RetryConfig::default() };
     let mut s3 = AmazonS3Builder::from_env().with_retry(retry);
     if !uses_instance_role && !has_credentials(&s3) {

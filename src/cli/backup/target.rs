@@ -39,11 +39,10 @@ pub(super) struct TargetArgs {
 /// An open target.
 pub(super) struct BackupTarget {
     pub(super) storage: TargetStorage,
-    /// As it was typed.
+    /// The target as the user typed it.
     pub(super) name: String,
 }
 
-/// The kinds of targets.
 pub(super) enum TargetStorage {
     Folder(PathBuf, Arc<dyn ObjectStore>),
     S3(S3Server),
@@ -149,7 +148,7 @@ impl BackupTarget {
     /// Stores an object. It appears whole or not at all.
     pub(super) async fn put(&self, path: &ObjectPath, bytes: Bytes) -> anyhow::Result<()> {
         let stored = self.call(S3Call::Write, async |store, patience| {
-            // The library does not tell how far an upload is.
+            // The library does not report upload progress, so scale the timeout by the size.
             let periods = 1 + bytes.len() as u64 / (30 * SLOWEST_UPLOAD);
             let patience = patience.saturating_mul(periods as u32);
             Ok(within(patience, store.put(path, bytes.clone().into())).await??)
@@ -187,8 +186,8 @@ fn without_folders(mut objects: Vec<ObjectMeta>, listed: &str) -> Vec<ObjectMeta
     objects
 }
 
-/// Lists a folder of the target at `root`. The library's list would end at the first name that no object can have, such
-/// as the `Icon\r` of macOS. Blocks.
+/// Lists a folder of the target at `root`. The library's listing would stop at the first invalid object name, such as
+/// the `Icon\r` of macOS. Blocks.
 fn files_below(root: &Path, folder: &Path) -> anyhow::Result<Vec<ObjectMeta>> {
     let is_listed = |entry: &DirEntry| {
         let name = entry.file_name().to_str();

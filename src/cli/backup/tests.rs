@@ -56,7 +56,7 @@ async fn create(target: &BackupTarget, name: &str, cluster: &str, data: &str) {
 }
 
 #[tokio::test]
-async fn backups_are_ordered_as_they_were_made_whatever_their_names_say() {
+async fn backups_are_ordered_by_creation_and_not_by_name() {
     for made in
         [["2", "9", "3", "4"], ["5", "6", "1", "7"], ["5", "1", "6", "2"], ["8", "2", "9", "3"]]
     {
@@ -84,7 +84,7 @@ async fn keep_counts_the_whole_backups_of_each_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deletion_that_has_stood_still_keeps_the_files_of_a_new_backup() {
+async fn a_stalled_deletion_keeps_the_files_of_a_new_backup() {
     let memory = Arc::new(InMemory::new());
     let other = target_on(Arc::clone(&memory) as _);
     let slowly = ThrottleConfig { wait_delete_per_call: Duration::from_secs(1), ..<_>::default() };
@@ -102,7 +102,7 @@ async fn a_deletion_that_has_stood_still_keeps_the_files_of_a_new_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_is_repeated_for_ten_minutes_while_its_failure_may_pass() {
+async fn transient_failures_are_retried_for_ten_minutes() {
     let store = Arc::new(InMemory::new());
     let server = S3Server::of(Arc::clone(&store) as _, store);
     let failing = async |status: u16, minutes: u64| {

@@ -38,7 +38,7 @@ pub(crate) struct VerifyArgs {
     /// Fail if the backup is partial, or began longer ago than this, such as 26h
     #[arg(long, value_name = "TIME")]
     max_age: Option<Ttl>,
-    /// Name foreign files, and exit with 0 all the same
+    /// Name foreign files, and exit with 0 anyway
     #[arg(long)]
     allow_foreign: bool,
     /// How many files are read at once. Each is held in memory

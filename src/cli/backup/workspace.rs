@@ -27,7 +27,7 @@ const PROGRESS: &str = "progress";
 /// The file with a [`BegunRestore`].
 const BEGUN: &str = "begun";
 
-/// After so long, a restore counts as given up.
+/// A restore counts as abandoned after a pause of this length.
 const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
 
 /// How often the progress is stored.
@@ -41,11 +41,10 @@ const AT_ONCE: usize = 4;
 pub(super) struct BegunRestore {
     pub backup: String,
     pub cluster_id: String,
-    /// The only bucket that it writes to.
+    /// Set if the restore writes to a single bucket.
     pub destination: Option<Bucket>,
 }
 
-/// See the module's head.
 pub(super) struct Workspace {
     folder: PathBuf,
     /// For each bucket, how many of its first keys were written.
@@ -93,7 +92,8 @@ impl Workspace {
             folders.push((node.clone(), folder));
         }
         let bar = &super::bytes_bar("read", files.iter().map(|(_, file, _)| file.bytes).sum());
-        // A failure cancels no other fetch. That one could still create its file while the folder is being deleted.
+        // A failure does not cancel running fetches: a cancelled fetch could still create its file while the folder is
+        // being deleted.
         let failure = OnceCell::new();
         let files = files.into_iter().take_while(|_| failure.get().is_none());
         let fetched =
@@ -174,14 +174,13 @@ impl Workspace {
         Ok(())
     }
 
-    /// Deletes the folder.
     pub(super) fn remove(self) -> anyhow::Result<()> {
         let removed = fs::remove_dir_all(&self.folder);
         removed.with_context(|| format!("can't delete {}", self.folder.display()))
     }
 }
 
-/// Downloads a file from S3, or links to it in a folder. A sound file of an earlier command stays.
+/// Downloads a file from S3, or links to it in a folder. Reuses an undamaged file from an earlier run.
 async fn fetch_file(
     target: &BackupTarget,
     node: &NodeId,
@@ -196,7 +195,7 @@ async fn fetch_file(
     if is_sound().await {
         return Ok(());
     }
-    // It may be a link, through which a write would change a backup.
+    // The file may be a symlink, and writing through it would modify the backup.
     drop(fs::remove_file(local));
     let path = file_path(node, file);
     let stored = match target.folder() {

@@ -22,17 +22,17 @@ use starling_load::values::{ValueSizes, Values};
 use starling_load::workload::{BATCH_KEYS, Workload};
 use starling_types::{Bucket, Level, duration};
 
-/// How much longer than a node's own deadline to wait for its answer.
+/// How much longer than a node's own deadline to wait for its response.
 const GRACE: Duration = Duration::from_secs(5);
-/// The deadline of a node unless another one is asked for.
+/// The default request deadline of nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Measures how many requests nodes answer, and how fast.
 ///
-/// Without --rate each connection sends its next request when the last one is answered (a closed
-/// loop): that finds what the cluster can take. With --rate requests are due at fixed times, and
-/// latencies count from when a request was due (an open loop): that finds what clients feel at that
-/// load. Both need the keys to be there: they are stored first, unless --no-load is given.
+/// Without --rate, each connection sends its next request after the previous response (a closed loop). This measures
+/// the cluster's capacity. With --rate, requests are due at fixed times, and latency counts from when a request was due
+/// (an open loop). This measures the latency that clients see at that load. The keys are stored first, unless --no-load
+/// is given.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
@@ -145,7 +145,7 @@ Exit codes: 0 measured; 1 no request was answered, no node answers, or a value w
 130 stopped before anything was measured";
 
 impl BenchArgs {
-    /// The two files to compare, if that is all that is asked for.
+    /// The two files of `--compare`, if it was given.
     pub(super) fn compared(&self) -> Option<[&Path; 2]> {
         match self.compare.as_deref() {
             Some([old, new]) => Some([old, new]),
@@ -153,7 +153,7 @@ impl BenchArgs {
         }
     }
 
-    /// The measurement.
+    /// Builds the plan of the measurement.
     pub(super) fn plan(&self) -> anyhow::Result<Plan> {
         let workload = Workload::named(&self.workload, self.reads).map_err(wrong)?;
         let sizes = match &self.value_bytes {
@@ -219,7 +219,7 @@ impl BenchArgs {
         is_needed.then_some((self.first_key, self.keys))
     }
 
-    /// What makes two runs comparable.
+    /// The settings that must match for two runs to be comparable.
     pub(super) fn settings(&self, plan: &Plan) -> BTreeMap<String, String> {
         let mut settings = BTreeMap::new();
         let mut set = |name: &str, value: String| settings.insert(name.to_owned(), value);
@@ -248,7 +248,7 @@ impl BenchArgs {
         settings
     }
 
-    /// A client of the first node, for what the generator itself can't ask.
+    /// A client of the first node, for requests that the load generator can't send.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
         Client::with(self.node.first().map_or("", String::as_str), &self.access)
     }
@@ -310,10 +310,10 @@ fn seconds(name: &str, seconds: f64) -> anyhow::Result<Duration> {
     Ok(duration.map_err(|error| WrongUsage(format!("{name} {seconds}: {error}")))?)
 }
 
-/// How long one of several addresses has to take a connection.
+/// The connect timeout for each address, if a name resolves to several.
 const TRIED_FOR: Duration = Duration::from_secs(1);
 
-/// Where a node is.
+/// A node's resolved address.
 struct Place {
     address: SocketAddr,
     /// The name in its certificate; `None`: it is reached without TLS.
@@ -340,7 +340,7 @@ impl Place {
         };
         let host = place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']']);
         let name = (scheme == "https").then(|| ServerName::try_from(host.to_owned()));
-        let name = name.transpose().map_err(|_| wrong("no name that a certificate can have"))?;
+        let name = name.transpose().map_err(|_| wrong("not a valid name for a certificate"))?;
         Ok(Self { address, name })
     }
 }

@@ -1,4 +1,4 @@
-//! Two runs beside each other.
+//! Compares two saved runs.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -17,17 +17,17 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Report> {
     let shown = path.display();
     let bytes = std::fs::read(path).with_context(|| format!("can't read {shown}"))?;
     let json: serde_json::Value = serde_json::from_slice(&bytes)
-        .with_context(|| format!("{shown} is no file of starling bench --save"))?;
+        .with_context(|| format!("{shown} was not written by starling bench --save"))?;
     let format = json["format"].as_u64();
     ensure!(
         format == Some(FORMAT.into()),
-        "{shown} is no file of starling bench --save, or of another version: its format is {}",
+        "{shown} was not written by starling bench --save, or is from another version: its format is {}",
         format.map_or("missing".into(), |format| format.to_string())
     );
     serde_json::from_value(json).with_context(|| format!("{shown} can't be read"))
 }
 
-/// The figures of both, and the new ones in proportion to the old ones.
+/// Renders the figures of both runs, and the ratio of new to old.
 pub(super) fn render(old: &Report, new: &Report) -> String {
     let mut table = Table::new([
         ("", Align::Left),
@@ -65,7 +65,7 @@ fn rounded(figure: f64) -> String {
     }
 }
 
-/// Settings in which they differ: ratios mean little then.
+/// Lists the settings that differ between the runs, because they make the ratios misleading.
 fn differences(old: &Report, new: &Report) -> String {
     let mut text = String::new();
     let names = old.settings.keys().chain(new.settings.keys());
@@ -78,7 +78,7 @@ fn differences(old: &Report, new: &Report) -> String {
     for name in names {
         let (old, new) = (of(old, name), of(new, name));
         if old != new {
-            writeln!(text, "not the same: {name} was {old}, is {new}").expect("a string takes all");
+            writeln!(text, "not the same: {name} was {old}, is {new}").expect("writing to a String can't fail");
         }
     }
     if !text.is_empty() {

@@ -12,7 +12,6 @@ use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use crate::output::check_writable;
 use starling_load::run::{Part, Second};
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct HistogramLog {
     path: PathBuf,
@@ -29,7 +28,7 @@ const HEAD: &str = "#[Histogram log format version 1.3]
 ";
 
 impl HistogramLog {
-    /// The file is made anew with the first second that is noted.
+    /// Checks the path. The file is overwritten only when the first second is recorded.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
         check_writable(path)?;
         Ok(Self { path: path.into(), file: None })
@@ -55,7 +54,7 @@ impl HistogramLog {
             let tag = Tag::new(operation.name());
             log.write_histogram(&tally.latency, second.start, second.length, tag)?;
         }
-        // Each writer begins with comments that the head of the file has already.
+        // Each writer begins with comments that are already in the file's header.
         let lines = lines.split_inclusive(|byte| *byte == b'\n');
         let file = match &mut self.file {
             Some(file) => file,

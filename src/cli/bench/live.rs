@@ -1,4 +1,4 @@
-//! The line that shows how a run goes, where there is a terminal.
+//! The progress bar of a run, shown in a terminal.
 
 use std::time::Duration;
 
@@ -8,16 +8,15 @@ use starling_load::plan::{Length, Plan};
 use starling_load::report::Point;
 use starling_load::run::{Part, Second};
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Live {
     bar: ProgressBar,
-    /// How far a request moves it; `None`: it moves by time.
+    /// The progress per request; `None` if progress is measured in time.
     step: Option<u64>,
 }
 
 impl Live {
-    /// The line of a plan whose requests are for so many keys each, where it is for keys that it counts.
+    /// `keys` is the number of keys per request. It matters only for plans with a fixed count.
     pub fn new(name: &'static str, plan: &Plan, keys: u64) -> Self {
         let (length, step) = match plan.length {
             Length::Count(count) => (count * keys, Some(keys)),
@@ -25,7 +24,7 @@ impl Live {
         };
         let style = ProgressStyle::with_template("{prefix} {bar:24} {percent:>3} %  {msg}");
         let bar = ProgressBar::new(length).with_prefix(name);
-        bar.set_style(style.expect("a template that was tried").progress_chars("━━ "));
+        bar.set_style(style.expect("a valid template").progress_chars("━━ "));
         Self { bar, step }
     }
 
@@ -43,7 +42,6 @@ impl Live {
         }
     }
 
-    /// Takes the line away.
     pub fn end(&self) {
         self.bar.finish_and_clear();
     }

@@ -95,10 +95,10 @@ pub(super) async fn run(args: BenchArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Has a bucket keep its keys together, and leaves its other properties. One that has keys already can only stay as it is.
+/// Sets the bucket's `group_by`, and keeps its other properties. A bucket that already has keys can't change it.
 async fn group_keys(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
     let path = format!("/v1/buckets/{bucket}");
-    // A PUT sets what it leaves out to the default, so it has to have all.
+    // A PUT resets omitted properties, so send them all.
     let mut properties: Map<String, Value> = client.get(&path).await?;
     // The list of sites stays if it is left out. An outdated list would end the sharing with a site.
     properties.remove("sites");
@@ -119,7 +119,7 @@ async fn allow_edits(client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
     json(&send(client.request("PATCH", &path).json(&patch)).await?).map(drop)
 }
 
-/// Whether a node takes batches. Those of 0.1.0 don't. If it can't be reached, the load says so.
+/// Whether the node supports batches; release 0.1.0 does not. An unreachable node is reported later, by the load.
 async fn has_batches(client: &Client) -> bool {
     let answer = send(client.request("HEAD", "/v1/batch")).await;
     answer.is_ok_and(|answer| answer.status != StatusCode::NOT_FOUND)
@@ -148,7 +148,7 @@ async fn block(
     tokio::task::spawn_blocking(run).await.context("the load generator failed")?
 }
 
-/// What a run has measured; `None`: it failed because it was told to stop.
+/// Returns the measurement, or `None` if the run failed because it was stopped.
 fn unless_stopped(
     measured: anyhow::Result<Measured>,
     stop: &CancellationToken,
@@ -162,7 +162,7 @@ fn unless_stopped(
 async fn cancel_when_told(mut signals: StopSignals, stop: CancellationToken) {
     signals.received().await;
     stop.cancel();
-    // A second signal ends the process without waiting for the last answers.
+    // A second signal ends the process without waiting for the last responses.
     signals.received().await;
     std::process::exit(130);
 }
@@ -178,8 +178,8 @@ fn compare(old: &Path, new: &Path) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Where results go. All are opened before anything is measured, so that a path that can't be written
-/// to costs no run. What they hold stays until there are new results.
+/// The output files. They are checked before the measurement, so that an unwritable path does not waste a run. Their
+/// contents stay until there are new results.
 struct Files {
     save: Option<PathBuf>,
     chart: Option<PathBuf>,

@@ -5,11 +5,10 @@ use std::fmt::Write as _;
 use crate::table::{Align, Cell, Table};
 use starling_load::report::{Latency, Report, Summary};
 
-/// From this share of its busiest thread's time on, the generator may be what limits the
-/// throughput.
+/// From this utilization of its busiest thread on, the generator may be the bottleneck.
 const BUSY: f64 = 0.9;
 
-/// The results for people.
+/// Formats the results for display.
 pub(super) fn render(report: &Report) -> String {
     let mut text = format!("{}\n\n", settings(report));
     text += &table(report).render();
@@ -18,7 +17,7 @@ pub(super) fn render(report: &Report) -> String {
     text
 }
 
-/// What was asked for, in one line.
+/// The run's settings, in one line.
 pub(super) fn settings(report: &Report) -> String {
     let settings = report.settings.iter().map(|(name, value)| format!("{name} {value}"));
     settings.collect::<Vec<_>>().join(" · ")
@@ -54,10 +53,10 @@ fn row(name: &str, summary: &Summary, report: &Report) -> Vec<Cell> {
     row
 }
 
-/// What the figures alone don't say.
+/// Notes and warnings to show below the table.
 fn notes(report: &Report) -> String {
     let mut text = String::new();
-    let mut note = |line: String| writeln!(text, "{line}").expect("a string takes all");
+    let mut note = |line: String| writeln!(text, "{line}").expect("writing to a String can't fail");
     let Summary { siblings, missing, .. } = report.total;
     if siblings > 0 {
         note(format!("{siblings} reads found several values (siblings)"));

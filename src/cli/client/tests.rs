@@ -11,14 +11,14 @@ use super::*;
 /// The requests that a node got, each with its method and its path.
 type Asked = Arc<Mutex<Vec<String>>>;
 
-/// A node that answers all requests so. Returns its address.
+/// Starts a mock node that gives this response to every request. Returns its address.
 async fn node(status: StatusCode, body: &'static str) -> (String, Asked) {
     let asked = Asked::default();
     let noted = Arc::clone(&asked);
     let app = Router::new().fallback(move |request: Request<axum::body::Body>| async move {
         let line = format!("{} {}", request.method(), request.uri().path());
         noted.lock().expect("no panic").push(line);
-        // As nodes do with errors.
+        // Real nodes set this header on errors.
         (status, [("starling-error", "unavailable")], body).into_response()
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -40,7 +40,7 @@ async fn cut() -> String {
     address
 }
 
-/// A port that nobody else can get, and that refuses connections.
+/// Reserves a port that refuses connections.
 fn closed() -> (String, TcpSocket) {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
@@ -55,7 +55,7 @@ async fn failure(nodes: &str, method: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_next_node_is_asked_where_one_does_not_answer() {
+async fn the_client_fails_over_to_the_next_node() {
     let (dead, _socket) = closed();
     let (alive, asked) = node(StatusCode::OK, "[1]").await;
     let (spare, not_asked) = node(StatusCode::OK, "[2]").await;
@@ -71,7 +71,7 @@ async fn the_next_node_is_asked_where_one_does_not_answer() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_lost_is_asked_for_again_but_not_that_of_a_post() {
+async fn a_lost_response_causes_a_retry_except_for_a_post() {
     let (alive, asked) = node(StatusCode::OK, "{}").await;
     let nodes = format!("{},{alive}", cut().await);
     let said = failure(&nodes, "POST").await;
@@ -83,7 +83,7 @@ async fn an_answer_that_is_lost_is_asked_for_again_but_not_that_of_a_post() {
 }
 
 #[tokio::test]
-async fn what_can_not_be_reached_is_named_with_what_to_do() {
+async fn unreachable_nodes_are_reported_with_advice() {
     let ((one, _one), (other, _other)) = (closed(), closed());
     let why = "Connection refused (os error 111)";
     let advice = "is the node running? Name another one with --node";
@@ -96,7 +96,7 @@ async fn what_can_not_be_reached_is_named_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn an_error_of_a_node_is_no_silence() {
+async fn an_error_response_is_not_a_connection_failure() {
     let (busy, asked) =
         node(StatusCode::SERVICE_UNAVAILABLE, r#"{"detail":"no","code":"c"}"#).await;
     let client = Client::new(&busy).expect("a client");
@@ -106,7 +106,7 @@ async fn an_error_of_a_node_is_no_silence() {
 }
 
 #[tokio::test]
-async fn a_write_stays_in_doubt_where_a_later_answer_denies_it() {
+async fn a_write_stays_in_doubt_when_its_retry_is_rejected() {
     let refusal = r#"{"detail":"no","code":"unavailable","maybe_applied":false}"#;
     let (busy, _) = node(StatusCode::SERVICE_UNAVAILABLE, refusal).await;
     for (nodes, is_in_doubt) in [(busy.clone(), false), (format!("{},{busy}", cut().await), true)] {
@@ -118,7 +118,7 @@ async fn a_write_stays_in_doubt_where_a_later_answer_denies_it() {
 }
 
 #[test]
-fn what_is_no_address_is_wrong_usage() {
+fn an_invalid_address_is_a_usage_error() {
     for nodes in ["", "ftp://a", "http://", "http://a:99999", "a:7070,ftp://b"] {
         let error = Client::new(nodes).expect_err(nodes);
         assert!(error.is::<WrongUsage>() && error.to_string().contains(nodes), "{error}");

@@ -23,14 +23,14 @@ use starling_types::{NodeId, Weight, Zone};
 /// How often the progress of a transition is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// What is to be changed; all of it in one transition.
+/// The changes to the layout. All happen in one transition.
 #[derive(Args, Debug, Default)]
 pub(crate) struct ChangeArgs {
     /// Add a node that was started with --join. Give its peer address too if `cluster status` does not list it as a
     /// candidate
     #[arg(long, value_name = "ID[=PEER]")]
     join: Vec<String>,
-    /// Send a node away: it gives its data to the others first
+    /// Remove a node. It hands its data over to the others first
     #[arg(long, value_name = "ID")]
     leave: Vec<NodeId>,
     /// Replace a node with another one. For a node that lost its disk: ID=ID
@@ -45,17 +45,17 @@ pub(crate) struct ChangeArgs {
     /// Put a node into another zone
     #[arg(long, value_name = "ID=ZONE")]
     zone: Vec<String>,
-    /// Go on even where fewer than half of a partition's replicas survive
+    /// Go on even if fewer than half of a partition's replicas survive
     #[arg(long)]
     accept_loss: bool,
 }
 
-/// Shows what a change would move, how even the shares would be, and what it would not hold.
+/// Shows what a change would move, how even the shares would be, and which desirable properties the layout would lack.
 #[derive(Args, Debug)]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     change: ChangeArgs,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -74,7 +74,7 @@ pub(crate) struct ApplyArgs {
     /// Wait until the transition has ended and nothing is left to be dropped
     #[arg(long)]
     wait: bool,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -93,7 +93,7 @@ impl ChangeArgs {
     fn request(self) -> Result<ChangeRequest, WrongUsage> {
         let join = self.join.iter().map(|text| joiner(text)).collect::<Result<_, _>>()?;
         let weight = |text: &str| {
-            let number = text.parse::<f64>().map_err(|_| format!("{text} is no number"))?;
+            let number = text.parse::<f64>().map_err(|_| format!("{text} is not a number"))?;
             Weight::new(number).map_err(|error| error.to_string())
         };
         Ok(ChangeRequest {
@@ -120,7 +120,7 @@ fn joiner(text: &str) -> Result<JoinRequest, WrongUsage> {
     Ok(JoinRequest { id, peer: peer.map(str::to_owned), zone: None, weight: None })
 }
 
-/// Nodes, each with what stands behind its `=`.
+/// Parses `ID=VALUE` arguments.
 fn pairs<T>(
     flag: &str,
     given: &[String],
@@ -130,13 +130,13 @@ fn pairs<T>(
         let wrong = |why: String| WrongUsage(format!("{flag} {text}: {why}"));
         let (id, value) = text
             .split_once('=')
-            .ok_or_else(|| wrong("must be two things with = between".into()))?;
+            .ok_or_else(|| wrong("must have the form ID=VALUE".into()))?;
         Ok((parse(id).map_err(wrong)?, parse_value(value).map_err(wrong)?))
     };
     given.iter().map(pair).collect()
 }
 
-/// Has a node plan a change. That changes nothing, so another one can be asked if it gives no answer.
+/// Requests a plan. Planning changes nothing, so it can be retried on another node.
 async fn planned(client: &Client, change: &ChangeRequest) -> anyhow::Result<Value> {
     let request = client.request("POST", "/v1/cluster/plan").json(change).repeatable();
     client::json(&send(request).await?)
@@ -161,7 +161,7 @@ pub(crate) async fn apply(args: ApplyArgs) -> anyhow::Result<Outcome> {
     // Read between plan and apply: if anything has changed since the plan, nothing is applied.
     let before: ClusterView = client.get("/v1/cluster").await?;
     if args.wait && is_sent_away(&before.this_node, &request) {
-        let why = "the node that is asked leaves, and could not tell the end; ask another one with --node";
+        let why = "the node that is asked leaves the cluster, so it can't report the end of the transition; ask another one with --node";
         return Err(WrongUsage(why.into()).into());
     }
     let answer = client.post_json("/v1/cluster/apply", &request).await?;
@@ -209,7 +209,7 @@ async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> 
         let is_leaving = cluster.nodes.iter().any(|node| node.role == NodeRole::Leaving);
         let is_settled =
             cluster.transition.is_none() && !is_leaving && cluster.epoch > before.epoch;
-        // A forced recovery ends every change, and lists the lost until they are removed.
+        // A forced recovery ends any transition, and lost nodes stay listed until they are removed.
         if is_settled || cluster.recovery > before.recovery {
             // An aborted change leaves the layout as it was, but another change may have followed.
             let is_done =
@@ -227,7 +227,7 @@ async fn wait(client: &Client, before: &ClusterView, change: &ChangeRequest) -> 
     }
 }
 
-/// What to say where the cluster no longer tells how far a change is.
+/// The message for when the transition's progress can no longer be read.
 fn unknown_progress(change: &ChangeRequest) -> String {
     let is_anybody_leaving = change.leave.iter().chain(change.replace.keys()).next().is_some();
     let of_node = match is_anybody_leaving {
@@ -258,7 +258,6 @@ fn progress(transition: Option<&TransitionView>) -> String {
     format!("{phase}{vnodes}{waiting}")
 }
 
-/// The whole page.
 fn render(plan: &PlanView) -> String {
     let mut table = Table::new([
         ("NODE", Align::Left),
@@ -295,7 +294,7 @@ mod tests {
     use crate::cluster::tests::cluster;
 
     #[test]
-    fn progress_says_what_is_known() {
+    fn progress_shows_only_known_figures() {
         let running = |total: u32, waiting: &[&str]| {
             let transition = json!({
                 "phase": "prepare",
@@ -312,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_in_effect_when_the_cluster_is_as_it_says() {
+    fn a_change_is_in_effect_when_the_cluster_matches_it() {
         let node = |id: &str, weight: f64| json!({"id": id, "weight": weight, "zone": "z"});
         let cluster = cluster(&[node("a", 1.0), node("b", 0.333)], &json!(null));
         for (change, is_so) in [

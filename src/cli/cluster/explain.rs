@@ -18,7 +18,7 @@ pub(crate) struct ExplainArgs {
     bucket: String,
     /// The key
     key: OsString,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: ExplainArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// The whole page: a line for each version of each replica.
+/// Renders a line for each version of each replica.
 fn render(explanation: &ExplainView) -> String {
     let ExplainView { token, partition, n, replicas } = explanation;
     let mut table = Table::new([

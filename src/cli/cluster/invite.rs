@@ -17,8 +17,8 @@ use starling_types::NodeId;
 /// The time for asking one node whether it issues certificates.
 const PROBE_TIME: Duration = Duration::from_secs(15);
 
-/// Invites a node: prints a text with which a new machine gets its certificate and joins, once and within an hour.
-/// There it goes to `starling server --invitation -`. A node that is in the cluster gets a new certificate so.
+/// Prints an invitation, with which a new machine gets its certificate and joins. It works once, within an hour. Pass
+/// it to `starling server --invitation -` on that machine. It also gives an existing node a new certificate.
 #[derive(Args, Debug)]
 pub(crate) struct InviteArgs {
     /// The id of the node
@@ -71,7 +71,7 @@ async fn ensure_issuer(nodes: &NodeArgs, client: &Client) -> anyhow::Result<()> 
 
 /// Sends an invalid redemption. Nodes check for the key first, and change nothing.
 ///
-/// Returns `None` if the node gives no verdict.
+/// Returns `None` if the node's response is missing or inconclusive.
 async fn issues_certificates(client: &Client) -> Option<bool> {
     let invalid = Redemption { key: "?".into(), addresses: Vec::new(), signature: "?".into() };
     let request = client.request("POST", "/v1/invitations/probe").json(&invalid);

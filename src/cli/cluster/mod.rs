@@ -23,7 +23,7 @@ use clap::Subcommand;
 
 use super::exit::Outcome;
 
-/// What of the cluster to look at.
+/// The subcommands of `starling cluster`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Show whether all data is safe and what to do, then the nodes, their states and their shares
@@ -38,7 +38,7 @@ pub(super) enum ClusterCommand {
     Ring(ring::RingArgs),
     /// Show what a change of the layout would move; changes nothing
     Plan(change::PlanArgs),
-    /// Change the layout: nodes join, leave, take another's place, weight or zone
+    /// Change the layout: add, remove or replace nodes, or set their weights and zones
     Apply(change::ApplyArgs),
     /// Give up the running transition and return to the old layout
     Abort(change::AbortArgs),

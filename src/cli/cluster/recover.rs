@@ -25,7 +25,7 @@ Name every node of the cluster once, and ask a survivor.";
 /// remove the lost nodes with `starling cluster apply --accept-loss --yes`.
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {
-    /// The nodes that go on
+    /// The nodes that stay in the cluster
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required = true)]
     survivors: Vec<NodeId>,
     /// The nodes that are gone for good
@@ -49,19 +49,19 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<Outcome> {
         tell!("{WARNING}");
         match losses(&client, &body.survivors).await {
             Ok(losses) => losses.iter().for_each(|loss| tell!("{loss}")),
-            Err(error) => tell!("How much that is can't be said now: {error:#}"),
+            Err(error) => tell!("The data loss can't be estimated now: {error:#}"),
         }
         return Err(WrongUsage("nothing was changed: say --yes to do it".into()).into());
     }
     client.post_json("/v1/cluster/recover", &body).await?;
     tell!(
-        "recovered: the survivors decide alone. Send the lost nodes away now: starling cluster apply \
+        "recovered: the survivors decide alone. Remove the lost nodes now: starling cluster apply \
          --accept-loss --yes --wait"
     );
     Ok(Outcome::Done)
 }
 
-/// What the survivors keep of each table of the ring, a sentence each.
+/// Describes the data loss, in one sentence for each table of the ring.
 async fn losses(client: &Client, survivors: &BTreeSet<NodeId>) -> anyhow::Result<Vec<String>> {
     let cluster: ClusterView = client.get("/v1/cluster").await?;
     let others = cluster.bucket_copies.iter().map(|copies| copies.wanted);
@@ -100,7 +100,7 @@ mod tests {
     use super::loss;
 
     #[test]
-    fn it_is_said_how_much_is_lost() {
+    fn the_amount_of_lost_data_is_reported() {
         let partition = |replicas: &str| {
             let replicas: Vec<&str> = replicas.split(' ').collect();
             json!({"id": 0, "start": "", "end": "", "replicas": replicas})

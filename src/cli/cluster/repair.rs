@@ -19,35 +19,34 @@ use starling_types::NodeId;
 /// How often nodes are asked for their progress.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// How long a node that is back with an empty disk may take to get its place again by itself.
+/// How long to wait for a node with an empty disk to rejoin the layout automatically.
 const PLACE_AFTER: Duration = Duration::from_secs(30);
 
-/// How often to look whether nodes have their data.
+/// How often to check whether nodes have their data.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Has every node that is up compare all its replicas with those of the others, now, and exchange
-/// what differs. Then shows how far they agree.
+/// Runs anti-entropy now: every node that is up compares its replicas with the others, and repairs the differences.
+/// Then shows how far they agree.
 #[derive(Args, Debug)]
 pub(crate) struct RepairArgs {
-    /// Wait until every node has its data, and every two replicas were compared
+    /// Wait until every node has its data, and every pair of replicas was compared
     #[arg(long)]
     wait: bool,
     /// Delete keys and hints of which only damaged copies exist. These keys then read as if never written. Exact buckets
     /// that have lost their majority go on from their latest copies
     #[arg(long)]
     accept_loss: bool,
-    /// Have this exact bucket go on from that node's copy, and give up nothing else. `starling cluster status` shows the
+    /// Continue this exact bucket from that node's copy, and give up nothing else. `starling cluster status` shows the
     /// copies when there is a choice
     #[arg(long, value_name = "BUCKET=NODE", requires = "accept_loss", conflicts_with = "wait")]
     from: Option<ChosenCopy>,
-    /// Write the nodes' answers as JSON
+    /// Write the nodes' responses as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     node: NodeArgs,
 }
 
-/// A node that is asked.
 struct RepairedNode {
     id: NodeId,
     client: Client,
@@ -62,7 +61,7 @@ pub(crate) async fn run(args: RepairArgs) -> anyhow::Result<Outcome> {
     let begun = Instant::now();
     let mut released = 0;
     for (at, node) in asked.iter().enumerate() {
-        // One node passes it on to all others.
+        // The first node forwards `accept_loss` to all others.
         let path = match args.accept_loss && at == 0 {
             true => "/v1/repair?accept_loss=true",
             false => "/v1/repair",
@@ -94,7 +93,7 @@ async fn choose(chosen: &ChosenCopy, args: &RepairArgs) -> anyhow::Result<Outcom
     Ok(Outcome::Done)
 }
 
-/// Waits while nodes take in data that they lack. Returns who is down: nobody waits for them.
+/// Waits while nodes receive missing data. Returns the nodes that are down, which are not waited for.
 async fn wait_for_data(args: &NodeArgs) -> anyhow::Result<Vec<String>> {
     let (client, begun) = (args.client()?, Instant::now());
     let mut has_said = false;
@@ -112,7 +111,7 @@ async fn wait_for_data(args: &NodeArgs) -> anyhow::Result<Vec<String>> {
         }
         if !std::mem::replace(&mut has_said, true) {
             let names = [&data[..], &place[..]].concat();
-            tell!("waiting while {} takes in its data", names.join(", "));
+            tell!("waiting while {} receives its data", names.join(", "));
         }
         sleep(LOOK_EVERY).await;
     }
@@ -121,11 +120,10 @@ async fn wait_for_data(args: &NodeArgs) -> anyhow::Result<Vec<String>> {
 /// Nodes whose replicas can't be compared yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Lacks {
-    /// Those that are down.
     down: Vec<String>,
-    /// Those that take in what they are to hold.
+    /// Nodes that are still receiving data.
     data: Vec<String>,
-    /// Those that are back with an empty disk, and will have their place again.
+    /// Nodes that are back with an empty disk, and have yet to rejoin the layout.
     place: Vec<String>,
 }
 
@@ -133,7 +131,7 @@ impl Lacks {
     fn of(cluster: &ClusterView) -> Self {
         let mut lacks = Self::default();
         for node in &cluster.nodes {
-            // One that is back without its data is listed a second time.
+            // A node that is back without its data is listed twice.
             let others = || cluster.nodes.iter().filter(|other| other.id == node.id);
             let is_back = others().any(|other| other.state != NodeState::Down);
             let has_place = others().any(|other| other.role != NodeRole::Candidate);
@@ -154,7 +152,7 @@ impl Lacks {
     }
 }
 
-/// The nodes that are up, the one that was named first.
+/// The nodes that are up, starting with the one from `--node`.
 async fn nodes(args: &NodeArgs) -> anyhow::Result<Vec<RepairedNode>> {
     let mut client = args.client()?;
     let cluster: ClusterView = client.get("/v1/cluster").await?;
@@ -187,7 +185,7 @@ async fn ask(node: &RepairedNode) -> anyhow::Result<RepairView> {
     node.client.get("/v1/repair").await
 }
 
-/// Waits until every pair of nodes that are up was compared since `begun`. Returns who went down meanwhile.
+/// Waits until every pair of live nodes was compared since `begun`. Returns the nodes that went down meanwhile.
 async fn wait(asked: &[RepairedNode], begun: Instant) -> anyhow::Result<BTreeSet<String>> {
     let mut away = BTreeSet::new();
     for node in asked {
@@ -265,7 +263,7 @@ mod tests {
     use crate::cluster::tests::cluster;
 
     #[test]
-    fn a_node_that_is_filled_again_is_waited_for_and_one_that_is_down_is_told() {
+    fn a_refilling_node_is_awaited_and_a_down_node_is_reported() {
         let of = |nodes: &[serde_json::Value]| Lacks::of(&cluster(nodes, &json!(null)));
         let b = || vec!["b".to_owned()];
         let node = |role, state| json!({"id": "b", "role": role, "state": state});

@@ -18,7 +18,7 @@ pub(crate) struct RingArgs {
     /// Show the ring for this number of replicas (default: the cluster's)
     #[arg(long, value_name = "N")]
     n: Option<u8>,
-    /// Write the node's answer as JSON
+    /// Write the node's response as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -32,7 +32,6 @@ pub(crate) async fn run(args: RingArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// The whole page.
 fn render(ring: &RingView) -> String {
     let head = format!("layout {}, {} partitions\n\n", ring.layout_version, ring.partitions.len());
     head + &partitions(ring) + "\n" + &nodes(ring)

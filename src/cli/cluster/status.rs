@@ -18,10 +18,10 @@ use starling_types::{DROPS_SINCE, NodeId};
 /// Shows the cluster as one of its nodes sees it.
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
-    /// Write the node's answer as JSON; where a change waits for a node that is down, with advice
+    /// Write the node's response as JSON. Adds advice if a transition waits for a node that is down
     #[arg(long)]
     json: bool,
-    /// Show what the node does beside requests: what runs, since when, how far it is
+    /// Show the node's background tasks, with their states and progress
     #[arg(long)]
     tasks: bool,
     /// Update until Ctrl-C. If the output is not a terminal, print a line for each change
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: StatusArgs) -> anyhow::Result<Outcome> {
     })
 }
 
-/// Adds what to do where a change waits for a node that is down.
+/// Adds advice if a transition waits for a node that is down.
 fn advise(answer: &mut Value, cluster: &ClusterView) {
     let advice = waiting::advice(cluster);
     if !advice.is_empty() {
@@ -76,12 +76,12 @@ fn advise(answer: &mut Value, cluster: &ClusterView) {
     }
 }
 
-/// What is shown of the cluster.
+/// The rendered status of the cluster.
 pub(super) struct Page {
-    /// Whether data is safe, and what to do. Nodes of release 0.1.0 don't say that: then how many nodes are up.
+    /// Whether data is safe, and what to do. For nodes of release 0.1.0, which give no verdict: how many nodes are up.
     pub(super) sentence: String,
     pub(super) text: String,
-    /// The node's answer, with advice.
+    /// The node's response, with advice.
     pub(super) answer: Value,
 }
 
@@ -90,8 +90,8 @@ impl Page {
         let mut answer = client.get_json("/v1/cluster").await?;
         let cluster: ClusterView = read(&answer)?;
         advise(&mut answer, &cluster);
-        // The replicas of each partition matter if a node is down. During a transition the old layout
-        // is only half of the answer.
+        // The ring is needed only if a node is down. During a transition it would mislead, because it shows only the
+        // old layout.
         let is_whole = cluster.nodes.iter().all(|node| node.state != NodeState::Down);
         let ring = if is_whole || cluster.transition.is_some() || counted(&cluster).is_some() {
             None
@@ -120,7 +120,7 @@ impl Page {
     }
 }
 
-/// The whole page. The ring is needed where a node is down.
+/// Renders the page. `ring` is needed if a node is down.
 fn render(cluster: &ClusterView, ring: Option<&RingView>, colours: bool) -> String {
     let ClusterView {
         cluster_id, epoch, layout_version, replication_factor: n, partitions, ..
@@ -187,8 +187,8 @@ fn colour(state: NodeState) -> Option<u8> {
     }
 }
 
-/// How many partitions have too few live copies for a quorum, those of buckets with an n of their own included. `None`:
-/// the node is of release 0.1.0 and does not say, or there are fewer nodes than copies are wanted.
+/// Counts the partitions with too few live copies for a quorum, for every `n` in use. `None` if the node runs release
+/// 0.1.0 and does not report copies, or if there are fewer nodes than replicas.
 fn counted(cluster: &ClusterView) -> Option<usize> {
     let main = cluster.copies.as_ref().filter(|_| cluster.under_replicated == 0)?;
     let lacking = |copies: &CopiesView| -> u32 {
@@ -198,7 +198,7 @@ fn counted(cluster: &ClusterView) -> Option<usize> {
     Some(lacking.sum::<u32>() as usize)
 }
 
-/// The same by the ring, for the n of the cluster alone.
+/// Like `counted`, but computed from the ring, and only for the cluster's default `n`.
 fn without_quorum(cluster: &ClusterView, ring: &RingView) -> usize {
     // A node that comes back without its data is listed a second time. That entry does not count.
     let holds = |node: &NodeView| matches!(node.role, NodeRole::Member | NodeRole::Leaving);

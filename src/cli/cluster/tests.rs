@@ -1,10 +1,10 @@
-//! A cluster as the tests of these commands need it.
+//! Test fixtures for the `cluster` commands.
 
 use serde_json::{Value, json};
 
 use starling_api::cluster::ClusterView;
 
-/// The answer of a node that knows these nodes and this transition, of which only what matters is given.
+/// Builds a cluster view with these nodes and this transition. Omitted fields get defaults.
 pub(super) fn cluster(nodes: &[Value], transition: &Value) -> ClusterView {
     let node = json!({
         "id": "", "zone": "default", "http": null, "peer": "", "weight": 1.0, "state": "up",

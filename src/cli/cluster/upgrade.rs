@@ -12,11 +12,11 @@ use starling_api::topology::Upgraded;
 const UNFINISHED: &str =
     "before you go back, check with `starling cluster upgrade` that all nodes still can";
 
-/// Shows how far the upgrade of the cluster is. It finishes by itself once all nodes run the new
-/// release and the time is over in which they can go back (upgrade_hold, 24 hours).
+/// Shows the progress of the cluster's upgrade. It finishes automatically once all nodes run the new release and the
+/// rollback window has passed (upgrade_hold, 24 hours).
 #[derive(Args, Debug)]
 pub(crate) struct UpgradeArgs {
-    /// Finish it now: no node can go back to the release before
+    /// Finish the upgrade now. Afterwards no node can go back to the previous release
     #[arg(long)]
     finish: bool,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: UpgradeArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// How far an upgrade is, and what ends the way back.
+/// Describes an upgrade's progress, and whether a rollback is still possible.
 pub(super) fn describe(upgrade: &UpgradeView) -> String {
     let UpgradeView { feature_level, release_needed, waiting_for, without_way_back, .. } = upgrade;
     let waits = waiting_for.as_deref().unwrap_or("the nodes to say what they support");
@@ -62,7 +62,7 @@ mod tests {
     use starling_types::NodeId;
 
     #[test]
-    fn it_says_before_and_after_that_the_way_back_ends() {
+    fn the_end_of_rollback_is_announced_before_and_after() {
         let mut upgrade = UpgradeView {
             feature_level: 1,
             release_needed: "0.2.0".into(),

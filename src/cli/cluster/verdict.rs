@@ -1,14 +1,14 @@
-//! What a node makes of the state of its cluster, for people.
+//! Formats a node's verdict on its cluster.
 
 use std::fmt::Write as _;
 
 use starling_api::verdict::{Severity, VerdictView};
 
-/// The sentence, the facts behind it, what to do, and what else there is to know.
+/// Formats the verdict's sentence, facts, advice and other findings.
 pub(super) fn describe(verdict: &VerdictView, colours: bool) -> String {
     let mut text = in_colour(verdict, colours) + "\n";
     let mut add = |line: std::fmt::Arguments<'_>| {
-        text.write_fmt(line).expect("a String takes any text");
+        text.write_fmt(line).expect("writing to a String can't fail");
     };
     if verdict.severity != Severity::Ok {
         add(format_args!("  {}\n", verdict.why));

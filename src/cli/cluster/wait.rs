@@ -91,7 +91,7 @@ impl Wait<'_> {
     }
 }
 
-/// Has the nodes compare their replicas now. Without the right `admin`, their regular comparison is awaited.
+/// Starts anti-entropy on the nodes. Without the right `admin`, the command waits for their next regular comparison.
 async fn begin_comparing(clients: &[Client]) -> anyhow::Result<Instant> {
     let begun = Instant::now();
     for client in clients {
@@ -108,7 +108,7 @@ fn members(cluster: &ClusterView) -> impl Iterator<Item = &NodeView> {
     cluster.nodes.iter().filter(|node| node.role != NodeRole::Candidate)
 }
 
-/// The nodes to wait for, once the cluster's view of them is good.
+/// The nodes to wait for. Fails with `NotYet` until the cluster sees them as healthy.
 fn awaited<'a>(
     cluster: &'a ClusterView,
     only: Option<&NodeId>,
@@ -124,7 +124,7 @@ fn awaited<'a>(
             names.join(", ")
         )));
     }
-    // A node with a new disk is listed twice. Its last entry says more.
+    // A node with a new disk is listed twice. The last entry is more informative.
     if let Some(missing) = nodes.iter().rev().find_map(|node| missing_of(node)) {
         bail!(NotYet(missing));
     }
@@ -146,7 +146,7 @@ fn dead_link_of(node: &NodeView) -> Option<String> {
     Some(format!("{} does not reach {}", node.id, node.status.as_ref()?.unreached.first()?))
 }
 
-/// Why a node is no full replica.
+/// The reason why a node is not a full replica yet.
 fn missing_of(node: &NodeView) -> Option<String> {
     let status = node.status.as_ref();
     let behind_in =

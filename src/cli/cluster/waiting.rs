@@ -1,4 +1,4 @@
-//! What to do where a change of the layout waits for a node that is down.
+//! Advice for a transition that waits for a node that is down.
 
 use starling_api::cluster::{ClusterView, NodeRole, NodeState, PhaseView};
 
@@ -54,7 +54,7 @@ mod tests {
     use crate::cluster::tests::cluster;
 
     #[test]
-    fn nodes_that_are_down_and_waited_for_are_named_with_what_to_do() {
+    fn down_nodes_that_block_a_transition_are_listed_with_advice() {
         let said = |phase: &str, waiting_for: &[&str]| {
             let nodes = [("a", "up"), ("b", "down"), ("c", "down"), ("c", "up")];
             let nodes = nodes.map(|(id, state)| json!({"id": id, "state": state}));

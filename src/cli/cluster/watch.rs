@@ -15,12 +15,12 @@ use crate::signals::StopSignals;
 /// How often the node is asked.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
-/// Shows the cluster until Ctrl-C: on a terminal always the present page, elsewhere a line whenever the sentence at its
-/// head changes.
+/// Shows the cluster until Ctrl-C. Redraws the page on a terminal, and otherwise prints a line whenever the verdict
+/// changes.
 pub(super) async fn run(client: &Client, as_json: bool) -> anyhow::Result<Outcome> {
     let mut signals = StopSignals::catch()?;
     let is_redrawn = std::io::stdout().is_terminal() && !as_json;
-    // A node that never answered was probably named wrongly.
+    // Fail at once if the first request fails: the address is probably wrong.
     let mut page = Page::fetch(client).await?;
     let mut shown = None;
     loop {

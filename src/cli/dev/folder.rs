@@ -1,4 +1,4 @@
-//! The folder of a dev cluster: a marker that says it is one, and a folder for each node.
+//! The folder of a dev cluster: a marker file, and a subfolder for each node.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
@@ -12,14 +12,14 @@ use crate::site;
 use starling_config::{Overrides, Settings};
 use starling_types::SiteName;
 
-/// Only a folder with this file is ever emptied. It says what the cluster was made of, and is
-/// locked while one runs there.
+/// The marker file. Only a folder that has it is ever emptied. It records the cluster's parameters, and is locked while
+/// the cluster runs.
 const MARKER: &str = "starling-dev.toml";
 
-/// This file exists once the sites share their bucket. No site can have its name.
+/// This file exists once the sites share their bucket. The name can't collide with a site's folder.
 const CONNECTED: &str = ".sites-connected";
 
-/// How a cluster was made. Its nodes know each other by these values, which can't change later.
+/// The parameters that a cluster was created with. They can't change later, because nodes find each other by them.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Made {
     nodes: usize,
@@ -36,7 +36,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Makes the folder or takes an earlier one, and locks it.
+    /// Creates the folder or reuses it, and locks it.
     pub(super) fn claim(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display();
         fs::create_dir_all(path).with_context(|| format!("can't make the folder {shown}"))?;
@@ -104,7 +104,7 @@ impl Folder {
         String::from_utf8_lossy(&log).lines().last().map(str::to_owned)
     }
 
-    /// The folder and the settings of a node; settings of an earlier run are kept if they still fit.
+    /// Creates a node's folder and settings. Keeps the settings of an earlier run if they still fit.
     fn prepare_node(&self, node: &NodePlan, plan: &Plan) -> anyhow::Result<()> {
         let data_dir = self.data_dir(node);
         fs::create_dir_all(&data_dir)
@@ -160,7 +160,7 @@ fn empty(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes how the cluster is made, or checks the plan against what an earlier run wrote.
+/// Records the cluster's parameters, or checks the plan against those of an earlier run.
 fn made_alike(marker: &mut File, plan: &Plan, path: &Path) -> anyhow::Result<()> {
     let nodes = plan.nodes_of(plan.sites.first()).count();
     let wanted = Made { nodes, base_port: plan.base_port, sites: plan.sites.clone() };
@@ -196,8 +196,8 @@ fn check_settings(file: &Path, node: &NodePlan, data_dir: &Path) -> anyhow::Resu
     let found = (settings.id.as_str(), settings.http, settings.peer, settings.data_dir.as_path());
     if found != (node.id.as_str(), node.http, node.peer, data_dir) {
         bail!(
-            "{} must say id = {:?}, http = \"{}\", peer = \"{}\", data_dir = {:?}; mend it, or \
-             delete it to have it written anew",
+            "{} must say id = {:?}, http = \"{}\", peer = \"{}\", data_dir = {:?}; fix it, or delete it to have it \
+             written again",
             file.display(),
             node.id,
             node.http,
@@ -208,7 +208,7 @@ fn check_settings(file: &Path, node: &NodePlan, data_dir: &Path) -> anyhow::Resu
     Ok(())
 }
 
-/// The settings of node i, for its file.
+/// The contents of a node's settings file.
 fn settings_of(
     node: &NodePlan,
     plan: &Plan,
@@ -219,7 +219,7 @@ fn settings_of(
     table.insert("http".into(), node.http.to_string().into());
     table.insert("peer".into(), node.peer.to_string().into());
     table.insert("data_dir".into(), data_dir.into());
-    // So that the file also names the process of a node that is started again by hand.
+    // This keeps the pid file correct if the node is restarted by hand.
     table.insert("pid_file".into(), pid_file.into());
     let founders = plan.nodes_of(node.site.as_ref()).map(|node| {
         let id = ("id".to_owned(), toml::Value::from(node.id.clone()));

@@ -1,7 +1,7 @@
 //! `starling dev`: a cluster on one machine, for trying things out.
 //!
-//! Each node is a process of its own, so that one can be killed. A node that ends stays ended; when
-//! this process ends, however it does, its nodes end with it.
+//! Each node is a separate process, so that it can be killed. Nodes are not restarted. They exit when this process
+//! exits, for whatever reason.
 
 mod folder;
 mod plan;
@@ -27,7 +27,7 @@ use crate::site;
 use starling_types::SiteName;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A node may take a third of it for its answer.
+/// The total timeout of a request. Each attempt gets a third.
 const ASK_TIME: Duration = Duration::from_secs(6);
 
 /// Runs a cluster on this machine until Ctrl-C or SIGTERM, each node a process of its own.
@@ -36,7 +36,8 @@ pub(super) struct DevArgs {
     /// How many nodes, at each site
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: u16,
-    /// Run a cluster for each of these names, such as fra,nyc. They share the bucket `demo`, and their ports count on
+    /// Run a cluster for each of these names, such as fra,nyc. They share the bucket `demo`. Each site's ports follow
+    /// those of the previous site
     #[arg(long, value_name = "SITE,...", value_delimiter = ',', value_parser = site::list::parse_name)]
     sites: Vec<SiteName>,
     /// The HTTP port of node-1; node-2's is 10 higher, and so on. Each node's peer port is its HTTP
@@ -55,7 +56,7 @@ pub(super) async fn run(args: DevArgs) -> anyhow::Result<Outcome> {
     let plan = Plan::new(args.nodes, args.base_port, args.sites)?;
     // Keeps the folder locked until the nodes are gone.
     let mut folder = Folder::claim(&args.data_dir)?;
-    // Before anything is deleted or written for a cluster that could not run.
+    // Check the ports first, so that nothing is deleted or written for a cluster that can't run.
     plan.check_ports()?;
     folder.prepare(&plan, args.fresh)?;
     let mut stop = StopSignals::catch().context("can't catch signals")?;

@@ -42,7 +42,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Plans `per_site` nodes for each site. Their HTTP ports are 10 apart, and count on from site to site.
+    /// Plans `per_site` nodes for each site. HTTP ports are 10 apart, and continue from one site to the next.
     pub(super) fn new(
         per_site: u16,
         base_port: u16,

@@ -17,7 +17,8 @@ use crate::output::tell;
 /// A node promises to end within 10 s of SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Variables that would make all nodes the same one, with a certificate that names it.
+/// Environment variables that nodes must not inherit, because they would give all nodes the same identity and
+/// certificate.
 const IDENTITY: [&str; 18] = [
     "STARLING_ID",
     "STARLING_HTTP",
@@ -56,7 +57,7 @@ impl Processes {
     /// Starts a node and notes its process id. Call this on the thread that lives longest: the
     /// system ends the nodes when that thread ends.
     pub(super) fn start(&mut self, node: &NodePlan, folder: &Folder) -> anyhow::Result<()> {
-        let binary = std::env::current_exe().context("can't find the own binary")?;
+        let binary = std::env::current_exe().context("can't find this program's binary")?;
         let log = folder.log(node);
         let log = File::options().append(true).create(true).open(&log);
         let log = log.with_context(|| format!("can't open the log of {node}"))?;
@@ -77,7 +78,7 @@ impl Processes {
             .with_context(|| format!("can't note the process id of {node}"))
     }
 
-    /// Waits until one of them ends; for ever where none runs.
+    /// Waits until a node exits. Never returns if none is running.
     pub(super) async fn any_ended(&mut self) -> EndedProcess {
         if self.running.is_empty() {
             return pending().await;
@@ -85,11 +86,11 @@ impl Processes {
         let waits = self.running.iter_mut().map(|(_, child)| Box::pin(child.wait()));
         let (status, index, _) = select_all(waits).await;
         let (node, _) = self.running.remove(index);
-        // Waiting for an own child fails only if someone else has taken its status.
+        // Waiting for a child fails only if it was already reaped.
         EndedProcess { node, status: status.unwrap_or_default() }
     }
 
-    /// Asks all to stop, and kills those that don't within their promised time.
+    /// Sends SIGTERM to all nodes, and kills those that outlast `STOP_TIMEOUT`.
     pub(super) async fn stop(&mut self) {
         for (node, child) in &self.running {
             signal(node, child, Signal::TERM);
@@ -102,7 +103,7 @@ impl Processes {
 }
 
 fn signal(node: &NodePlan, child: &Child, signal: Signal) {
-    // `None`: it has ended, and its id may be another process's by now.
+    // `None`: the child has exited, and its pid may have been reused.
     let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     if let Some(Err(error)) = pid.map(|pid| kill_process(pid, signal)) {
         tell!("starling: can't signal {node}: {error}");

@@ -10,24 +10,24 @@ use super::reading::FoundEntry;
 use super::write::Write;
 use starling_types::Key;
 
-/// The most entries of a batch.
+/// The maximum number of entries in a batch.
 const MOST_ENTRIES: u64 = 100;
 
-/// The most bytes of a request. What has more by itself goes alone.
+/// The maximum size of a request. A larger entry is sent alone.
 const MOST_BYTES: usize = 4 << 20;
 
 /// Entries that are written together.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// How many entries of the file it has, with those that need not be written.
+    /// The number of entries, including those that need not be written.
     pub(super) entries: u64,
     /// How many of them have expired.
     pub(super) expired: u64,
-    /// Where the last of them stands.
+    /// The position of the last entry in the file.
     pub(super) last: Option<Place>,
     /// About how many bytes its request has.
     pub(super) sent_bytes: usize,
-    /// How many batches must have ended before it begins: an earlier one writes one of its keys, too.
+    /// How many batches must finish before this one starts, because they may write the same keys.
     pub(super) after: u64,
     /// The writes of each key, in their order.
     pub(super) writes: HashMap<Key, VecDeque<Write>>,
@@ -45,19 +45,18 @@ impl Batch {
     }
 }
 
-/// See the module's head.
 pub(super) struct Batches {
     found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
-    /// What had no room in the batch before.
+    /// The entry that did not fit into the previous batch.
     left_over: Option<anyhow::Result<FoundEntry>>,
     /// How many entries an earlier import has written.
     done: u64,
-    /// How many were read, and how many batches were made of them.
+    /// The numbers of entries read and of batches made.
     read: u64,
     made: u64,
-    /// How many batches have ended, all before them included.
+    /// How many batches have finished, counting from the first without a gap.
     ended: watch::Receiver<u64>,
-    /// The number of the latest batch that writes a key, from 0; of batches that have not ended.
+    /// For each key, the index of the latest unfinished batch that writes it.
     latest: HashMap<Key, u64>,
 }
 
@@ -71,7 +70,7 @@ impl Batches {
         Self { found, left_over: None, done, read: 0, made: 0, ended, latest: HashMap::new() }
     }
 
-    /// The next batch, of what is there: it does not wait for more once it has an entry.
+    /// Builds the next batch from the available entries. Waits only for the first entry.
     pub(super) async fn next(&mut self) -> Option<anyhow::Result<Batch>> {
         let mut next = match self.left_over.take() {
             None => self.found.recv().await,
@@ -119,7 +118,7 @@ impl Batches {
         {
             batch.after = batch.after.max(before + 1);
         }
-        // An entry replaces what the ones before it have under its key, so that those need not be written.
+        // A later entry replaces earlier ones with the same key, so those need not be written.
         batch.writes.insert(key, writes);
         Ok(())
     }
@@ -130,8 +129,8 @@ mod tests {
     use super::*;
     use crate::dump::Entry;
 
-    /// The batches of entries with these keys and sizes, while none has ended: how many entries and writes each has, and
-    /// how many batches it waits for.
+    /// Batches entries with these keys and sizes, without finishing any batch. Returns each batch's numbers of entries,
+    /// of writes, and of batches to wait for.
     async fn gather(entries: &[(&str, usize)], done: u64) -> Vec<(u64, usize, u64)> {
         let (sender, found) = mpsc::channel(entries.len());
         for (line, (key, sent_bytes)) in (1..).zip(entries) {

@@ -1,4 +1,4 @@
-//! Finds what a node would refuse, before anything is written.
+//! Finds entries that a node would reject, before anything is written.
 
 use anyhow::{Context as _, anyhow, ensure};
 use http::{HeaderName, HeaderValue};
@@ -15,11 +15,11 @@ use starling_types::{Bucket, Ttl};
 /// How far the clocks of this machine and of the nodes may differ.
 const CLOCKS_DIFFER_MS: u64 = 24 * 3_600 * 1_000;
 
-/// What a node takes.
+/// The constraints that entries must meet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     now: OffsetDateTime,
-    /// Nodes of older releases don't tell.
+    /// `None` for older nodes, which don't report limits.
     node: Option<LimitsView>,
     /// Each entry must say when it was modified.
     needs_dates: bool,
@@ -40,7 +40,7 @@ impl Limits {
         }
     }
 
-    /// Adds what the bucket's properties demand.
+    /// Adds the constraints of the bucket's properties.
     pub(crate) async fn of_bucket(self, client: &Client, bucket: &Bucket) -> anyhow::Result<Self> {
         let path = format!("/v1/buckets/{bucket}");
         let properties = json(&send_again(|| Ok(client.request("GET", &path))).await?)?;
@@ -105,7 +105,7 @@ impl Limits {
     }
 }
 
-/// Checks what other requests have in headers.
+/// Checks the fields that must be valid as HTTP headers.
 fn check_head(version: &Entry) -> anyhow::Result<()> {
     let is_header = |text: &str| HeaderValue::from_str(text.trim_matches([' ', '\t'])).is_ok();
     for (name, text) in
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_refuses_is_found_before() {
+    fn entries_that_a_node_would_reject_are_found_first() {
         let node = LimitsView { max_value_bytes: 10, max_siblings: 3, max_siblings_bytes: 25 };
         let limits = Limits { now: OffsetDateTime::UNIX_EPOCH, ..Limits::new(Some(node)) };
         let versions = |count, text: &str| vec![json!({"text": text}); count];

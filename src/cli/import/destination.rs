@@ -23,27 +23,27 @@ pub(crate) struct Destination {
     pub replacing: Replacing,
 }
 
-/// A batch that is written, as are all before it.
+/// A written batch. All earlier batches are written too.
 pub(crate) struct WrittenBatch {
-    /// How many entries it has, with those that were not written.
+    /// The number of entries, including those that were skipped.
     pub entries: u64,
     /// How many of them have expired.
     pub expired: u64,
     /// How many of them were not written, because of the values that the bucket has.
     pub left_alone: u64,
-    /// Where the last one stands.
+    /// The position of the last entry in the file.
     pub(super) last: Option<Place>,
 }
 
-/// Why the writing ended before the entries did.
+/// The reason why writing stopped early.
 pub(crate) struct Stopped {
     pub error: anyhow::Error,
-    /// A part of the batch may be written, and of those that were sent at the same time.
+    /// The failed batch and concurrent batches may be partly written.
     pub(super) is_within_batch: bool,
 }
 
 impl Destination {
-    /// Writes all entries except the first `done`. Tells `written` of each batch, in the order of the entries.
+    /// Writes all entries except the first `done`. Calls `written` for each batch, in order.
     pub(crate) async fn write_all(
         self,
         found: mpsc::Receiver<anyhow::Result<FoundEntry>>,

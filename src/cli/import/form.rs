@@ -1,4 +1,4 @@
-//! Recognises what a file is by its first bytes, and says of what can't be imported how to convert it.
+//! Detects a file's format from its first bytes, and says how to convert unsupported formats.
 
 use anyhow::{anyhow, bail};
 use encoding_rs::Encoding;
@@ -16,7 +16,7 @@ const OLE: &[u8] = &[0xd0, 0xcf, 0x11, 0xe0, 0xa1, 0xb1, 0x1a, 0xe1];
 const AS_CSV: &str = "export it as CSV or JSON";
 const UNPACKED: &str = "unpack it first";
 
-/// What is known of files that can't be imported: bytes, where they stand, the name of the form, and the remedy.
+/// Unsupported formats: the magic bytes, their offset, the format's name, and the remedy.
 const OTHERS: [(&[u8], usize, &str, &str); 23] = [
     (b"BZh", 0, "compressed with bzip2", UNPACKED),
     (b"\xfd7zXZ\0", 0, "compressed with xz", UNPACKED),
@@ -58,14 +58,14 @@ const OTHERS: [(&[u8], usize, &str, &str); 23] = [
     (b"INSERT INTO", 0, "an SQL dump", AS_CSV),
 ];
 
-/// What a file is, as far as its first bytes tell.
+/// A file's format, according to its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Workbook,
     Text,
 }
 
-/// What a text is.
+/// The format of a text file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TextForm {
     Json,
@@ -87,7 +87,7 @@ impl Form {
         }
         refuse_others(first)?;
         if is_binary(first) {
-            bail!("the file is no text: export it as CSV or JSON");
+            bail!("the file is not text: export it as CSV or JSON");
         }
         Ok(Self::Text)
     }
@@ -105,7 +105,7 @@ impl TextForm {
             return Ok(Self::Table);
         }
         refuse_others(text)?;
-        // The name of a column may stand in brackets, too.
+        // A column name can begin with a bracket too.
         let behind = text.strip_prefix(b"[").map(<[u8]>::trim_ascii_start);
         let is_list = behind.is_some_and(|rest| rest.is_empty() || matches!(rest[0], b'{' | b']'));
         Ok(if is_list || text.starts_with(b"{") { Self::Json } else { Self::Table })
@@ -117,7 +117,7 @@ fn is_csv_export(first: &[u8]) -> bool {
     first.starts_with(csv_export::HEADER.as_bytes())
 }
 
-/// Whether many bytes mean nothing in a text. Some programs leave a few zeros behind texts.
+/// Whether the data has many control bytes. A few are allowed, because some programs pad text with zeros.
 fn is_binary(first: &[u8]) -> bool {
     let is_odd = |byte: &&u8| **byte < b' ' && !byte.is_ascii_whitespace();
     unmarked_utf_16(first).is_none()
@@ -156,11 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_imported_is_named_with_a_remedy() {
+    fn unsupported_formats_are_reported_with_a_remedy() {
         let tar = [&[b'a'; 257][..], b"ustar\0"].concat();
         for (first, why) in [
             (&b""[..], "the file is empty"),
-            (b"a\0\x01", "the file is no text: export it as CSV or JSON"),
+            (b"a\0\x01", "the file is not text: export it as CSV or JSON"),
             (b"BZh91AY", "the file is compressed with bzip2: unpack it first"),
             (&tar, "the file is a tar archive: unpack it first"),
             (

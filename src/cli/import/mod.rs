@@ -42,9 +42,9 @@ use crate::output::tell;
 use starling_api::cluster::LimitsView;
 use starling_types::{Bucket, Level};
 
-/// Writes the keys of a file into a bucket: an export of Starling (in any format) or Consul, or with `--key` a table (CSV, Excel) or JSON
-/// objects, also of MongoDB and DynamoDB. Files may be compressed. What the bucket has under these keys is replaced. An
-/// import that was interrupted continues when it is started again.
+/// Writes the keys of a file into a bucket: an export of Starling (in any format) or Consul, or with `--key` a table
+/// (CSV, Excel) or JSON objects, also of MongoDB and DynamoDB. Files may be compressed. Existing values of these keys
+/// are replaced. An import that was interrupted continues when it is started again.
 #[derive(Args, Debug)]
 pub(super) struct ImportArgs {
     /// The bucket
@@ -58,7 +58,7 @@ pub(super) struct ImportArgs {
     /// The sheet of a workbook. Needed only if several sheets have the column
     #[arg(long, value_name = "NAME", requires = "key")]
     sheet: Option<String>,
-    /// How many rows at the end of a table are no data, not counting empty rows. Without it, totals and notes are
+    /// How many rows at the end of a table are not data, not counting empty rows. Without it, totals and notes are
     /// recognised and left out; 0 imports all rows
     #[arg(long, value_name = "N", requires = "key")]
     skip_footer: Option<usize>,
@@ -148,7 +148,7 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// How many of these entries were imported now. An earlier import has written the first `done`.
+/// Summarizes how many entries this run has imported. An earlier run wrote the first `done`.
 fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
     let before = done.min(count);
     let imported = counted(count - before - expired - older, "entry", "entries");
@@ -166,7 +166,7 @@ fn sum_up(count: u64, done: u64, expired: u64, older: u64) -> String {
 }
 
 impl Stopped {
-    /// What is written, and how to continue behind the last entry of which that is certain.
+    /// Says which entries are certainly written, and how to continue after them.
     fn explain(&self, last: Option<Place>, is_kept: bool) -> String {
         let after = if self.is_within_batch { "perhaps some entries" } else { "nothing" };
         let Some(last) = last else {
@@ -182,7 +182,7 @@ impl Stopped {
     }
 }
 
-/// What an import has to know of the cluster. Nodes of release 0.1.0 tell no limits.
+/// The fields of the cluster view that an import needs. Nodes of release 0.1.0 report no limits.
 #[derive(Debug, Deserialize)]
 pub(super) struct Cluster {
     pub cluster_id: String,
@@ -208,6 +208,6 @@ fn bar(total: Option<u64>) -> ProgressBar {
         Some(total) => (ProgressBar::new(total), "{bar:24} {percent:>3} %  {msg}"),
         None => (ProgressBar::new_spinner(), "{spinner} {msg}"),
     };
-    let style = ProgressStyle::with_template(template).expect("a template that was tried");
+    let style = ProgressStyle::with_template(template).expect("a valid template");
     bar.with_style(style.progress_chars("━━ "))
 }

@@ -14,5 +14,5 @@ pub(super) fn modified(entry: &Entry) -> anyhow::Result<OffsetDateTime> {
 }
 
 pub(super) fn parse(date: &str) -> anyhow::Result<OffsetDateTime> {
-    OffsetDateTime::parse(date, &Rfc3339).context("modified is no RFC 3339 date")
+    OffsetDateTime::parse(date, &Rfc3339).context("modified is not an RFC 3339 date")
 }

@@ -1,8 +1,8 @@
-//! Where an entry stands in its file.
+//! The position of an entry in its file.
 
 use std::fmt;
 
-/// See the module's head. All numbers begin with 1.
+/// All numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// A line of a text.
@@ -13,7 +13,7 @@ pub(super) enum Place {
     Key(u64),
     /// A JSON object that has no line of its own.
     Object {
-        /// Its number in the file.
+        /// The object's number in the file.
         number: u64,
         /// The line in which it begins.
         line: u64,

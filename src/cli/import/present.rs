@@ -17,7 +17,7 @@ pub(crate) enum Replacing {
     Everything,
     /// Values that were modified before their entries.
     Older,
-    /// The same as everything, except that the first entries are probably there already, and are read first.
+    /// Like `Everything`, but the first entries probably exist already, so they are compared before they are written.
     Differing {
         among_first: u64,
     },
@@ -25,8 +25,8 @@ pub(crate) enum Replacing {
 }
 
 impl Replacing {
-    /// Removes the writes from a batch that are not needed, and gives the others their conditions. Returns how many keys
-    /// it has removed. `before` entries precede the batch.
+    /// Removes unneeded writes from a batch, and adds conditions to the rest. Returns how many keys were removed.
+    /// `before` is the number of entries before the batch.
     pub(super) async fn select(
         self,
         (client, bucket, level): (&Client, &Bucket, Option<Level>),

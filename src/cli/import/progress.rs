@@ -1,4 +1,4 @@
-//! How far the import of a file has come, in a small file beside it, so that it can go on after it was cut off.
+//! Saves an import's progress in a small file next to the input, so that an interrupted import can resume.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,31 +10,31 @@ use tokio::time::Instant;
 use super::reading::{About, KEY_SEPARATOR};
 use starling_types::Bucket;
 
-/// How often it is written while all goes well.
+/// How often the progress is saved.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// What is kept.
+/// The contents of the progress file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct KeptProgress {
     /// The cluster's id; empty: it was not known.
     #[serde(default)]
     cluster: String,
     bucket: Bucket,
-    /// What the user has said of the file.
+    /// The options with which the file was read.
     #[serde(default)]
     key: Option<String>,
     #[serde(default)]
     sheet: Option<String>,
     #[serde(default)]
     encoding: Option<String>,
-    /// Of the imported file. If it has changed since, the import begins anew.
+    /// The input's size and modification time. If they have changed, the import starts over.
     bytes: u64,
     modified_ms: u128,
-    /// How many of its first entries are written.
+    /// How many entries are written, counting from the first.
     done: u64,
 }
 
-/// After so long, an import is a new one: what was written since may have been deleted.
+/// An import starts over after a pause of this length, because its keys may have been deleted since.
 const LONGEST_BREAK: Duration = Duration::from_secs(24 * 3_600);
 
 /// Where an import writes to, and how its file is read.
@@ -46,14 +46,14 @@ pub(super) struct Target<'a> {
     pub(super) about: About<'a>,
 }
 
-/// See the module's head. An import of stdin keeps nothing.
+/// An import's progress. Nothing is saved for stdin.
 pub(super) struct Progress {
     file: Option<(PathBuf, KeptProgress)>,
     kept_at: Instant,
 }
 
 impl Progress {
-    /// What was kept of an earlier import of this file to the same place.
+    /// Loads the progress of an earlier import of this file to the same target.
     pub(super) fn of(path: Option<&Path>, target: Target<'_>, is_fresh: bool) -> Self {
         let file = path.and_then(|path| {
             let about = path.metadata().ok()?;
@@ -88,14 +88,14 @@ impl Progress {
         self.file.as_ref().map_or(0, |(_, kept)| kept.done)
     }
 
-    /// Keeps how far the import is, if it has not done so for a while.
+    /// Saves the progress, at most once per `KEEP_EVERY`.
     pub(super) fn keep_now_and_then(&mut self, done: u64) {
         if self.kept_at.elapsed() >= KEEP_EVERY {
             self.keep(done);
         }
     }
 
-    /// Keeps how far the import is. In a folder that can't be written, the next import begins anew.
+    /// Saves the progress. If the folder is not writable, the next import starts over.
     pub(super) fn keep(&mut self, done: u64) {
         self.kept_at = Instant::now();
         if let Some((path, kept)) = &mut self.file {
@@ -104,7 +104,7 @@ impl Progress {
         }
     }
 
-    /// Nothing is left to go on with.
+    /// Deletes the progress file.
     pub(super) fn finish(self) {
         if let Some((path, _)) = self.file {
             drop(fs::remove_file(path));
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_import_goes_on_with_the_same_file_and_target_alone() {
+    fn an_import_resumes_only_with_the_same_file_and_target() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("export");
         fs::write(&path, "lines").expect("written");

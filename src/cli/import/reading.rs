@@ -19,13 +19,13 @@ use crate::dump::Entry;
 use crate::exit::WrongUsage;
 use crate::output::tell;
 
-/// What stands between the parts of a key that several columns or fields make up.
+/// Joins the parts of a key that is built from several columns or fields.
 pub(super) const KEY_SEPARATOR: &str = "/";
 
 /// How many entries are read ahead.
 const AHEAD: usize = 100;
 
-/// An entry, and where it stands.
+/// An entry and its position in the file.
 #[derive(Debug)]
 pub(crate) struct FoundEntry {
     pub(super) entry: Entry,
@@ -37,7 +37,7 @@ pub(crate) struct FoundEntry {
 }
 
 impl FoundEntry {
-    /// The key with this number among those of a bucket in a backup.
+    /// Wraps a key from a backup. `number` is its position in the bucket.
     pub(crate) fn of_backup(entry: Entry, number: u64) -> Self {
         // Enough for the key and the metadata, even if JSON has to escape each of their bytes.
         const HEAD_BYTES: usize = 40 << 10;
@@ -50,7 +50,7 @@ impl FoundEntry {
 /// The entries of a file in their order.
 pub(super) type Entries = Box<dyn Iterator<Item = anyhow::Result<FoundEntry>> + Send>;
 
-/// What the user says of a file.
+/// The user's options for reading a file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct About<'a> {
     /// The columns or fields that make up the key.
@@ -61,7 +61,7 @@ pub(super) struct About<'a> {
 
 /// A file whose form is known.
 pub(super) enum Opened {
-    /// It can be read as often as needed.
+    /// A file that can be read repeatedly.
     File(Box<dyn Fn() -> anyhow::Result<Entries>>),
     /// Lines that can be read only once: each is checked when its turn comes.
     Stream(Entries),
@@ -70,16 +70,16 @@ pub(super) enum Opened {
 /// A file that is being read.
 pub(super) struct FileReading {
     pub(super) found: mpsc::Receiver<anyhow::Result<FoundEntry>>,
-    /// What there was in the file; nothing if it could not be read to its end.
+    /// The file's statistics. Not sent if the file could not be read to its end.
     pub(super) tally: oneshot::Receiver<Tally>,
 }
 
 impl Opened {
-    /// Opens a file; stdin if there is no path. What can be read only once is copied, but for lines of an export: their
-    /// file can be larger than the disk. `footer_rows` says how many of the last rows of a table are no data.
+    /// Opens a file, or stdin if there is no path. A pipe is copied to a temporary file, except for the lines of an
+    /// export, which may be larger than the disk. `footer_rows` is the number of trailing table rows to skip.
     ///
     /// # Errors
-    /// Says what the file is if it can't be imported, and what the user has to say of it.
+    /// The format is unsupported, or the options don't fit it.
     pub(super) fn open(
         path: Option<&Path>,
         about: About<'_>,
@@ -101,7 +101,7 @@ impl Opened {
             return Ok(Self::File(Box::new(move || Ok(sheet.entries()))));
         }
         if about.sheet.is_some() {
-            return Err(WrongUsage("--sheet is for workbooks, and the file is none".into()).into());
+            return Err(WrongUsage("--sheet is for workbooks, and the file is not one".into()).into());
         }
         let text = Text::of(source, about.encoding)?;
         let (first, _) = peek(text.read()?, LOOKED_AT_BYTES)?;
@@ -134,7 +134,7 @@ impl Opened {
     /// Checks all entries, and counts them. Returns `None` if they can be read only once.
     ///
     /// # Errors
-    /// Names the place of one that can't be imported.
+    /// Names the position of an entry that can't be imported.
     pub(super) fn check(&self, limits: &Limits) -> anyhow::Result<Option<u64>> {
         let Self::File(read) = self else { return Ok(None) };
         let mut count = 0;
@@ -148,7 +148,7 @@ impl Opened {
         Ok(Some(count))
     }
 
-    /// Reads the entries on a thread of its own, which waits while enough is read ahead.
+    /// Reads the entries on a separate thread, with a bounded read-ahead.
     pub(super) fn read(self, limits: Limits) -> anyhow::Result<FileReading> {
         let (sender, found) = mpsc::channel(AHEAD);
         let (ended, tally) = oneshot::channel();
@@ -168,7 +168,7 @@ impl Opened {
     }
 }
 
-/// Takes entries until `take` wants no more.
+/// Passes entries to `take` until it returns false.
 fn send_all(
     entries: Entries,
     limits: &Limits,
@@ -187,7 +187,7 @@ fn send_all(
     Ok(tally)
 }
 
-/// The columns with the keys, without which no table can be imported.
+/// The key columns, which every table import needs.
 fn columns(about: About<'_>) -> Result<&[String], WrongUsage> {
     let why = "the file is a table: name the column with the keys: --key COLUMN";
     if about.keys.is_empty() { Err(WrongUsage(why.into())) } else { Ok(about.keys) }

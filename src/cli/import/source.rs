@@ -1,4 +1,4 @@
-//! The bytes of what is imported: from a file or from stdin, unpacked if they are compressed.
+//! The input of an import: a file or stdin, decompressed if necessary.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, sink, stdin};
@@ -49,7 +49,7 @@ impl Source {
     }
 }
 
-/// Opens a pipe, or stdin where there is no path.
+/// Opens a pipe, or stdin if there is no path.
 pub(super) fn stream(path: Option<&Path>) -> anyhow::Result<Input> {
     let Some(path) = path else { return unpack(stdin()) };
     unpack(File::open(path).with_context(|| format!("can't open {}", path.display()))?)
@@ -64,7 +64,7 @@ pub(super) fn peek(input: Input, most_bytes: u64) -> anyhow::Result<(Vec<u8>, In
     Ok((first.clone(), Box::new(Cursor::new(first).chain(rest))))
 }
 
-/// A file has one position for all who read it. Each of these has its own.
+/// A reader with its own offset, because all handles of an open file share one.
 struct FromStart {
     file: Arc<File>,
     offset: u64,

@@ -1,4 +1,4 @@
-//! What users have to know of a file that was imported.
+//! Statistics and warnings about an imported file.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::place::Place;
 use super::reading::FoundEntry;
 
-/// How many keys are remembered, to find those that come again. They take about 150 MB.
+/// How many keys are remembered to detect duplicates. They take about 150 MB.
 const MOST_KEYS: usize = 10_000_000;
 
 /// Counts the entries of a file while they are read.
@@ -24,7 +24,7 @@ pub(super) struct Tally {
     first_trimmed: Option<Place>,
     /// `starling export` has written the entries, and not a person.
     is_export: bool,
-    /// The last line says that these are all.
+    /// The last line was the export's end mark.
     is_whole: bool,
 }
 
@@ -35,7 +35,7 @@ impl Tally {
             self.is_whole = next.is_none();
             return Ok(false);
         }
-        // An array, as `--format json` writes it, has an end of its own.
+        // The array of `--format json` needs no end mark: it has a closing bracket.
         self.is_export |= found.entry.is_exported() && matches!(found.place, Place::Line(_));
         self.is_whole = false;
         if found.is_trimmed {
@@ -54,7 +54,7 @@ impl Tally {
         Ok(true)
     }
 
-    /// What was changed or left out.
+    /// Warnings about trimmed cells and duplicate keys.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Some(place) = self.first_trimmed {
@@ -73,7 +73,7 @@ impl Tally {
         warnings
     }
 
-    /// What an export has is imported also if it was cut off. But whoever relies on it has to know.
+    /// Fails for a truncated export. Its keys are imported, but the user must learn that others may be missing.
     pub(super) fn check_end(&self) -> anyhow::Result<()> {
         ensure!(
             self.is_whole || !self.is_export,
@@ -84,7 +84,7 @@ impl Tally {
     }
 }
 
-/// A number with what it counts.
+/// Formats a count with its singular or plural noun.
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_come_again_are_counted() {
+    fn duplicate_keys_are_counted() {
         let lines = "{\"key\":\"a\",\"text\":\"1\"}\n{\"key\":\"b\",\"text\":\"2\"}\n";
         assert!(tally(lines).warnings().is_empty());
         let warnings = tally(&lines.repeat(3)).warnings();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_that_was_cut_off_is_told_behind_its_keys() {
+    fn a_truncated_export_is_reported_after_its_keys() {
         let exported = "{\"key\":\"a\",\"modified\":\"2026-12-19T10:00:00Z\",\"value\":\"\"}\n";
         let by_hand = "{\"key\":\"a\",\"text\":\"\"}\n";
         let (mark, end) = ("{\"next\":\"abc\"}\n", "{\"next\":null}\n");

@@ -23,7 +23,7 @@ pub(super) struct Text {
 }
 
 impl Text {
-    /// Finds out how a file is encoded. A byte-order mark counts more than the encoding that the user names.
+    /// Detects a file's encoding. A byte-order mark overrides the encoding that the user names.
     ///
     /// # Errors
     /// Names the first line that is not UTF-8, and the encodings that the file may have.
@@ -57,7 +57,8 @@ impl Text {
     }
 }
 
-/// The first two characters of a text are ASCII nearly always: one half of each is zero then.
+/// Detects UTF-16 without a byte-order mark. The first two characters are nearly always ASCII, so one byte of each is
+/// zero.
 pub(super) fn unmarked_utf_16(bytes: &[u8]) -> Option<&'static Encoding> {
     match bytes {
         [first, 0, second, 0, ..] if *first != 0 && *second != 0 => Some(UTF_16LE),
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_an_encoding_does_not_have_are_refused_with_their_line() {
+    fn invalid_bytes_are_rejected_with_their_line() {
         // Half of a surrogate pair.
         let half = "\u{feff}id\r\n".encode_utf16().chain([0xd800, 0x0a]);
         let half: Vec<u8> = half.flat_map(u16::to_le_bytes).collect();
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_counted_by_any_end_however_the_text_is_cut() {
+    fn all_line_endings_are_counted_across_chunks() {
         let text = b"a\r\nb\rc\n\n\r\r\nd";
         for at in 0..text.len() {
             let mut lines = Lines::default();

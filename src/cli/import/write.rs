@@ -15,28 +15,28 @@ use crate::exit::NotUnique;
 use starling_api::batch::{FoundValue, KeyName};
 use starling_types::{Bucket, Key, Ttl};
 
-/// The `ttl` of values without an end.
+/// The `ttl` of values that never expire.
 const ENDLESS: &str = "none";
 
 /// A version of a key.
 #[derive(Debug)]
 pub(super) struct Write {
-    /// Where it stands in the file.
+    /// The entry's position in the file.
     pub(super) place: Place,
     /// The number of its entry in the file.
     number: u64,
-    /// Its number among the versions of that entry. The first one replaces what is there, the others are put beside it.
+    /// The index among the entry's versions. The first replaces the key's value, and the others become its siblings.
     version_number: usize,
     key: Key,
     version: Entry,
-    /// The same whenever it is sent, or it would be another write.
+    /// Computed once, so that retries are identical.
     ttl: Option<String>,
     /// When its entry was modified, if the entry says so.
     pub(super) modified: Option<OffsetDateTime>,
     pub(super) condition: Option<WriteCondition>,
 }
 
-/// What a key must hold for a write to be done.
+/// The precondition of a write.
 #[derive(Debug)]
 pub(super) enum WriteCondition {
     NoValue,
@@ -44,7 +44,7 @@ pub(super) enum WriteCondition {
     Unchanged(String),
 }
 
-/// What a batch takes.
+/// An operation in a batch request.
 #[derive(Serialize)]
 struct Operation<'a> {
     method: &'static str,
@@ -81,7 +81,7 @@ impl Write {
         for version in versions {
             let left_ms = version.left_ms(now)?;
             if left_ms != Some(0) {
-                // An exported value without an end stays so, whatever the bucket's default is.
+                // An exported value without an expiry must not get the bucket's default ttl.
                 let endless = || version.modified.as_ref().map(|_| ENDLESS.to_owned());
                 // This clock may be behind those of the nodes.
                 let limited = left_ms.map(|left_ms| format!("{}ms", left_ms.min(Ttl::MOST_MS)));
@@ -110,7 +110,7 @@ impl Write {
         let version = &self.version;
         let date =
             |text: &Option<String>| text.as_deref().map(super::newer::parse).transpose().ok();
-        // A node computes the date of expiry again, from the time that is left.
+        // Allow some difference, because the node recomputes the expiry from the remaining ttl.
         let is_same_end = match (date(&version.expires), date(&found.expires)) {
             (Some(Some(one)), Some(Some(other))) => (one - other).abs() < time::Duration::MINUTE,
             (one, other) => one == Some(None) && other == Some(None),
@@ -142,12 +142,12 @@ impl Write {
         matches!(self.condition, Some(WriteCondition::NoValue)).then_some("*")
     }
 
-    /// Names the write, so that it has no second effect where it is sent again.
+    /// Identifies the write, so that a retry has no second effect.
     fn idempotency_key(&self, import: u128) -> String {
         format!("{import:032x}-{}-{}", self.number, self.version_number)
     }
 
-    /// Appends the line that it has in a batch.
+    /// Appends the write as a line of a batch.
     pub(super) fn put_line(
         &self,
         lines: &mut Vec<u8>,
@@ -176,7 +176,7 @@ impl Write {
         Ok(())
     }
 
-    /// The request that does it alone, with these parameters. Release 0.1.0 knows no `ttl`.
+    /// Builds a single request for the write. Release 0.1.0 does not support `ttl`.
     pub(super) fn request(
         &self,
         client: &Client,

@@ -1,4 +1,4 @@
-//! Writes batches through one node, and what it can't do now once more.
+//! Writes batches through one node, and retries transient failures.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,15 +20,14 @@ use crate::pages::{PASSING, WAITS, send_again};
 use starling_api::batch::{BatchResults, OperationResult};
 use starling_types::{Bucket, Level};
 
-/// How many keys of a batch are written at once by a node that takes them one by one.
+/// The number of concurrent requests if a batch's keys are written one by one.
 const AT_ONCE: usize = 8;
 
-/// See the module's head.
 pub(super) struct Writer {
     client: Client,
     bucket: Bucket,
     parameters: String,
-    /// Tells the writes of this import from those of all others.
+    /// Distinguishes the idempotency keys of this import from those of others.
     import: u128,
     /// Nodes of release 0.1.0 know no batches.
     takes_batches: AtomicBool,
@@ -54,7 +53,8 @@ impl Writer {
         })
     }
 
-    /// Finds out whether the node takes batches: what is too large for one is written otherwise to those that don't.
+    /// Checks whether the node supports batches. Single writes need this too, because older nodes take different
+    /// requests.
     pub(super) async fn look_at_node(&self) {
         let answer = send(self.client.request("HEAD", "/v1/batch")).await;
         let is_old = answer.is_ok_and(|answer| answer.status == StatusCode::NOT_FOUND);
@@ -70,7 +70,7 @@ impl Writer {
     /// Writes a batch when it is its turn. Returns how many keys were left alone because their conditions failed.
     ///
     /// # Errors
-    /// Names the place of what can't be written. Others may be written by then.
+    /// Names the position of the entry that failed. Other entries may be written by then.
     pub(super) async fn write(&self, batch: Batch) -> anyhow::Result<u64> {
         self.wait_for_turn(&batch).await?;
         let is_large = batch.is_large();
@@ -98,8 +98,8 @@ impl Writer {
         Ok(left_alone)
     }
 
-    /// Sends the next write of each key. Each waits for the one before to succeed: sent again after the next one, it would
-    /// replace that. Returns `None` if the node knows no batches.
+    /// Sends the next write of each key. A key's writes go one at a time, because a late retry of an earlier write
+    /// would replace a later one. Returns `None` if the node does not support batches.
     async fn send(
         &self,
         left: &[VecDeque<Write>],
@@ -109,7 +109,7 @@ impl Writer {
             write.put_line(&mut lines, &self.bucket, self.import)?;
         }
         let (lines, path) = (Bytes::from(lines), format!("/v1/batch?{}", self.parameters));
-        // Each write has a key of its own, by which nodes know it again.
+        // Retries are safe, because each write has an idempotency key.
         let request = || {
             let request = self.client.request("POST", &path).repeatable();
             Ok(request.header("content-type", "application/x-ndjson").body(lines.clone()))
@@ -122,8 +122,8 @@ impl Writer {
             return Err(problem(&answer));
         }
         let results: BatchResults<'static> =
-            serde_json::from_slice(&answer.body).context("the answer can't be read")?;
-        ensure!(results.results.len() == left.len(), "the answer lacks results");
+            serde_json::from_slice(&answer.body).context("the response can't be read")?;
+        ensure!(results.results.len() == left.len(), "the response lacks results");
         Ok(Some(results))
     }
 
@@ -155,11 +155,11 @@ impl Writer {
     }
 }
 
-/// Takes off the writes that are done. Returns how many these are, and why others have to be sent again, unless a rate
-/// limit is the only cause.
+/// Removes the finished writes. Returns their number, and the reason why others need a retry, unless a rate limit is
+/// the only cause.
 ///
 /// # Errors
-/// Names the place of what will never be written.
+/// Names the position of an entry that has failed permanently.
 fn settle(
     left: &mut Vec<VecDeque<Write>>,
     results: BatchResults<'_>,

@@ -15,11 +15,11 @@ use starling_types::{Bucket, IndexName};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// A node that was away may show the declarations of an older cluster state for so long.
+/// How long a node that was down may still show the declarations of an older cluster state.
 const CATCHING_UP: Duration = Duration::from_secs(3);
 
 pub(crate) enum BuildEnd {
-    /// Has the bucket's properties.
+    /// The index is ready. Holds the bucket's properties.
     Ready(Value),
     /// The index is unique, and has found duplicates. The error names two keys.
     Failed(anyhow::Error),

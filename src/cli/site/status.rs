@@ -88,7 +88,7 @@ fn behind(pull: &PullView) -> String {
     }
 }
 
-/// Explains a state that an operator may have to end.
+/// Explains a state that may need an operator's action.
 pub(super) fn trouble(site: &SiteName, bucket: &Bucket, pull: &PullView) -> Option<String> {
     match pull.state {
         PullState::Waiting => {

@@ -42,7 +42,7 @@ Exit codes: 0 sound; 1 an anomaly, or the run could not begin; 2 wrong usage;
 /// The history is kept in memory.
 const MOST_OPERATIONS: u64 = 1_000_000;
 
-/// A run deletes the keys of runs that began a day before, so no run may take nearly as long.
+/// The maximum duration. It must be well below a day, because each run deletes the keys of day-old runs.
 const LONGEST: Duration = Duration::from_secs(6 * 3_600);
 
 /// How long a node has for the first request, which asks for its cluster.

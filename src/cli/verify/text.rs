@@ -1,4 +1,4 @@
-//! The report for people: the verdict, the findings, then the figures.
+//! The text report: the verdict, the findings, then the figures.
 
 use crate::table::Align::{Left, Right};
 use crate::table::{Cell, Table};
@@ -6,7 +6,7 @@ use starling_verify::Report;
 use starling_verify::history::{Guarantee, Item, Kind, Operation, Outcome, QueryPage};
 use starling_verify::report::{Finding, Verdict};
 
-/// Longer values are shown by their end, where a set has its newest element.
+/// Longer values are cut to their end, because a set's newest element is last.
 const LONGEST_VALUE: usize = 40;
 
 /// How many keys of an operation are shown.

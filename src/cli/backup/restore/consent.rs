@@ -1,4 +1,4 @@
-//! Makes sure that a restore surprises nobody: which backup it takes, and what it replaces.
+//! Confirms which backup a restore uses, and what it replaces.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdin};

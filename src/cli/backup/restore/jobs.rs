@@ -12,7 +12,7 @@ use starling_types::Bucket;
 pub(super) struct BucketJob {
     pub source: Bucket,
     pub destination: Bucket,
-    /// The destination has keys among those that are restored, or may have.
+    /// The destination has, or may have, keys in the range that is restored.
     pub holds_keys: bool,
     pub replaces_values: bool,
     pub properties: PropertyChange,

@@ -26,7 +26,7 @@ pub(super) struct BucketReading {
 }
 
 impl BucketReading {
-    /// Sends the keys until nobody takes them. Returns how many the cluster would refuse. Blocks.
+    /// Sends the keys, and stops if the receiver is dropped. Returns how many the cluster would refuse. Blocks.
     pub(super) fn send(&self, sender: &mpsc::Sender<anyhow::Result<FoundEntry>>) -> u64 {
         let (mut count, mut refused) = (0, 0);
         for partition in &self.contents.buckets[&self.bucket] {
@@ -53,7 +53,7 @@ impl BucketReading {
     }
 }
 
-/// A key as an export has it.
+/// Converts a key and its versions to an export entry.
 fn entry_of(key: &Key, versions: &[Version]) -> Entry {
     let version = |version: &Version| {
         let mut entry = Entry {

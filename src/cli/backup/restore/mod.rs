@@ -35,7 +35,7 @@ use starling_types::{Bucket, Level};
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
 
-/// How often a bucket is restored while drops keep ending.
+/// The maximum number of passes over a bucket. A pass is repeated if a drop has ended during it.
 const MOST_PASSES: usize = 5;
 
 /// The advice after a unique index has refused a key.
@@ -285,7 +285,7 @@ impl Restoring<'_> {
         written.map_err(|stopped| stopped.error)
     }
 
-    /// The buckets of which the nodes that are read have too few replicas.
+    /// The buckets that have too few replicas on the nodes being read.
     fn lacking(&self) -> Vec<String> {
         let (read, only) = (&self.contents.plan, self.args.part.bucket.as_ref());
         let is_lacking = |bucket: &Bucket| coverage::lacks(read, bucket);

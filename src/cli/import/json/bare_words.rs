@@ -1,6 +1,6 @@
-//! Names the words that other languages write into JSON, which does not have them.
+//! Explains invalid JSON literals that other languages write, such as `NaN`.
 
-/// No word that is looked for is longer.
+/// An upper bound on the length of these words.
 pub(super) const LONGEST_BYTES: usize = 10;
 
 /// Explains a syntax error at this byte of the text, if such a word is its cause.
@@ -25,7 +25,7 @@ pub(super) fn describe(line: &[u8], error: &serde_json::Error) -> String {
         Some(why) => format!("column {column}: {why}"),
         None => {
             let why = error.to_string().replace(" at line 1 column ", " at column ");
-            format!("it is no JSON object: {why}")
+            format!("it is not a JSON object: {why}")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Objects that become values themselves, under the key that some of their fields make up.
+//! Imports JSON objects as values, with a key built from some of their fields.
 
 use anyhow::{Context as _, bail};
 use serde_json::value::RawValue;
@@ -15,26 +15,26 @@ pub(super) fn entry(text: &[u8], keys: &[String]) -> anyhow::Result<Entry> {
     let object: &RawValue = serde_json::from_slice(text)
         .map_err(|error| anyhow::anyhow!(bare_words::describe(text, &error)))?;
     let json = plain::json(object)?;
-    let fields: Fields<'_> = serde_json::from_str(&json).context("it is no JSON object")?;
+    let fields: Fields<'_> = serde_json::from_str(&json).context("it is not a JSON object")?;
     let parts: Vec<String> =
         keys.iter().map(|key| part_of_key(&fields, key)).collect::<anyhow::Result<_>>()?;
     Ok(Entry { key: Some(parts.join(KEY_SEPARATOR)), json: Some(json), ..Entry::default() })
 }
 
-/// What a field adds to the key.
+/// The part of the key that one field contributes.
 fn part_of_key(fields: &Fields<'_>, key: &str) -> anyhow::Result<String> {
     let Some(value) = fields.get(key) else { return Err(without_key(fields, key).into()) };
     Ok(match value.get().as_bytes() {
         [b'"', ..] => serde_json::from_str(value.get())?,
         [b'-' | b'0'..=b'9', ..] => value.get().to_owned(),
-        _ => bail!("the field {key:?} is {}, and no text or number", short(value.get())),
+        _ => bail!("the field {key:?} is {}, not a string or a number", short(value.get())),
     })
 }
 
 fn without_key(fields: &Fields<'_>, key: &str) -> WrongUsage {
     let mut told = format!("there is no field {key:?}; there are {}", fields.names());
     let is_list = |value: &RawValue| value.get().starts_with('[') && value.get().contains('{');
-    // Many programs put an object around all that they found.
+    // Many programs wrap their list of results in an object.
     if let Some((name, _)) = fields.0.iter().find(|(_, value)| is_list(value)) {
         told += &format!(". If the objects are in {name}, take them out first: jq -c '.{name}[]'");
     }
@@ -81,17 +81,17 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_usable_key_is_refused_with_a_remedy() {
+    fn an_object_without_a_usable_key_is_rejected_with_a_remedy() {
         for (text, why) in [
             (r#"{"ID":1,"name":""}"#, "there is no field \"id\"; there are ID, name"),
-            (r#"{"id":null}"#, "the field \"id\" is null, and no text or number"),
-            (r#"{"id":{"a":1}}"#, "the field \"id\" is {\"a\":1}, and no text or number"),
+            (r#"{"id":null}"#, "the field \"id\" is null, not a string or a number"),
+            (r#"{"id":{"a":1}}"#, "the field \"id\" is {\"a\":1}, not a string or a number"),
             (
                 r#"{"Items":[{"id":{"S":"a"}}],"Count":1}"#,
                 "there is no field \"id\"; there are Items, Count. If the objects are in Items, take them out first: \
                  jq -c '.Items[]'",
             ),
-            (r#"{"id":1,}"#, "it is no JSON object: key must be a string at column 9"),
+            (r#"{"id":1,}"#, "it is not a JSON object: key must be a string at column 9"),
         ] {
             assert_eq!(read(text, "id"), Err(why.into()), "{text}");
         }

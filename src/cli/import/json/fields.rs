@@ -9,17 +9,16 @@ use serde_json::value::RawValue;
 
 use starling_api::batch::Str;
 
-/// See the module's head.
 #[derive(Debug)]
 pub(super) struct Fields<'a>(pub(super) Vec<(Cow<'a, str>, &'a RawValue)>);
 
 impl<'a> Fields<'a> {
-    /// The field with this name. Of several, the last one counts, as everywhere in JSON.
+    /// The field with this name. If there are duplicates, the last one wins.
     pub(super) fn get(&self, name: &str) -> Option<&'a RawValue> {
         self.0.iter().rev().find(|(other, _)| other == name).map(|(_, value)| *value)
     }
 
-    /// The one field of an object that has no other.
+    /// The object's field, if it has exactly one.
     pub(super) fn only(&self) -> Option<(&str, &'a RawValue)> {
         let [(name, value)] = &self.0[..] else { return None };
         Some((name, value))

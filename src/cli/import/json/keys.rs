@@ -1,5 +1,5 @@
-//! Objects that describe a key with its value: lines of `starling export`, or written by hand, and what `consul kv export`
-//! writes.
+//! Imports objects that describe a key and its value: lines of `starling export`, hand-written lines, and the output of
+//! `consul kv export`.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::exit::WrongUsage;
 struct ConsulKey {
     #[serde(alias = "Key")]
     key: String,
-    /// A number for the users of the key.
+    /// An opaque number that Consul stores for applications.
     #[serde(alias = "Flags")]
     flags: u64,
     /// In base64; `null` if it is empty.
@@ -45,12 +45,12 @@ pub(super) fn entry(text: &[u8]) -> anyhow::Result<Entry> {
     if let Ok(key) = serde_json::from_slice::<ConsulKey>(text) {
         return Ok(key.into());
     }
-    // Each object is read by itself, so that the error calls its first line line 1.
+    // Each object is parsed separately, so the parser's line number is not the file's.
     let why = error.to_string().replace(" at line 1 column ", " at column ");
     let fields = serde_json::from_slice::<Fields<'_>>(text)
         .map_err(|error| anyhow!(bare_words::describe(text, &error)))?;
     if ["key", "key64", "next"].iter().any(|name| fields.get(name).is_some()) {
-        return Err(anyhow!("it is no line of an export: {why}"));
+        return Err(anyhow!("it is not a line of an export: {why}"));
     }
     let names = fields.names();
     let told = format!("name the field with the keys: --key FIELD; there are {names}");
@@ -80,8 +80,8 @@ mod tests {
                 r#"{"id":1,"name":"Ada"}"#,
                 "name the field with the keys: --key FIELD; there are id, name",
             ),
-            (r#"{"key":"a","valu":""}"#, "it is no line of an export: unknown field `valu`"),
-            (r#"{"key":"a",}"#, "it is no JSON object: trailing comma at column 12"),
+            (r#"{"key":"a","valu":""}"#, "it is not a line of an export: unknown field `valu`"),
+            (r#"{"key":"a",}"#, "it is not a JSON object: trailing comma at column 12"),
         ] {
             let error = entry(text.as_bytes()).expect_err(text).to_string();
             assert!(error.starts_with(why), "{error}");

@@ -1,4 +1,4 @@
-//! JSON: what `starling export` writes, and what other programs do.
+//! Imports JSON, from `starling export` or from other programs.
 
 mod bare_words;
 mod documents;

@@ -1,4 +1,4 @@
-//! Turns JSON that says the type of each value, as MongoDB and DynamoDB export it, into plain JSON.
+//! Converts the typed JSON of MongoDB and DynamoDB exports to plain JSON.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::fields::Fields;
 
-/// How deep objects and lists may lie in one another.
+/// The maximum nesting depth of objects and arrays.
 const MOST_DEPTH: usize = 128;
 
 /// The types of DynamoDB's attributes.
@@ -20,7 +20,7 @@ const ATTRIBUTE_TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "S
 
 /// An object as plain JSON without spaces. Numbers and texts stay as they are written, fields keep their order.
 pub(super) fn json(object: &RawValue) -> anyhow::Result<String> {
-    let fields: Fields<'_> = serde_json::from_str(object.get()).context("it is no JSON object")?;
+    let fields: Fields<'_> = serde_json::from_str(object.get()).context("it is not a JSON object")?;
     let item = match fields.only() {
         Some(("Item", item)) => serde_json::from_str(item.get()).ok().filter(is_item),
         _ => None,
@@ -52,7 +52,7 @@ struct Plain {
 type Put = fn(&mut Plain, &RawValue) -> anyhow::Result<()>;
 
 impl Plain {
-    /// Any JSON. Values with a type are those of MongoDB's Extended JSON.
+    /// Appends any JSON value, and unwraps MongoDB's Extended JSON.
     fn put(&mut self, value: &RawValue) -> anyhow::Result<()> {
         match value.get().as_bytes().first() {
             Some(b'{') => {
@@ -69,7 +69,7 @@ impl Plain {
         Ok(())
     }
 
-    /// An attribute of DynamoDB.
+    /// Appends a DynamoDB attribute.
     fn put_attribute(&mut self, value: &RawValue) -> anyhow::Result<()> {
         let fields: Fields<'_> = serde_json::from_str(value.get())?;
         let Some((name, value)) = fields.only() else { bail!("an attribute has no type") };
@@ -87,7 +87,7 @@ impl Plain {
         }
     }
 
-    /// A number that is written as a text.
+    /// Appends a number that is given as a string.
     fn put_number(&mut self, value: &RawValue) -> anyhow::Result<()> {
         self.text += &number(value)?;
         Ok(())
@@ -125,12 +125,13 @@ impl Plain {
 
     fn go_deeper(&mut self) -> anyhow::Result<()> {
         self.depth += 1;
-        ensure!(self.depth <= MOST_DEPTH, "objects lie in one another {MOST_DEPTH} times");
+        ensure!(self.depth <= MOST_DEPTH, "JSON is nested deeper than {MOST_DEPTH} levels");
         Ok(())
     }
 }
 
-/// A value of MongoDB's Extended JSON; `None` for types that plain JSON does not have, which stay as they are.
+/// Converts a value of MongoDB's Extended JSON. Returns `None` for types without a plain equivalent, which stay
+/// unchanged.
 fn extended(name: &str, value: &RawValue) -> anyhow::Result<Option<String>> {
     let is_text = value.get().starts_with('"');
     Ok(match name {
@@ -145,11 +146,11 @@ fn extended(name: &str, value: &RawValue) -> anyhow::Result<Option<String>> {
     })
 }
 
-/// A number that is written as a text, digit by digit.
+/// Unquotes a number that is given as a string, and keeps all its digits.
 fn number(value: &RawValue) -> anyhow::Result<String> {
     let text: Cow<'_, str> = serde_json::from_str(value.get())?;
     serde_json::from_str::<serde_json::Number>(&text)
-        .with_context(|| format!("{text:?} is no number"))?;
+        .with_context(|| format!("{text:?} is not a number"))?;
     Ok(text.trim().to_owned())
 }
 
@@ -162,7 +163,7 @@ fn date(value: &RawValue) -> anyhow::Result<String> {
     Ok(format!("\"{date}\""))
 }
 
-/// Bytes in base64. UUIDs are among them, and may be keys.
+/// Converts a `$binary` value. This includes UUIDs, which may be keys.
 fn binary(value: &RawValue) -> anyhow::Result<String> {
     #[derive(Deserialize)]
     struct Binary<'a> {
@@ -171,7 +172,7 @@ fn binary(value: &RawValue) -> anyhow::Result<String> {
         sub_type: &'a str,
     }
     let Binary { base64, sub_type } = serde_json::from_str(value.get())?;
-    let bytes = STANDARD.decode(base64).context("$binary is no base64")?;
+    let bytes = STANDARD.decode(base64).context("$binary is not base64")?;
     let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     if sub_type.trim_start_matches('0') != "4" || bytes.len() != 16 {
         return Ok(format!("\"{base64}\""));
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_that_lie_in_one_another_too_often_are_refused() {
+    fn deeply_nested_json_is_rejected() {
         let deep = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
         let read = |text: &str| json(serde_json::from_str(text).expect("JSON"));
         assert!(read(&deep(MOST_DEPTH - 1)).is_ok());

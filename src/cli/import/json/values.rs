@@ -1,4 +1,4 @@
-//! Takes a text apart into JSON values: one a line, in an array, or simply one after the other.
+//! Splits a text into JSON values, which may be one per line, in an array, or concatenated.
 
 use std::io::{self, BufRead, Cursor, Read};
 
@@ -12,7 +12,6 @@ use super::bare_words::{self, LONGEST_BYTES};
 use crate::import::place::Place;
 use crate::import::source::Input;
 
-/// See the module's head.
 pub(in crate::import) struct Values {
     input: Numbered,
     form: Form,
@@ -31,7 +30,7 @@ enum Form {
     Spread,
 }
 
-/// Counts the lines that were read. A value in JSON has line feeds only between its parts.
+/// A reader that counts lines. JSON has line feeds only between tokens.
 struct Numbered {
     input: Input,
     /// The number of the line that is being read.
@@ -53,7 +52,7 @@ impl Read for Numbered {
 }
 
 impl Numbered {
-    /// The next byte that is not white space, which stays where it is.
+    /// Skips white space, and peeks at the next byte.
     fn next_sign(&mut self) -> anyhow::Result<Option<u8>> {
         loop {
             let bytes = self.input.fill_buf().context("can't read the file")?;
@@ -65,14 +64,14 @@ impl Numbered {
         }
     }
 
-    /// Explains the word at which the parser has stopped, if JSON does not have it.
+    /// Explains the word at which the parser stopped, if it is a known invalid literal.
     fn bare_word(&mut self) -> Option<String> {
         let mut text = self.last.to_vec();
         (&mut self.input).take(LONGEST_BYTES as u64).read_to_end(&mut text).ok()?;
         bare_words::explain(&text, LONGEST_BYTES - 1)
     }
 
-    /// Passes over the byte that comes next.
+    /// Consumes the next byte.
     fn skip(&mut self, next: u8) {
         self.line += u64::from(next == b'\n');
         self.input.consume(1);
@@ -101,7 +100,7 @@ impl Values {
             }
             (_, None) => return Ok(None),
             (Form::EndedArray, Some(_)) => {
-                bail!("line {line}: there is something behind the array")
+                bail!("line {line}: there is data after the array")
             }
             (Form::Array, Some(b']')) if self.count == 0 => {
                 self.input.skip(b']');
@@ -130,7 +129,7 @@ impl Values {
         Ok(Some((place, Box::<str>::from(value).into_boxed_bytes().into_vec())))
     }
 
-    /// Reads what follows a value of an array.
+    /// Reads the comma or bracket after an array element.
     fn end_item(&mut self) -> anyhow::Result<()> {
         match self.input.next_sign()? {
             Some(b',') => self.input.skip(b','),
@@ -138,14 +137,14 @@ impl Values {
                 self.input.skip(b']');
                 self.form = Form::EndedArray;
             }
-            // `read` tells that the file ends here.
+            // `read` reports the unexpected end of the file.
             None => {}
             Some(_) => bail!("line {}: a comma is missing in the array", self.input.line),
         }
         Ok(())
     }
 
-    /// Exports of large databases have a value in each line. These are read as a whole, which is faster.
+    /// Detects the layout. Large exports have one value per line, and reading whole lines is faster.
     fn find_form(&mut self) -> anyhow::Result<()> {
         self.form = Form::Spread;
         match self.input.next_sign()? {
@@ -167,7 +166,7 @@ impl Values {
         Ok(())
     }
 
-    /// An error of a value that begins in this line. It counts its lines from there.
+    /// Describes a parse error in a value that begins at `line`. The parser's line numbers are relative to that line.
     fn explain(&mut self, line: u64, error: &serde_json::Error) -> anyhow::Error {
         if error.is_eof() {
             return anyhow!("line {line}: the value that begins here does not end");
@@ -205,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_found_however_they_follow_one_another() {
+    fn values_are_found_in_every_layout() {
         for (text, lines) in [
             ("{\"a\":1}\n{\"b\":2}\n", [1, 2]),
             ("\n{\"a\":1}\r\n\r\n{\"b\":2}", [2, 4]),
@@ -224,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_line() {
+    fn errors_name_their_line() {
         for (text, why) in [
             (
                 "[{\"a\":1},\n{\"b\":2}",
                 "line 2: the file ends within the array: a part of it is missing",
             ),
             ("[{\"a\":1}\n{\"b\":2}]", "line 2: a comma is missing in the array"),
-            ("[{\"a\":1}]\n{\"b\":2}", "line 2: there is something behind the array"),
+            ("[{\"a\":1}]\n{\"b\":2}", "line 2: there is data after the array"),
             ("[{\"a\":1},\n]", "line 2: a comma follows the last object of the array"),
             ("{\"a\":1}\nid,name\n", "line 2: a JSON object has to begin here"),
             ("{\n\"a\":\n", "line 1: the value that begins here does not end"),

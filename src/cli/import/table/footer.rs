@@ -7,7 +7,7 @@ const TOTALS: &str = "total totals grandtotal subtotal sum average mean count su
                       ergebnis gesamtergebnis somme totalgénéral totalgeneral totalgeral totale totaal totalt summa \
                       suma soma razem celkem toplam итого всего 合計 合计 总计 総計 합계";
 
-/// How sure it is that a row is no data.
+/// Whether a row is data or part of a footer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FooterVerdict {
     Data,
@@ -31,9 +31,9 @@ pub(super) struct Profile<'a> {
 struct ColumnProfile {
     has_empty_cell: bool,
     has_marked_cell: bool,
-    /// A cell is neither a number, nor a code, nor an address.
+    /// Some cell is not a number, a code or an address.
     has_words: bool,
-    /// With a decimal point, and with a decimal comma.
+    /// The column's sum, parsed with a decimal point and with a decimal comma.
     sums: [f64; 2],
 }
 
@@ -100,7 +100,7 @@ impl<'a> Profile<'a> {
         }
     }
 
-    /// Each sign also occurs in real data, so it takes three of them.
+    /// Each sign of a note also occurs in real data, so three are required.
     fn as_note(&self, row: &Row, is_apart: bool) -> FooterVerdict {
         let first = (0..self.columns.len()).find(|at| !row.cell(*at).is_empty());
         let Some(at) = first else { return FooterVerdict::Data };

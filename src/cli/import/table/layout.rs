@@ -48,7 +48,7 @@ struct RowSurvey<'a> {
 }
 
 impl Layout {
-    /// Reads all rows. `footer_rows` says how many of the last rows are no data. Without it, they are recognised.
+    /// Reads all rows. `footer_rows` says how many of the last rows are not data. Without it, they are recognised.
     ///
     /// # Errors
     /// Names a row that can't be read, and a name that two columns have.
@@ -168,14 +168,14 @@ impl<'a> RowSurvey<'a> {
         Ok(survey)
     }
 
-    /// Counts the first of the last rows as data.
+    /// Moves the first row of `last` into the data.
     fn pass_row(&mut self) {
         if let Some(row) = self.last.pop_front() {
             self.profile.add(&row);
         }
     }
 
-    /// Returns the number of rows that are certainly no data. Doubtful rows stay, because a lost row is worse than a
+    /// Returns the number of rows that are certainly not data. Doubtful rows stay, because a lost row is worse than a
     /// needless key.
     fn find_footer(&mut self, notes: &mut Vec<String>) -> usize {
         let mut has_warned = false;

@@ -71,8 +71,8 @@ struct Header {
 }
 
 impl Header {
-    /// Looks for the names of the columns among the first rows. A row with exactly the names of the keys' columns counts
-    /// more than one with these names in other letters.
+    /// Finds the header among the first rows. Prefers an exact match of the key columns' names to a case-insensitive
+    /// one.
     fn find(first: &[Row], keys: &[String]) -> Option<Self> {
         let find = |is_same: fn(&str, &str) -> bool| {
             let place = |row: &Row, key: &str| match key {
@@ -81,7 +81,8 @@ impl Header {
             };
             first.iter().enumerate().find_map(|(at, row)| {
                 let keys_at = keys.iter().map(|key| place(row, key)).collect::<Option<Vec<_>>>()?;
-                // A title is shorter than the table. Otherwise, the name stands in a cell by chance.
+                // Title rows are narrower than the header. If a row above is not, the name matched a data cell by
+                // chance.
                 let (above, most) = (&first[..at], row.filled());
                 let is_title = |row: &Row| row.filled() <= 1 || row.filled() < most;
                 let above = above.iter().all(is_title).then_some(above)?;
@@ -100,14 +101,14 @@ impl Header {
         Ok(())
     }
 
-    /// The rows below the header that are not empty, of all rows of the file.
+    /// Filters the file's rows to the non-empty ones below the header.
     fn below(&self, rows: Rows) -> Rows {
         let is_filled =
             |row: &anyhow::Result<Row>| row.as_ref().map_or(true, |row| row.filled() > 0);
         Box::new(rows.skip(self.above.len() + 1).filter(is_filled))
     }
 
-    /// What users may want to know.
+    /// A note for the user about skipped rows above the header.
     fn note(&self) -> Option<String> {
         let (first, last) = (self.above.first()?, self.above.last()?);
         let above = if first == last { first.to_string() } else { format!("{first} to {last}") };
@@ -127,7 +128,7 @@ fn is_similar(one: &str, other: &str) -> bool {
     one.to_lowercase() == other.to_lowercase()
 }
 
-/// The error for a table without one of the columns. Names those that it has.
+/// The error for a missing key column. It lists the existing columns.
 fn without_column(first: &[Row], keys: &[String]) -> WrongUsage {
     let width = |row: &Row| row.filled() + usize::from(row.unnamed_first().is_some());
     let widest = first.iter().max_by_key(|row| (width(row), Reverse(line_of(row.place))));
@@ -149,7 +150,7 @@ fn line_of(place: Place) -> u64 {
     }
 }
 
-/// A cell without the spaces around it. Some programs fill short texts up with zeros.
+/// Trims white space, and the NUL bytes with which some programs pad cells.
 fn trim(cell: &str) -> &str {
     cell.trim_matches(|character: char| character.is_whitespace() || character == '\0')
 }

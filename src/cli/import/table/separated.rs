@@ -16,7 +16,7 @@ use crate::import::source::peek;
 use crate::import::text::Text;
 use crate::output::tell;
 
-/// What may separate the cells of a row.
+/// The supported cell separators.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
 /// A table whose separator is known.
@@ -38,10 +38,10 @@ struct Written {
 }
 
 impl Table {
-    /// Finds the column with the keys. The separator is the one by which there are most columns with it.
+    /// Finds the key columns. Chooses the separator that gives their header the most columns.
     ///
     /// # Errors
-    /// Names the columns if none has the name, and the line of quotes that don't end.
+    /// A key column is missing, or a quote is not closed.
     pub(in crate::import) fn open(
         text: &Text,
         keys: &[String],

@@ -1,5 +1,5 @@
-//! Prepares a table of separated cells for the crate `csv`: refuses quotes that would swallow other rows, drops spaces around
-//! quotes, and knows the line of each place.
+//! Preprocesses a table for the `csv` crate: rejects quotes that would swallow later rows, drops spaces around quotes,
+//! and maps offsets to lines.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -7,7 +7,6 @@ use std::io::{self, BufRead, ErrorKind, Read};
 
 use crate::import::source::Input;
 
-/// See the module's head.
 pub(super) struct Cells {
     input: Input,
     separator: u8,
@@ -25,22 +24,22 @@ pub(super) struct Cells {
     error: Option<io::Error>,
 }
 
-/// A place in a row; within and behind quotes, with the line in which these begin.
+/// The parser's state in a row. The number is the line of the opening quote.
 #[derive(Clone, Copy)]
 enum At {
     Start,
     Plain,
     Quoted(u64),
     Closed(u64),
-    /// Behind spaces that follow the closing quotes.
+    /// After spaces that follow the closing quote.
     Behind(u64),
 }
 
-/// Where lines end that were prepared and not yet passed.
+/// The line ends that were preprocessed, and that `line_of` has not passed yet.
 struct ReadLines {
     /// The number of the line that was last asked for.
     line: u64,
-    /// The places of line feeds and carriage returns, and whether a new line begins with them.
+    /// The offset of each line feed and carriage return, and whether it starts a new line.
     ends: VecDeque<(u64, bool)>,
 }
 
@@ -61,8 +60,7 @@ impl Cells {
         }
     }
 
-    /// The line of a row that begins at this place, or behind the empty lines there. Places have to be asked for in their
-    /// order.
+    /// The line of the row that begins at this offset, skipping empty lines. Offsets must be passed in ascending order.
     pub(super) fn line_of(&self, mut place: u64) -> u64 {
         let mut read = self.read.borrow_mut();
         while let Some((end, begins)) = read.ends.front().copied().filter(|(end, _)| *end <= place)
@@ -89,7 +87,7 @@ impl Cells {
             self.input.consume(bytes.len());
             for byte in bytes {
                 if let Err(error) = self.take(byte) {
-                    // The rows before it can be read.
+                    // Defer the error, so that the earlier rows can be read.
                     self.error = Some(error);
                     return Ok(());
                 }
@@ -137,7 +135,7 @@ impl Cells {
     }
 }
 
-/// The crate would take the rows up to the next quotes for a part of the cell.
+/// The error for an unclosed quote. The `csv` crate would treat all rows up to the next quote as part of the cell.
 fn open_quotes(line: u64) -> io::Error {
     let why = format!("line {line}: the quotes that begin here do not end with the cell");
     io::Error::new(ErrorKind::InvalidData, why)

@@ -21,7 +21,7 @@ use crate::import::reading::Entries;
 use crate::import::source::Source;
 use crate::output::tell;
 
-/// Excel shows and saves numbers with so many digits. The file has more, which are errors of rounding.
+/// Excel shows and saves this many digits. Further digits in the file are rounding errors.
 const DIGITS: usize = 15;
 
 /// Whole numbers up to here are exact.
@@ -36,7 +36,7 @@ pub(in crate::import) struct Sheet {
 }
 
 impl Sheet {
-    /// Finds the sheet that has the column with the keys, among those that are not hidden, or takes the one that is named.
+    /// Opens the named sheet, or finds the visible sheet that has the key columns.
     ///
     /// # Errors
     /// Names the sheets where none or several of them have the column.
@@ -135,7 +135,7 @@ fn rows(cells: &Arc<Range<Data>>) -> Rows {
     }))
 }
 
-/// A cell as a table in a text file has it, but for dates: these do not depend on a country.
+/// Formats a cell as a CSV export would, except that dates don't depend on the locale.
 fn text(cell: &Data) -> String {
     match cell {
         Data::Empty => String::new(),

@@ -11,10 +11,10 @@ use crate::exit::WrongUsage;
 use crate::import::source::Input;
 use crate::output::tell;
 
-/// How much is looked at together, unless a line is shorter.
+/// The maximum size of a piece that is examined at once. A line end also ends a piece.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// How much text that is not UTF-8 the guess is made of.
+/// The size of the non-UTF-8 sample on which the guess is based.
 const SAMPLE_BYTES: usize = 1 << 20;
 
 /// Texts in these languages are often in an encoding of their own. The detector takes the country of a web page as a hint.
@@ -23,7 +23,7 @@ const COUNTRIES: [&[u8]; 3] = [b"pl", b"ru", b"jp"];
 /// How many encodings an error shows.
 const MOST_SHOWN: usize = 4;
 
-/// What a whole text is like.
+/// Encoding statistics of a whole text.
 #[derive(Default)]
 pub(super) struct Survey {
     /// How many characters beyond ASCII are valid UTF-8, and how many bytes are not.
@@ -42,7 +42,7 @@ impl Survey {
             piece.clear();
             let mut next = (&mut input).take(PIECE_BYTES);
             next.read_until(b'\n', &mut piece).context("can't read the file")?;
-            // No character is cut in two.
+            // Don't split a character.
             while piece.last().is_some_and(|last| !last.is_ascii()) {
                 let mut one = (&mut input).take(1);
                 if one.read_to_end(&mut piece).context("can't read the file")? == 0 {
@@ -77,7 +77,7 @@ impl Survey {
         self.sample.extend_from_slice(&piece[..piece.len().min(room)]);
     }
 
-    /// Refuses a text that says of itself that it is UTF-8, and is not.
+    /// Rejects a text that is declared as UTF-8 but has invalid bytes.
     pub(super) fn expect_utf_8(&self) -> anyhow::Result<&'static Encoding> {
         let line = self.first.as_ref().map_or(0, |(line, _)| *line);
         ensure!(self.invalid == 0, "line {line}: some bytes are not valid UTF-8");
@@ -87,10 +87,11 @@ impl Survey {
     /// The encoding that the text has most likely.
     ///
     /// # Errors
-    /// Shows how several encodings would read the first line that is not UTF-8, where it is probably not Windows-1252.
+    /// The text is probably neither UTF-8 nor Windows-1252. The error shows its first non-UTF-8 line in several
+    /// encodings.
     pub(super) fn encoding(&self) -> anyhow::Result<&'static Encoding> {
         let Some((line, text)) = &self.first else { return Ok(UTF_8) };
-        // Windows-1252 makes valid UTF-8 of a few pairs of letters, as in NESTLÉ®.
+        // A few character pairs of Windows-1252 happen to be valid UTF-8, as in NESTLÉ®.
         if self.valid > 4 * self.invalid {
             bail!(
                 "line {line}: some bytes are not valid UTF-8, though the file is UTF-8 elsewhere"
@@ -132,12 +133,12 @@ fn first_line(piece: &[u8], mut lines: Lines) -> (u64, Vec<u8>) {
     lines.pass(&piece[..at]);
     let start = piece[..at].iter().rposition(is_end).map_or(0, |end| end + 1);
     let end = piece[at..].iter().position(is_end).map_or(piece.len(), |end| at + end);
-    // Of a long line, the part that matters.
+    // Keep only the part around the invalid byte.
     let (start, end) = (start.max(at.saturating_sub(40)), end.min(at + 40));
     (lines.next(), piece[start..end].to_vec())
 }
 
-/// A line as an encoding reads it; `None` if it can't.
+/// Decodes a line for display; `None` if it is invalid in this encoding.
 fn show(encoding: &'static Encoding, line: &[u8]) -> Option<String> {
     let text = encoding.decode_without_bom_handling_and_without_replacement(line)?;
     // Control characters would not be seen, or change the terminal.
@@ -169,13 +170,13 @@ fn likely(sample: &[u8]) -> Vec<&'static Encoding> {
     likely
 }
 
-/// What Windows-1252 would make of the bytes beyond ASCII. The detector does not know the encodings of DOS and of old Macs,
-/// in which Excel still saves tables there.
+/// Statistics of the non-ASCII bytes, read as Windows-1252. They are needed because the detector does not know the DOS
+/// and old Mac encodings, which Excel still writes.
 #[derive(Debug, Default)]
 struct Letters {
-    /// Signs such as £ and °, which touch no letter, say nothing about the language.
+    /// There are only standalone symbols such as £ and °, which say nothing about the language.
     are_none: bool,
-    /// Signs in the middle of words, and bytes that mean nothing.
+    /// Symbols inside words, and undefined bytes.
     misplaced: u64,
     /// Letters that few languages have, such as Š and Ÿ, and all others.
     rare: u64,
@@ -194,7 +195,7 @@ impl Letters {
             let (follows, precedes) = (is_letter(before), is_letter(after));
             let is_misplaced = match byte {
                 0x81 | 0x8d | 0x8f | 0x90 | 0x9d => true,
-                // Quotes that begin: ‚ „ ‘ “
+                // Opening quotes: ‚ „ ‘ “
                 0x82 | 0x84 | 0x91 | 0x93 => follows,
                 // ƒ … † ‡ ˆ ‰ ‹ ” • ˜ ™ ›
                 0x83 | 0x85..=0x89 | 0x8b | 0x94 | 0x95 | 0x98 | 0x99 | 0x9b => follows && precedes,
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_and_the_first_line_is_shown_in_the_right_encoding() {
+    fn other_encodings_are_rejected_with_a_decoded_sample() {
         for (encoding, name) in [
             ("windows-1250", "Łódź"),
             ("windows-1250", "Dvořák"),

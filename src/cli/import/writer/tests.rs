@@ -13,10 +13,10 @@ use crate::dump::Entry;
 use crate::import::place::Place;
 use crate::import::reading::FoundEntry;
 
-/// What a node was asked for: the path of each request, and its body.
+/// The path and body of each request that a node received.
 type Asked = Arc<Mutex<Vec<(String, String)>>>;
 
-/// A node that answers its requests, by their number and their body, as `answer` says.
+/// Starts a mock node. `answer` computes each response from the request's number and body.
 async fn node(answer: fn(usize, &str) -> (StatusCode, Value)) -> (Client, Asked) {
     let asked = Asked::default();
     let noted = Arc::clone(&asked);
@@ -62,7 +62,7 @@ fn failed(status: u16) -> Value {
 }
 
 #[tokio::test]
-async fn what_failed_is_sent_again_as_the_same_write_before_its_siblings() {
+async fn a_failed_write_is_retried_unchanged_before_its_siblings() {
     let (client, asked) = node(|number, _| {
         let result = if number == 0 { failed(503) } else { done() };
         (StatusCode::OK, json!({"failed": 0, "results": [result]}))
@@ -81,7 +81,7 @@ async fn what_failed_is_sent_again_as_the_same_write_before_its_siblings() {
 }
 
 #[tokio::test]
-async fn what_can_never_be_written_is_named() {
+async fn a_permanent_failure_names_its_entry() {
     let (client, _) =
         node(|_, _| (StatusCode::OK, json!({"failed": 1, "results": [failed(413)]}))).await;
     let error = write(client, &[r#"{"key":"a","text":""}"#]).await.expect_err("too large");
@@ -89,7 +89,7 @@ async fn what_can_never_be_written_is_named() {
 }
 
 #[tokio::test]
-async fn nodes_without_batches_get_a_request_a_key() {
+async fn nodes_without_batches_get_one_request_per_key() {
     let (client, asked) = node(|_, request| match request.starts_with("/v1/batch") {
         true => (StatusCode::NOT_FOUND, json!({})),
         false => (StatusCode::NO_CONTENT, Value::Null),

@@ -51,7 +51,7 @@ fn a_table_is_the_same_in_every_form_that_spreadsheets_save() {
 }
 
 #[test]
-fn names_of_columns_are_found_in_other_letters_and_below_a_title() {
+fn column_names_are_found_in_any_case_and_below_a_title() {
     for (table, line) in [
         ("id , name\n1,Ada\n", 2),
         (" ID ,name\n1,Ada\n", 2),
@@ -62,13 +62,13 @@ fn names_of_columns_are_found_in_other_letters_and_below_a_title() {
         let rows = read(table).expect(table);
         assert_eq!((rows[0].0, &*rows[0].1), (line, "1"), "{table}");
     }
-    // Here, the name is a cell.
+    // Here, the key column's name appears only in a data cell.
     let error = read("name,kind\nid,column\n").expect_err("no column");
     assert_eq!(error, "there is no column \"id\"; there are name, kind");
 }
 
 #[test]
-fn cells_are_separated_by_what_makes_the_column_with_the_keys() {
+fn the_key_column_determines_the_separator() {
     for table in ["id;last, first\n1;\"a\"\n", "x|y|z;id\n|;1\n", "sep=;\nid;last, first\n1;\n"] {
         let rows = read(table).expect(table);
         assert_eq!((rows.len(), &*rows[0].1), (1, "1"), "{table}");
@@ -94,7 +94,7 @@ fn spaces_around_cells_and_quotes_are_removed() {
 }
 
 #[test]
-fn what_can_not_be_stored_is_refused_with_its_line() {
+fn invalid_rows_are_rejected_with_their_line() {
     let quotes = |line| format!("line {line}: the quotes that begin here do not end with the cell");
     for (table, why) in [
         ("id,a\n1,b\n2,\"c\n3,d\n", &*quotes(3)),

@@ -1,4 +1,4 @@
-//! The number formats of Excel, as far as they show more than the number.
+//! Excel number formats that show more than the plain number.
 //!
 //! A format either makes a code of a number (`00501`, `INV-7`) or decorates an amount (`$1,234.50`, `25%`). Only codes
 //! are rendered: the bare number is the right value of an amount.

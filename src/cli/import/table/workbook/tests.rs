@@ -52,7 +52,7 @@ fn the_sheet_with_the_column_is_read_below_its_title() {
 }
 
 #[test]
-fn sheets_and_columns_that_are_not_there_are_told_with_those_that_are() {
+fn a_missing_sheet_or_column_lists_the_existing_ones() {
     for (name, key, why) in [
         (None, "email", "there is no column \"email\"; there are Id, Name, Since, Balance, Active"),
         (Some("old"), "id", "there is no sheet \"old\"; there are \"People\", \"Notes\", \"Old\""),
