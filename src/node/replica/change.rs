@@ -1,7 +1,7 @@
 //! The one way to change a record.
 //!
 //! ```text
-//! lock the key ─▶ read ─▶ the edit says what comes next ─▶ one batch: record, indexes, hints ─▶ unlock
+//! lock the key ─▶ read ─▶ the edit computes the change ─▶ one batch: record, indexes, hints ─▶ unlock
 //! ```
 //!
 //! The lock is held until the batch is durable or has failed (correctness, section 2), even if
@@ -39,7 +39,7 @@ use starling_storage::{Batch, CommitError, Space, Syncing};
 use starling_telemetry::Scope;
 use starling_types::NodeId;
 
-/// A change whose batch is on its way.
+/// A change whose batch is not yet committed.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) place: Place,
@@ -48,10 +48,10 @@ pub(super) struct Queued {
     pub(super) size: SizeChange,
 }
 
-/// The latest record of a key that comes more than once in a batch, and where its change is queued.
+/// For a key that occurs more than once in a batch: the index of its queued change, and its latest record.
 type Repeated = Option<(usize, Box<Record>, TreeEntry)>;
 
-/// A batch, and what is held until it has ended.
+/// A batch, with the locks and state that are held until its commit ends.
 struct Changing {
     batch: Batch,
     changes: Vec<Queued>,
@@ -61,9 +61,9 @@ struct Changing {
     moves: EntryMoves,
     /// The replicas that get hints, for each key.
     hinted: Vec<(Place, Vec<NodeId>)>,
-    /// The place of its first edit among all edits.
+    /// The index of this batch's first edit among all edits.
     first: usize,
-    /// The length of its rows of indexes.
+    /// The total size of the batch's index rows.
     index_bytes: usize,
     guard: Arc<KeyGuard>,
 }
@@ -88,7 +88,7 @@ impl Replica {
     /// Changes a record. The batch is queued when this returns.
     ///
     /// # Errors
-    /// Those of the edit, and of the terms. Nothing was changed.
+    /// The edit is refused, or `terms` are not met. Nothing was changed.
     pub async fn change<E: Edit>(
         self: &Arc<Self>,
         place: &Place,
@@ -102,7 +102,7 @@ impl Replica {
     /// Changes records in one batch. Each edit sees the result of those before it. If one is refused, the others still
     /// apply.
     ///
-    /// Edits with many rows of indexes take several batches, one after the other. All keys stay locked until the last.
+    /// Edits with many index rows are split into consecutive batches. All keys stay locked until the last batch.
     pub async fn change_all<E: Edit>(
         self: &Arc<Self>,
         edits: Vec<(Place, E)>,
@@ -113,7 +113,7 @@ impl Replica {
             return (Vec::new(), Committing::default());
         }
         let keys = || edits.iter().map(|(place, _)| &place.key()[..]);
-        // What few changes wait for is boxed, here and below. Otherwise all futures would be as large as the largest.
+        // Rarely awaited futures are boxed, here and below. Otherwise they would enlarge the future of every change.
         let locked = match self.locks.lock_at_once(keys()) {
             Some(guard) => Ok(guard),
             None => Box::pin(in_time(terms, self.locks.lock_all(keys()))).await,
@@ -177,7 +177,7 @@ impl Replica {
         })
     }
 
-    /// Computes one change. `known` is what an earlier edit of the batch has made of the record.
+    /// Computes one change. `known` is the record as an earlier edit of the same batch left it.
     async fn staged<E: Edit>(
         self: &Arc<Self>,
         place: &Place,
@@ -267,7 +267,7 @@ impl Replica {
         Ok(Stored { record, tree_entry, health, actor: None })
     }
 
-    /// Adds to a batch all that a change writes.
+    /// Adds all writes of a change to the batch.
     fn add_to(
         &self,
         changing: &mut Changing,
@@ -311,7 +311,7 @@ impl Replica {
         }
     }
 
-    /// Queues a batch. If the store refuses it at once, this fails before anyone has seen a dot of it.
+    /// Queues a batch. If the store refuses it at once, this fails before any new dot has been exposed.
     fn commit(
         self: &Arc<Self>,
         changing: Changing,
@@ -391,8 +391,8 @@ impl Replica {
         self.hints.doubt();
     }
 
-    /// For edits that changed nothing. The stored record has to be durable before the caller reports success,
-    /// and one that was received in a transition a moment ago may not be.
+    /// Waits until the records of edits that changed nothing are durable, so that the caller can report success. A
+    /// record that was just received in a transition may not be fsynced yet.
     fn already_there(self: &Arc<Self>, changes: &[Queued], terms: &ChangeTerms) -> Committing {
         let is_unsynced =
             |Queued { place, .. }: &Queued| self.layout.is_received(place.vnode, &place.path);
@@ -432,7 +432,7 @@ fn refuse_all<T, R: From<Refusal>>(
     ((0..count).map(|_| Err(R::from(refusal.clone()))).collect(), Committing::default())
 }
 
-/// The keys that come more than once.
+/// The keys that occur more than once.
 fn repeated<E>(edits: &[(Place, E)]) -> BTreeMap<Bytes, Repeated> {
     if edits.len() < 2 {
         return BTreeMap::new();

@@ -20,11 +20,11 @@ impl Replica {
         _held: &KeyGuard,
     ) -> Result<(), Refusal> {
         self.note_corrupt(place.vnode);
-        // In memory first, so that reads from now on don't count.
+        // Update memory first, so that reads of the key stop counting towards a quorum at once.
         self.quarantine.add(place);
         self.vnodes.note_finding();
         let failed = |error: String| {
-            tracing::error!(key = ?place.path, error, "could not keep that a record is damaged");
+            tracing::error!(key = ?place.path, error, "could not persist the quarantine of a damaged record");
             Refusal::StoreFailed
         };
         let before = self

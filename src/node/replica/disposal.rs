@@ -1,4 +1,4 @@
-//! Dropping what this node no longer holds: single records, buckets, whole vnodes.
+//! Drops data for which this node is no longer a replica: single records, buckets, whole vnodes.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use starling_storage::schema::{
 use starling_storage::{Batch, CommitError, ReadError, Space, Syncing};
 use starling_types::{Bucket, PartitionCount, VnodeId};
 
-/// How much is read at once of what an earlier layout may have left.
+/// The page size for scanning records left over from an earlier layout.
 const LEFT_OVER: ScanLimit = ScanLimit { entries: 4_096, bytes: 4 << 20 };
 
 /// Removes a record.
@@ -36,19 +36,17 @@ impl Edit for Drop {
     }
 }
 
-/// Drops what this node no longer holds.
 pub struct Disposal {
     replica: Arc<Replica>,
 }
 
 impl Disposal {
-    /// Drops data of this replica.
     pub fn new(replica: &Arc<Replica>) -> Self {
         Self { replica: Arc::clone(replica) }
     }
 
-    /// Drops a record that an earlier layout left on a disk that went back in time: its key does
-    /// not belong to its vnode, and no other node needs it. Returns whether it was such a record.
+    /// Drops a record left over from an earlier layout on a rolled-back disk: its key does not belong to its vnode, and
+    /// no other node needs it. Returns whether the record was such a leftover.
     pub async fn drop_if_left_over(&self, place: &Place) -> bool {
         let Some(layout) = self.replica.layout.get().filter(|layout| is_left_over(layout, place))
         else {
@@ -56,10 +54,10 @@ impl Disposal {
         };
         match self.drop_one(&layout, place).await {
             Ok(()) => {
-                tracing::warn!(key = ?place.path, vnode = %place.vnode, "dropped what an earlier layout had left")
+                tracing::warn!(key = ?place.path, vnode = %place.vnode, "dropped a record left over from an earlier layout")
             }
             Err(error) => {
-                tracing::error!(key = ?place.path, %error, "what an earlier layout had left can't be dropped")
+                tracing::error!(key = ?place.path, %error, "could not drop a record left over from an earlier layout")
             }
         }
         true
@@ -90,9 +88,8 @@ impl Disposal {
         self.replica.runtime.tasks.in_foreground(dropping).await
     }
 
-    /// Adds to a batch the removal of all that a vnode holds of a bucket: an earlier layout may
-    /// have left it there, on a disk that went back in time. Returns whether there was any. The
-    /// gate has to be closed.
+    /// Adds the removal of a bucket's data in a vnode to the batch. A rolled-back disk may have such data from an
+    /// earlier layout. Returns whether there was any. The gate has to be closed.
     pub async fn empty_of(
         &self,
         batch: &mut Batch,
@@ -136,8 +133,8 @@ impl Disposal {
         Ok(has_emptied)
     }
 
-    /// Adds to a batch the removal of all dates under which records of a bucket are noted: a damaged record does not
-    /// tell its own.
+    /// Adds the removal of a bucket's entries in the date indexes to the batch. They have to be searched for, because
+    /// the dates of a damaged record can't be read.
     async fn forget_dates_of(
         &self,
         batch: &mut Batch,
@@ -207,7 +204,7 @@ impl Disposal {
         self.replica.indexes.sweep_after(batch);
     }
 
-    /// Forgets what is in memory of a vnode that was dropped on disk.
+    /// Clears the in-memory state of a vnode that was dropped on disk.
     pub fn forget(&self, vnode: VnodeId) {
         tracing::debug!(%vnode, "dropped a vnode");
         if !self.replica.runtime.instruments.has(PlantedBug::ActorKeptOnReacquisition) {
@@ -230,8 +227,7 @@ impl Disposal {
     }
 }
 
-/// Whether a record has no reason to be here: its vnode is neither its key's present nor its next
-/// one, nor one that this node has yet to drop.
+/// Whether a record is misplaced: its vnode is not the key's current or next vnode, and is not waiting to be dropped.
 pub fn is_left_over(layout: &Layout, place: &Place) -> bool {
     let state = &layout.state;
     let is_placed = state.vnode_of(&place.path) == place.vnode
@@ -239,7 +235,7 @@ pub fn is_left_over(layout: &Layout, place: &Place) -> bool {
     !is_placed && !is_to_be_dropped(layout, place)
 }
 
-/// Whether a record is one of those that this node held before and has yet to drop.
+/// Whether this node is a former holder of the record and has yet to drop it.
 pub fn is_to_be_dropped(layout: &Layout, place: &Place) -> bool {
     former_of_this(layout).iter().any(|(vnode, bucket)| {
         *vnode == place.vnode && bucket.as_ref().is_none_or(|b| *b == place.path.bucket)

@@ -26,7 +26,7 @@ impl Replica {
         self.last_drop.load(Ordering::SeqCst)
     }
 
-    /// Whether this directory lacks a drop that is finished in a state. It is an older copy then.
+    /// Whether this data directory missed a drop that has finished in `state`. If so, the directory is an old copy.
     pub fn lacks_a_drop(&self, state: &ClusterState) -> bool {
         self.last_drop() < state.features.drops().finished()
             && !self.runtime.instruments.has(PlantedBug::OldCopyKeepsBucket)
@@ -84,7 +84,7 @@ impl Replica {
                     let floor = floors.entry((vnode, minter.actor)).or_default();
                     *floor = record.context().max_counter(minter.actor).max(*floor);
                 }
-                // A damaged record does not tell its dots.
+                // The dots of a damaged record are unknown.
                 Err(_) => self.vnodes.retire_for_good(vnode).await?,
             }
         }

@@ -19,7 +19,7 @@ use starling_types::{ActorId, NodeId};
 
 /// One kind of change. It only computes: it reads no clock and no disk, and never waits.
 pub trait Edit: Send {
-    /// Why nothing is changed.
+    /// The error with which the edit is refused.
     type Refused: From<Refusal> + Send;
 
     /// The nodes for which the change is kept as a hint, in the same batch.
@@ -32,7 +32,7 @@ pub trait Edit: Send {
         false
     }
 
-    /// What to store in place of `now`.
+    /// Decides what to store in place of `now`.
     ///
     /// # Errors
     /// The edit is refused, and nothing is changed.
@@ -42,7 +42,7 @@ pub trait Edit: Send {
 /// A record as it is stored, under its key's lock.
 #[derive(Debug)]
 pub struct Stored {
-    /// On the heap, as all that becomes of it is handed on from step to step.
+    /// Boxed, because the record is moved through many steps.
     pub record: Box<Record>,
     pub tree_entry: TreeEntry,
     pub health: Health,
@@ -50,7 +50,7 @@ pub struct Stored {
     pub actor: Option<ActorId>,
 }
 
-/// What is wrong with a record.
+/// Whether a stored record is intact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Sound,
@@ -62,44 +62,44 @@ pub enum Health {
     Damaged,
 }
 
-/// What is to be stored.
+/// The action that an edit chooses.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "made for each write, which a box would slow down")]
 pub enum Next {
-    /// The stored record. Wrong index entries are corrected.
+    /// Keep the stored record, and correct wrong index entries.
     Keep,
-    /// A new version, in place of those that its writer had seen. The replica gives it its dot.
+    /// Write a new version that replaces the versions in `seen`. The replica mints its dot.
     Write { new: New, seen: Context },
-    /// The merge of both records. Refused if the received one may be older than a purge.
+    /// Merge the received record. Refused if that record may be older than a purge.
     Merge(Received),
-    /// A husk: the record's context without versions.
+    /// Replace the record by a husk: its context without versions.
     Strip,
-    /// Nothing.
+    /// Remove the record.
     Remove,
-    /// Nothing. The key goes into quarantine until another replica's record has been merged.
+    /// Remove the record, and quarantine its key until another replica's record has been merged.
     Quarantine,
-    /// The stored record. Its key leaves quarantine, so that reads count it again.
+    /// Keep the stored record, and release its key from quarantine, so that reads count it again.
     EndQuarantine,
 }
 
-/// What becomes of a change while the disk takes no writes or the node does not serve.
+/// How a change is handled while the disk accepts no writes or the node is not serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenFull {
-    /// It is done all the same.
+    /// The change is applied anyway.
     Done,
-    /// On a full disk it is refused only if it writes something, and a deletion only once the reserve is used up. So a
-    /// full node still confirms to others that it has what they send, and they can drop theirs.
+    /// A full disk refuses the change only if it writes something, and a deletion only once the reserve is used up. So
+    /// a full node can still confirm records that it already has, and the senders can drop their copies.
     RefusedIfItWrites,
 }
 
 /// The conditions and options of a change.
 #[derive(Clone, Debug)]
 pub struct ChangeTerms {
-    /// Refused in any other cluster state.
+    /// The change is refused in any other cluster state.
     pub at: Option<StateStamp>,
     /// The latest time to get the lock and, for a new version, to mint its dot.
     pub deadline: Option<Instant>,
-    /// For how long the machine had been suspended when the deadline was set.
+    /// The machine's total suspended time when the deadline was set.
     pub suspended: Duration,
     pub when_full: WhenFull,
     /// Reads the record from the disk, and compares its indexes with it.
@@ -131,7 +131,7 @@ impl ChangeTerms {
         Self { at: Some(at), ..Self::default() }
     }
 
-    /// For a change that stores what clients write.
+    /// For a change that stores clients' writes.
     pub fn for_clients(at: StateStamp, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), when_full: WhenFull::RefusedIfItWrites, ..Self::at(at) }
     }
@@ -154,13 +154,14 @@ pub struct Changed {
 #[derive(Clone, Debug)]
 pub struct Wrote {
     pub dot: Dot,
-    /// What its writer had seen.
+    /// The context that the writer had seen.
     pub seen: Context,
-    /// What it replaces here.
+    /// The local versions that the new version replaces.
     pub replaced: Vec<Dot>,
 }
 
-/// Ends when the batch of a change is durable or has failed; if nothing was changed, when the stored record is durable.
+/// A future that resolves when a change's batch is durable or has failed. If nothing changed, it resolves when the
+/// stored record is durable.
 ///
 /// It holds the locks of the batch's keys until then, so await it soon. If it is dropped first, a task takes it over.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Stores hints for replicas that did not take a write, and removes them after delivery.
+//! Stores hints for replicas that missed a write, and removes them after delivery.
 //!
 //! A hint is written and removed under the lock of its key, and removed only if it covers no newer write by
 //! then.
@@ -52,12 +52,11 @@ pub struct HintStore {
 }
 
 impl HintStore {
-    /// Stores hints beside this replica's own records.
     pub fn new(replica: &Arc<Replica>) -> Self {
         Self { replica: Arc::clone(replica) }
     }
 
-    /// Keeps hints for replicas that turned out not to take a write. Returns whether any were stored.
+    /// Stores hints for replicas to which a write has failed. Returns whether any were stored.
     pub async fn keep_for(&self, place: &Place, targets: &[NodeId]) -> bool {
         let _guard = self.replica.locks.lock(place.key()).await;
         let mut hints = HintsOfBatch::default();
@@ -67,14 +66,13 @@ impl HintStore {
         }
         let kept = self.commit(hints.batch.clone(), Syncing::AsConfigured).await;
         if let Err(error) = &kept {
-            tracing::warn!(key = ?place.path, %error, "a write could not be kept for a replica");
+            tracing::warn!(key = ?place.path, %error, "could not store a hint for a replica");
             targets.iter().for_each(|target| self.replica.hints.drop_hint(target));
         }
         kept.is_ok()
     }
 
-    /// Keeps a record as a hint for a replica that can't be reached. The hint counts in the answer to a
-    /// client.
+    /// Stores a record as a hint for an unreachable replica. The hint counts towards the client's consistency level.
     pub async fn answer(
         &self,
         at: &StateStamp,
@@ -94,8 +92,8 @@ impl HintStore {
         Ok(Answer::Kept)
     }
 
-    /// Keeps a record as a counted hint; durable when it returns. It is refused in any other state than `at`: its
-    /// bucket may have been dropped since.
+    /// Durably stores a record as a hint that counts towards a consistency level. Refused in any cluster state other
+    /// than `at`, because the bucket may have been dropped since.
     pub async fn keep(
         &self,
         at: &StateStamp,
@@ -116,7 +114,7 @@ impl HintStore {
             false => self.replica.disk.refuse_deletions()?,
         }
         self.replica.layout.refuse_closed(&place.path.bucket)?;
-        // What this node keeps for others would go with it.
+        // This node may be about to leave the cluster, and its hints would be lost.
         if self.replica.layout.get().is_none_or(|layout| layout.may_go()) {
             return Err(Refusal::HintsFull);
         }
@@ -154,8 +152,7 @@ impl HintStore {
         Ok(())
     }
 
-    /// Adopts the purge number of a vnode of which this node is no replica. Refuses one that is lower than a
-    /// number it knows.
+    /// Adopts the purge number of a vnode that this node does not hold. Refuses a number lower than the known one.
     pub async fn adopt_purge_number(
         &self,
         vnode: VnodeId,
@@ -178,8 +175,8 @@ impl HintStore {
         if kept.is_absent() {
             return Ok((kept, purge));
         }
-        // Note the number before the read that counts: a purge first checks that no hint is left, then under
-        // which number hinted records were sent.
+        // Record the number before the final read. A purge first checks that no hint is left, and then checks the
+        // number under which hinted records were sent.
         self.replica.hints.note_told(set.vnode, purge);
         Ok((self.replica.hints.kept_record(&set, path).await?, purge))
     }
@@ -221,8 +218,7 @@ impl HintStore {
         tracing::warn!(key = ?path, "the loss of a damaged hint was accepted");
         let mut batch = Batch::default();
         batch.delete(Space::Hints, key.clone());
-        // Have the hints counted again: this one is included only if it could be read when they were last
-        // counted.
+        // Request a recount: the counts include this hint only if it was readable at the last count.
         self.replica.hints.doubt();
         self.commit(batch, Syncing::Always).await.map_err(|_| Refusal::StoreFailed)?;
         match target {
@@ -261,10 +257,10 @@ impl HintStore {
         let _writing = self.replica.hints.writing.read().await;
         let mut batch = Batch::default();
         gone.iter().for_each(|kept| batch.delete(Space::Hints, kept.key.clone()));
-        // No fsync: a hint that is back after a power cut is delivered again, which changes nothing. A node
-        // fsyncs before it reports that it keeps no hints.
+        // No fsync: a hint that reappears after a power cut is delivered again, which is harmless. A node fsyncs before
+        // it reports that it has no hints.
         if self.commit(batch, Syncing::Later).await.is_err() {
-            // They are delivered again, which changes nothing.
+            // The hints will be delivered again, which is harmless.
             return false;
         }
         for kept in gone {
@@ -293,7 +289,7 @@ impl HintStore {
         self.replica.hints.count_if_in_doubt().await.map_err(|_| Refusal::StoreFailed)
     }
 
-    /// Gives a hint a new date if the old one can't be true, unless the hint has changed since it was read.
+    /// Replaces a hint's date if it is implausible, unless the hint has changed since it was read.
     pub async fn date_anew(&self, kept: &KeptHint, hint: Hint) {
         if self.replica.runtime.time().counts_from(hint.since_ms) == hint.since_ms {
             return;
@@ -316,7 +312,7 @@ impl HintStore {
         }
     }
 
-    /// Commits a change of hints. If that fails, it may be there all the same: they are counted again.
+    /// Commits an update of hints. A failed batch may still have been applied, so a failure triggers a recount.
     async fn commit(&self, batch: Batch, syncing: Syncing) -> Result<(), CommitError> {
         let committed = self.replica.disk.commit(batch, syncing).await;
         committed.inspect_err(|_| self.replica.hints.doubt())
@@ -330,8 +326,8 @@ impl HintStore {
         match unchanged {
             Unchanged::Hint => is_same,
             Unchanged::Own(sent) => {
-                // If this node is no longer a replica, the hint may by now hold a record that was counted in
-                // an answer.
+                // If this node is no longer a replica, the hint may now hold a record that counted towards a
+                // consistency level.
                 let is_own = Hint::decode(&stored).is_ok_and(|hint| hint.record.is_none());
                 is_own && self.holds(&kept.place, sent).await
             }

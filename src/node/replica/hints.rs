@@ -1,9 +1,9 @@
-//! Hinted handoff: a write that a replica did not take is kept for it, and delivered when the
-//! replica is back (Dynamo, section 4.6; correctness, section 4).
+//! Hinted handoff: a write that a replica missed is kept for it, and delivered when the replica is back (Dynamo,
+//! section 4.6; correctness, section 4).
 //!
 //! ```text
-//! a replica keeps        (target, key)           delivers its own record as it is by then
-//! a fallback keeps       (target, key), record   counted in the answer; never dropped for age or space
+//! a replica keeps        (target, key)           delivers its own current record
+//! a fallback keeps       (target, key), record   counts towards the level; never dropped for age or space
 //! `any`, no replica up   (any, key), record      likewise, until one replica has it
 //! ```
 //!
@@ -35,7 +35,7 @@ const HINT_FORMAT: u8 = 1;
 /// How many hints are read at once.
 pub const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 4 << 20 };
 
-/// The target of a hint: one replica, or any of the key's.
+/// The target of a hint: one replica, or `None` for any replica of the key.
 pub type Target = Option<NodeId>;
 
 /// A hint as it is stored.
@@ -43,13 +43,13 @@ pub type Target = Option<NodeId>;
 pub struct Hint {
     /// `None`: this node holds the record itself, as a replica.
     pub record: Option<Bytes>,
-    /// The hint was counted in an answer to a client.
+    /// The hint counted towards the consistency level of a client's write.
     pub is_counted: bool,
-    /// By this node's `LocalTime`.
+    /// The hint's date, in this node's `LocalTime`.
     pub since_ms: u64,
 }
 
-/// Figures of one target's hints.
+/// Statistics of one target's hints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct HintFigures {
     count: u64,
@@ -57,7 +57,6 @@ struct HintFigures {
     oldest_ms: u64,
 }
 
-/// See the module's head.
 pub struct Hints {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -65,7 +64,7 @@ pub struct Hints {
     kept: Mutex<BTreeMap<Target, HintFigures>>,
     /// A batch with a hint has failed, so the hints have to be counted again.
     is_in_doubt: AtomicBool,
-    /// The highest purge number under which this run has sent hinted records of a vnode to others.
+    /// For each vnode, the highest purge number under which this process has sent hinted records to peers.
     told: Mutex<BTreeMap<VnodeId, PurgeNumber>>,
     /// Read-locked while a hint is written. Write-locked to wait until none is being written.
     pub writing: Arc<RwLock<()>>,
@@ -99,7 +98,7 @@ impl Hints {
         Ok(hints)
     }
 
-    /// Counts the stored hints again if that is due. If it fails, it stays due.
+    /// Recounts the stored hints if a recount was requested. After a failure, the request stays pending.
     pub async fn count_if_in_doubt(&self) -> Result<(), ReadError> {
         match self.is_in_doubt.swap(false, Ordering::Relaxed) {
             true => self.count_all().await.inspect_err(|_| self.doubt()),
@@ -129,7 +128,7 @@ impl Hints {
         Ok(())
     }
 
-    /// Has the hints counted again, because a batch that may have held one has failed.
+    /// Requests a recount, because a batch that may have contained a hint has failed.
     pub fn doubt(&self) {
         self.is_in_doubt.store(true, Ordering::Relaxed);
     }
@@ -147,7 +146,7 @@ impl Hints {
         told.get(&vnode).copied().unwrap_or_default()
     }
 
-    /// Whether hints are kept for a node, by the counts.
+    /// Whether there are hints for a node, according to the in-memory counts.
     pub fn has_for(&self, node: &NodeId) -> bool {
         self.lock().get(&Some(node.clone())).is_some_and(|kept| kept.count > 0)
     }
@@ -157,7 +156,7 @@ impl Hints {
         self.lock().values().map(|kept| kept.bytes).sum()
     }
 
-    /// The targets that have hints, by the counts.
+    /// The targets that have hints, according to the in-memory counts.
     pub fn targets(&self) -> Vec<Target> {
         self.lock().iter().filter(|(_, kept)| kept.count > 0).map(|(t, _)| t.clone()).collect()
     }
@@ -195,25 +194,23 @@ pub fn record_of_hint(value: &[u8]) -> Option<Bytes> {
 }
 
 impl Hint {
-    /// Reads a hint.
     pub fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
         frame::decode(value, HINT_FORMAT)
     }
 
-    /// The stored form.
     pub fn encode(&self) -> Bytes {
         frame::encode(HINT_FORMAT, self)
     }
 }
 
-/// Whether a stored hint is damaged. One that a newer release wrote is not.
+/// Whether a stored hint is damaged. A newer release's format is not damage.
 pub(super) fn is_damaged(key: &[u8], value: &[u8]) -> bool {
     use frame::FrameError::{Checksum, Malformed};
     parse_hint_key(key).is_err() || matches!(Hint::decode(value), Err(Checksum | Malformed))
 }
 
 impl Hints {
-    /// Adds the hints for replicas that are known not to take a write. Needs the key's lock.
+    /// Adds hints for replicas that are known to be unavailable for a write. Needs the key's lock.
     pub(super) async fn add_for_absent(
         &self,
         hints: &mut HintsOfBatch,
@@ -223,13 +220,13 @@ impl Hints {
         if absent.is_empty() || self.runtime.instruments.has(PlantedBug::SkippedHint) {
             return;
         }
-        // Taken only once: a second time would wait behind a count, which waits for the first.
+        // Lock only once. A second read lock could deadlock behind a recount that waits for the first.
         if hints.writing.is_none() {
             hints.writing = Some(Arc::clone(&self.writing).read_owned().await);
         }
         let batch = &mut hints.batch;
         for (i, target) in absent.iter().enumerate() {
-            // A node that takes its own place again is there twice: as it was, and as it is to be.
+            // A node that replaces itself is listed twice, with its old and its new incarnation.
             if absent[..i].contains(target) {
                 continue;
             }
@@ -240,14 +237,14 @@ impl Hints {
             let bytes = (key.len() + value.len()) as u64;
             let there = self.disk.store.get(Space::Hints, key.clone()).await;
             match there.map(|there| there.map(|there| (Hint::decode(&there), there))) {
-                // Keep the record that was counted in an answer. Its delivery also sends this
-                // node's own record.
+                // Keep the record, which counted towards a consistency level. Its delivery also sends this node's own
+                // record.
                 Ok(Some((Ok(Hint { record: Some(_), .. }), there))) => {
                     batch.put(Space::Hints, key, there);
                     continue;
                 }
                 Ok(Some((Ok(_), _))) => {}
-                // Don't overwrite a hint that can't be read: it may have been counted in an answer.
+                // Don't overwrite an unreadable hint: it may have counted towards a consistency level.
                 Ok(Some((Err(_), _))) | Err(_) => {
                     self.drop_hint(target);
                     continue;
@@ -262,7 +259,7 @@ impl Hints {
         }
     }
 
-    /// Notes for a simulation that replicas did not take a write, and that it is kept for them.
+    /// Tells the simulator that replicas missed a write and get hints for it.
     pub fn note_untaken(&self, targets: &[NodeId], path: &KeyPath, dot: Dot) {
         for target in targets {
             self.runtime.instruments.untaken(target, path, dot);
@@ -300,7 +297,7 @@ impl Hints {
         u64::from(matches!(self.disk.store.get(Space::Hints, key).await, Ok(Some(_))))
     }
 
-    /// Whether any hint is stored here, by a look at the disk; true if that fails.
+    /// Whether any hint is on disk. Returns true if the read fails.
     pub async fn keeps_hints(&self) -> bool {
         let found = self.disk.store.scan(Space::Hints, KeyRange::all(), ScanLimit::ONE).await;
         found.map_or(true, |page| !page.entries.is_empty())
@@ -313,9 +310,8 @@ impl Hints {
         if self.keeps_hints().await && self.has_some_hint(vnode).await? {
             return Ok(false);
         }
-        // Hints that were removed before this look must not be back after a power cut, so fsync. Do
-        // it after the look: a hint removed between an earlier fsync and the look could come back
-        // unnoticed.
+        // Fsync, so that removed hints can't reappear after a power cut. The fsync must follow the scan, to cover every
+        // removal that the scan saw.
         let synced = self.disk.store.sync().await.inspect_err(|_| self.disk.look());
         synced.map_err(|error| ReadError::Io {
             space: Space::Hints,
@@ -324,10 +320,10 @@ impl Hints {
         Ok(true)
     }
 
-    /// Whether a look at the disk finds a hint for some key of a partition.
+    /// Whether the disk has a hint for any key of a partition.
     async fn has_some_hint(&self, vnode: VnodeId) -> Result<bool, ReadError> {
         // Don't rely on the counts alone: they may lack a hint that was just written.
-        let layout = self.layout.get().expect("hints are of a layout");
+        let layout = self.layout.get().expect("a node with hints has a layout");
         let named = layout.peers.iter().map(|peer| Some(peer.id.clone()));
         let targets: BTreeSet<Target> = named.chain(self.targets()).chain([None]).collect();
         for target in targets {
@@ -349,7 +345,7 @@ impl Hints {
         Ok(false)
     }
 
-    /// Figures for operators.
+    /// Statistics for operators.
     pub fn hints_view(&self) -> Vec<HintsView> {
         let time = self.runtime.time();
         let view = |(target, kept): (&Target, &HintFigures)| HintsView {

@@ -1,4 +1,4 @@
-//! What this node still holds of a bucket, deleted keys and hints included.
+//! Finds out whether this node still has data of a bucket, including deleted keys and hints.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ use starling_types::{Bucket, Order, PartitionId, ReplicationFactor, VnodeId};
 /// How much is read at once. A page is dropped before the next one is read.
 pub(super) const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
-/// After so many deleted keys no value is looked for any more: the bucket is not empty.
+/// The search for a live value stops after this many deleted keys. The bucket is not empty either way.
 const MOST_LOOKED_AT: usize = 50_000;
 
 impl Replica {
-    /// What this node holds of a bucket in this cluster state; `None`: nothing. Looks at all that is on the disk,
-    /// also at what an earlier layout has left.
+    /// Summarizes this node's data of a bucket in the cluster state `at`; `None` if there is none. Checks the whole
+    /// disk, including leftovers from an earlier layout.
     pub(crate) async fn holdings(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -37,12 +37,12 @@ impl Replica {
         }
         held.has_values = self.quarantine.places().iter().any(|it| it.path.bucket == *bucket);
         let has_records = !held.has_values && self.look_at_records(bucket, &mut held).await?;
-        // What was written meanwhile belongs to another state.
+        // The result is invalid if the cluster state changed during the scan.
         self.layout.refuse_stale(at)?;
         Ok((has_records || held.has_values || held.has_hints).then_some(held))
     }
 
-    /// The ranges in which hints of a bucket may be: one for each target and vnode with any hints on the disk.
+    /// The ranges that may contain hints of a bucket: one for each target and vnode with any hints on disk.
     pub(super) async fn hint_ranges_of(&self, bucket: &Bucket) -> Result<Vec<KeyRange>, Refusal> {
         let (mut ranges, mut left) = (Vec::new(), KeyRange::all());
         loop {
@@ -61,8 +61,8 @@ impl Replica {
         }
     }
 
-    /// The ranges in which records of a bucket may be. By these, the store need not read what other buckets have beside
-    /// this one, which may be large.
+    /// The ranges that may contain records of a bucket. They let the store skip the records of neighbouring buckets,
+    /// which may be large.
     pub(super) async fn ranges_of(&self, bucket: &Bucket) -> Result<Vec<KeyRange>, Refusal> {
         let partitions = self.layout.get().ok_or(Refusal::NotServing)?.state.partitions;
         let mut ranges = Vec::new();
@@ -95,7 +95,8 @@ impl Replica {
         Ok(count > 0)
     }
 
-    /// Whether one of these records has a value. Notes how long deleted ones stay that come before it.
+    /// Whether any of the records has a live value. Notes in `held` the remaining grace period of the deleted records
+    /// before it.
     async fn has_value(&self, records: Vec<(Bytes, Bytes)>, held: &mut Holdings) -> bool {
         for (key, stored) in records {
             match Summary::from_stored_bytes(&stored) {
@@ -109,7 +110,7 @@ impl Replica {
         false
     }
 
-    /// How long a deleted key is certain to stay.
+    /// The minimum time until a deleted key can be purged.
     async fn grace_left_ms(&self, key: Bytes, record: &Summary) -> u64 {
         let Ok((_, path)) = parse_record_key(&key) else { return 0 };
         let grace_ms = self.layout.grace_ms(&path.bucket);
@@ -127,7 +128,7 @@ impl Replica {
     }
 }
 
-/// What is left of ranges once a page of them was read.
+/// The parts of `ranges` from `next` on.
 pub(super) fn resumed(mut ranges: Vec<KeyRange>, next: Bytes) -> Vec<KeyRange> {
     let done = ranges.iter().position(|range| range.contains(&next)).unwrap_or(ranges.len());
     ranges.drain(..done);

@@ -17,7 +17,7 @@ const LONGEST: Duration = Duration::from_secs(60);
 /// Why a removal was not permitted.
 pub const HELD: &str = "a backup is making its checkpoints";
 
-/// The most holds at once.
+/// The maximum number of concurrent holds.
 const MOST_HOLDS: usize = 64;
 
 #[derive(Clone, Copy, Debug)]

@@ -16,21 +16,20 @@ use starling_storage::schema::{bucket_range, keys_range};
 use starling_storage::{Page, ScanLimit, Space};
 use starling_types::{Key, KeyPath, KeyRange, Order, VnodeId};
 
-/// Larger records are not sent with others. Whoever needs them reads them one by one, once there is memory for
-/// them.
+/// Larger records are not sent in a page. The coordinator reads them one by one, once it has memory for them.
 const LARGE_RECORD_BYTES: usize = 64 << 10;
 
-/// What is read of one vnode.
+/// The planned read of one vnode.
 struct VnodeReading {
     vnode: VnodeId,
     part: Part,
-    /// Of `Space::Records`.
+    /// A range in `Space::Records`.
     range: KeyRange,
     /// The damaged record before which the range ends.
     damaged: Option<Bytes>,
 }
 
-/// What was read of one vnode.
+/// The records read from one vnode.
 struct Read {
     reading: VnodeReading,
     entries: Vec<(Bytes, Bytes)>,
@@ -39,8 +38,8 @@ struct Read {
 }
 
 impl Replica {
-    /// This node's records of a bucket in some vnodes, for a read that counts towards R. Answers for the first
-    /// of the vnodes, as far as records and bytes allow.
+    /// Lists this node's records of a bucket in some vnodes, for a read that counts towards R. Covers the vnodes in
+    /// order, until the record or byte limit is reached.
     pub(crate) async fn list(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -92,7 +91,7 @@ impl Replica {
         Ok(VnodeReading { vnode, part, range, damaged })
     }
 
-    /// Reads a page of all ranges. If a part of them can't be read, reads only the first of them.
+    /// Reads one page across all ranges. If some part is unreadable, reads only the first range.
     async fn read_all(
         self: &Arc<Self>,
         readings: &mut Vec<Result<VnodeReading, Refusal>>,
@@ -134,7 +133,7 @@ impl Replica {
         for (stored_key, stored) in entries {
             let key = Key::new(stored_key.slice(before_key..)).map_err(|_| Refusal::StoreFailed)?;
             let path = KeyPath { bucket: ask.bucket.clone(), key };
-            // A disk that went back in time may hold what an earlier layout has left.
+            // A rolled-back disk may have leftovers from an earlier layout.
             if layout.state.vnode_of(&path) != vnode && layout.state.next_vnode_of(&path) != vnode {
                 continue;
             }
@@ -155,7 +154,7 @@ impl Replica {
     }
 }
 
-/// Checkpoints in the deleted records with which a vnode's range begins.
+/// Computes checkpoints for the run of deleted records at the start of a vnode's range.
 async fn checkpoints(
     replica: &Replica,
     ask: &ListAsk,
@@ -173,7 +172,7 @@ async fn checkpoints(
     Ok(ListedPage { records: skipped.map(checkpoint).collect::<Result<_, _>>()?, rest: None })
 }
 
-/// Divides a page among the ranges that it was read from, up to the one in which it ends.
+/// Splits a page by the ranges that it was read from. Omits the ranges after the page's end.
 fn divide(readings: Vec<Result<VnodeReading, Refusal>>, page: Page) -> Vec<Result<Read, Refusal>> {
     let mut entries = page.entries.into_iter().peekable();
     let mut divided = Vec::with_capacity(readings.len());

@@ -1,5 +1,5 @@
-//! The one lock of each key: every change of a record reads, computes and applies under it
-//! (correctness, section 2, "One lock").
+//! Per-key locks. Every change of a record is read, computed and applied under its key's lock (correctness, section 2,
+//! "One lock").
 //!
 //! Keys share a fixed number of locks, so that memory stays bounded. This can't deadlock: a task
 //! holds one lock, or takes several in a fixed order.
@@ -15,7 +15,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio::sync::{Mutex, OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A power of two: 64 writers at once meet on one lock by chance once in about 130 writes.
+/// A power of two. With 64 concurrent writers, about 1 write in 130 collides with another key's lock.
 const STRIPES: usize = 8_192;
 
 /// All locks of a node.
@@ -32,7 +32,7 @@ pub struct KeyGuard {
     _gate: OwnedRwLockReadGuard<()>,
 }
 
-/// Held while no record changes.
+/// Blocks all changes of records while it is held.
 #[derive(Debug)]
 pub struct ClosedGate {
     _gate: OwnedRwLockWriteGuard<()>,
@@ -68,8 +68,7 @@ impl KeyLocks {
         for stripe in stripes {
             guards.push(Arc::clone(&self.stripes[stripe]).lock_owned().await);
         }
-        // Take the gate only once: a second time would wait behind a task that is closing it, which
-        // waits for the first.
+        // Take the gate only once. A second read lock could deadlock behind a task that is closing the gate.
         KeyGuard { _guards: guards, _gate: self.open_gate().await }
     }
 

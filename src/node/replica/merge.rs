@@ -18,14 +18,14 @@ use starling_protocol::cluster::StateStamp;
 use starling_storage::Syncing;
 use starling_types::{KeyPath, NodeId, VnodeId};
 
-/// How many records of a vnode are merged at once, in the background. Their keys are locked until they are on the disk:
-/// many more, and clients' writes of other keys would wait too.
+/// How many records of a vnode a background merge commits at once. Their locks are held until the commit ends, so a
+/// much larger number would delay clients' writes of other keys.
 const MERGED_TOGETHER: usize = 512;
 
 /// Records of one vnode, as they are sent.
 pub type Records = Vec<(KeyPath, Carried)>;
 
-/// For each received record the merged one, if it differs from the received one.
+/// The result for each received record: the merged record, if it differs from the received one.
 pub type Merged = Vec<(KeyPath, Result<Option<Carried>, Refusal>)>;
 
 /// A received record and its place, or why it is refused.
@@ -38,7 +38,7 @@ pub struct Received {
     pub(super) digest: u64,
     pub(super) carried: Carried,
     pub(super) from: NodeId,
-    /// What was read before the lock was taken: a bug that a simulation plants.
+    /// The local record, read before the lock was taken. Only a planted bug of the simulator sets this.
     pub(super) too_early: Option<Box<Record>>,
 }
 
@@ -108,8 +108,7 @@ impl Replica {
             *received.record = Record::absent();
         }
         self.layout.refuse_misplaced(place).or_else(|refusal| {
-            // If the sender's epoch is another one, report that instead: the key may belong here in that
-            // epoch.
+            // If the sender's epoch differs, report that instead: the key may belong here in that epoch.
             self.layout.refuse_stale(at)?;
             Err(refusal)
         })?;
@@ -181,7 +180,7 @@ impl Replica {
         self.merge_together(edits, &ChangeTerms::for_clients(*at, deadline)).await
     }
 
-    /// Merges some records after the others, so that clients' writes get to their locks in between.
+    /// Merges records in chunks, so that clients' writes can take the locks in between.
     async fn merge_by_turns(self: &Arc<Self>, edits: Vec<Arriving>, terms: &ChangeTerms) -> Merged {
         let mut merged = Merged::with_capacity(edits.len());
         let mut left = edits.into_iter().peekable();

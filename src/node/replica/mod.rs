@@ -80,12 +80,12 @@ pub struct Replica {
     key_waiters: KeyWaiters,
     pub holds: holds::Holds,
     pub sending: Sending,
-    /// For writes that replace whatever is there.
+    /// Orders the writes that have no context.
     pub turns: Turns,
     pub locks: KeyLocks,
     pub past_roots: PastRoots,
     pub uncompared: Arc<Uncompared>,
-    /// An actor was retired in memory only: this run must not end as a clean one.
+    /// An actor was retired in memory only, so this run must not be recorded as a clean shutdown.
     pub is_tainted: AtomicBool,
     last_drop: AtomicU64,
 }
@@ -121,8 +121,8 @@ impl Replica {
         })
     }
 
-    /// Retires a vnode's actor in memory. The run can no longer end as a clean one, so that a
-    /// restart retires it too.
+    /// Retires a vnode's actor in memory. Also rules out a clean shutdown, so that the next start retires the actor
+    /// too.
     pub(super) fn retire(&self, vnode: VnodeId, why: Retirement) {
         self.is_tainted.store(true, Ordering::SeqCst);
         if self.vnodes.retire(vnode) {
@@ -131,9 +131,8 @@ impl Replica {
         }
     }
 
-    /// Whether another node or a client knows more of this vnode's own writes than the vnode does. If so, the
-    /// vnode has lost history, or was lied to, and its actor is retired (correctness, section 2, retirement
-    /// 5).
+    /// Checks whether a peer or client has seen dots of this vnode's actor that the vnode lacks. If so, the vnode has
+    /// lost history or the context is forged, and the actor is retired (correctness, section 2, retirement 5).
     pub(super) fn look_for_lost_history(
         &self,
         place: &Place,
@@ -157,18 +156,18 @@ impl Replica {
         self.retire(vnode, Retirement::CorruptRecord);
     }
 
-    /// Marks a vnode as incomplete, as it may lack acknowledged data. A sole replica is not marked: it has
-    /// all that there is, and only the key that can't be read stays refused.
+    /// Marks a vnode as incomplete, because it may lack acknowledged data. A sole replica is not marked, since no other
+    /// copy exists. It refuses only the unreadable key.
     pub async fn mark_incomplete(&self, vnode: VnodeId) -> Result<(), Refusal> {
         if self.layout.get().is_some_and(|layout| layout.replicas_of(vnode).places() == 1) {
             return Ok(());
         }
-        // Whoever has found the damage may give up meanwhile. It is marked in memory by then.
+        // The guard triggers the repair even if the caller is cancelled here. The in-memory mark is set by then.
         let mending = MendingDue(&self.runtime.due);
         let marked = self.vnodes.mark_incomplete([vnode]).await;
         drop(mending);
         marked.map_err(|error| {
-            tracing::error!(%vnode, %error, "could not keep that the vnode is incomplete");
+            tracing::error!(%vnode, %error, "could not mark the vnode as incomplete on disk");
             Refusal::StoreFailed
         })
     }
@@ -179,12 +178,12 @@ impl Replica {
         if matches!(error, ReadError::Corrupt { .. }) {
             self.note_corrupt(vnode);
             if let Err(refusal) = self.mark_incomplete(vnode).await {
-                tracing::error!(%vnode, %refusal, "could not keep that the vnode is incomplete");
+                tracing::error!(%vnode, %refusal, "could not mark the vnode as incomplete on disk");
             }
         }
     }
 
-    /// Refuses a change of another epoch than this node's. Needs the key's lock.
+    /// Refuses a change whose epoch differs from this node's. Needs the key's lock.
     pub(super) fn admit(&self, at: &StateStamp, _held: &KeyGuard) -> Result<(), Refusal> {
         if self.runtime.instruments.has(PlantedBug::EpochCheckedBeforeCommit) {
             return Ok(());

@@ -11,9 +11,9 @@ use starling_types::{PurgeNumber, VnodeId};
 use std::sync::Arc;
 
 impl Replica {
-    /// Checks the purge number of a key's record, as [`Self::meet_purge_number`] does. While the key moves to
-    /// another vnode, the numbers of the two vnodes don't compare. Nothing is purged then, and the epoch
-    /// shows which records are outdated.
+    /// Checks the purge number of a key's record, as [`Self::meet_purge_number`] does. While the key moves to another
+    /// vnode, the numbers of the two vnodes are not comparable. Nothing is purged then, and the epoch shows which
+    /// records are outdated.
     pub(super) async fn meet_number_of(
         self: &Arc<Self>,
         place: &Place,
@@ -56,7 +56,7 @@ impl Replica {
             }
         }
         self.vnodes.enter_purge(vnode, number).await.map_err(|error| {
-            tracing::error!(%vnode, %error, "a purge number could not be kept");
+            tracing::error!(%vnode, %error, "could not persist a purge number");
             Refusal::StoreFailed
         })
     }

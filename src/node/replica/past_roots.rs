@@ -1,11 +1,10 @@
 //! The roots that vnodes had when this node adopted an epoch with former holders (correctness, section 7,
 //! rule 15).
 //!
-//! A former holder takes no writes, so its root mostly equals the one that the present replicas had when that
-//! epoch began; clients' writes have changed theirs since. Writes and merges lose nothing, and nothing of
-//! such a partition is purged. So if a present replica has ever had the former holder's root, it lacks
-//! nothing that the former holder has. This proves nothing once this node has dropped the vnode, or has found
-//! anything missing or wrong.
+//! A former holder receives no writes, so its root usually equals the root that the current replicas had when that
+//! epoch began. Clients' writes have changed their roots since. Writes and merges lose nothing, and such a partition is
+//! not purged. So a current replica that has ever had the former holder's root has all of that holder's data. The proof
+//! is void once this node has dropped the vnode, or has found missing or wrong data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,10 +16,9 @@ use crate::replica::trees::Trees;
 use crate::replica::vnodes::Vnodes;
 use starling_types::VnodeId;
 
-/// How many epochs back roots are kept. A former holder that was down for longer lists what it holds.
+/// The number of epochs for which roots are kept. A former holder that was down for longer has to list its keys.
 const MOST: usize = 4;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct PastRoots(Mutex<EpochRoots>);
 
@@ -58,8 +56,8 @@ impl PastRoots {
         }
     }
 
-    /// Whether a vnode had this root when one was noted. Always false during a transition: a node that
-    /// receives a vnode needs all that is here now.
+    /// Whether `root` is one of the vnode's recorded roots. Always false during a transition: a node that receives a
+    /// vnode needs all of its current data.
     pub fn had(&self, layout: &Layout, vnodes: &Vnodes, vnode: VnodeId, root: u64) -> bool {
         let kept = self.lock();
         layout.state.transition.is_none()

@@ -14,24 +14,22 @@ use starling_storage::frame;
 use starling_storage::schema::{parse_record_key, vnode_range};
 use starling_types::{KeyRange, Order, VnodeId};
 
-/// The format of an entry, which holds nothing.
+/// The format of a stored entry, which has no payload.
 const FORMAT: u8 = 1;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Quarantine {
     keys: Mutex<BTreeSet<Bytes>>,
 }
 
 impl Quarantine {
-    /// Reads what is persisted.
     pub async fn load(directory: Directory<'_>) -> Result<Self, DirectoryError> {
         let entries = directory.all(Space::Quarantine).await?;
         let keys = entries.into_iter().map(|(key, _)| key).collect();
         Ok(Self { keys: Mutex::new(keys) })
     }
 
-    /// What is stored for a key that is in it.
+    /// The value stored for a quarantined key.
     pub(super) fn entry() -> Bytes {
         frame::encode(FORMAT, &())
     }
@@ -41,18 +39,15 @@ impl Quarantine {
         self.lock().insert(place.key().clone());
     }
 
-    /// Whether a key is in it.
     pub fn has(&self, place: &Place) -> bool {
         let keys = self.lock();
         !keys.is_empty() && keys.contains(place.key())
     }
 
-    /// How many keys are in it.
     pub fn count(&self) -> usize {
         self.lock().len()
     }
 
-    /// Whether any key of a vnode is in it.
     pub fn has_any_of(&self, vnode: VnodeId) -> bool {
         self.places().iter().any(|place| place.vnode == vnode)
     }
@@ -76,12 +71,11 @@ impl Quarantine {
         self.lock().retain(|key| !range.contains(key));
     }
 
-    /// Removes a key.
     pub fn forget_key(&self, place: &Place) {
         self.lock().remove(place.key());
     }
 
-    /// All keys in it, with their vnodes.
+    /// All quarantined keys, with their vnodes.
     pub fn places(&self) -> Vec<Place> {
         let places = |key: &Bytes| {
             let (vnode, path) = parse_record_key(key).ok()?;

@@ -15,7 +15,7 @@ use starling_protocol::cluster::StateStamp;
 use starling_storage::{Cached, ReadError, Space};
 use starling_types::{PurgeNumber, VnodeId};
 
-/// How many bytes of records are held at once while only a part of each is wanted.
+/// The limit on the record bytes in memory when only a part of each record is needed.
 const READ_AT_ONCE: usize = 1 << 20;
 
 /// Why a stored record could not be read.
@@ -57,7 +57,7 @@ impl Replica {
         }
     }
 
-    /// What is stored under a key, for a read that counts towards R, and the purge number under which it was read.
+    /// Reads a key for a read that counts towards R. Returns the record and the purge number under which it was read.
     pub async fn read<T: Default>(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -76,8 +76,8 @@ impl Replica {
         record.map(|record| (record, purge)).map_err(|why| self.unreadable(place, why))
     }
 
-    /// What is stored under many keys, for reads that count towards R. `None` where only a read of the key by itself
-    /// can tell, and for all that come after so many bytes of records.
+    /// Reads many keys for reads that count towards R. Returns `None` for keys that have to be read individually, and
+    /// for all keys after the byte limit.
     pub async fn read_many<T: Default>(
         &self,
         at: &StateStamp,
@@ -123,7 +123,7 @@ impl Replica {
         }
     }
 
-    /// The stored record of a key, once all changes of it that are under way have ended.
+    /// Reads a key's stored record after its pending changes have finished.
     pub async fn carried_when_settled(
         self: &Arc<Self>,
         place: &Place,
@@ -132,7 +132,7 @@ impl Replica {
         self.carried(place).await
     }
 
-    /// What kind of record is stored; `None` where it can't be read.
+    /// The tree entry of the stored record; `None` if the record is unreadable.
     pub async fn tree_entry(&self, place: &Place) -> Option<TreeEntry> {
         let loaded = self.load(place, |bytes| Summary::from_stored_bytes(&bytes)).await;
         loaded.ok().map(|summary| TreeEntry::of(&summary.unwrap_or_default()))
@@ -144,7 +144,8 @@ impl Replica {
         loaded.ok().map(Option::unwrap_or_default)
     }
 
-    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then its records count as they are.
+    /// Whether a vnode has all acknowledged data, except for keys in quarantine. Only then do its records count without
+    /// further checks.
     pub fn is_whole(&self, vnode: VnodeId) -> bool {
         let is_complete = !self.vnodes.is_incomplete(vnode)
             || self.runtime.instruments.has(PlantedBug::IncompleteCounts);
@@ -175,7 +176,7 @@ impl Replica {
         }
     }
 
-    /// What to answer to a read that met an unreadable record.
+    /// Handles an unreadable record, and returns the refusal for the read.
     pub(super) fn unreadable(self: &Arc<Self>, place: &Place, why: Unreadable) -> Refusal {
         match why {
             Unreadable::Failed => {
@@ -199,7 +200,7 @@ impl Replica {
     }
 }
 
-/// Loads the records of these keys into memory, so that reading them one by one is quick. One key gains nothing by it.
+/// Prefetches the records of these keys, so that reading them one by one is fast. Does nothing for a single key.
 pub async fn warm(replica: &Replica, places: impl Iterator<Item = &Place>) {
     if places.size_hint().1.is_some_and(|most| most < 2) {
         return;

@@ -1,6 +1,6 @@
-//! Keys whose records are being sent to other replicas: they are not purged (correctness, section
-//! 6, "Strip"). This holds for all vnodes of a key: if its bucket's n changes, a write that was
-//! minted in one vnode may go on in another.
+//! Tracks keys whose records are being sent to other replicas, so that they are not purged (correctness, section 6,
+//! "Strip"). This covers all vnodes of a key: if its bucket's n changes, a write that was minted in one vnode may
+//! continue in another.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,7 +9,6 @@ use foldhash::HashMap;
 use crate::layout::Place;
 use starling_types::{Bucket, KeyPath};
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Sending {
     keys: Arc<Mutex<HashMap<KeyPath, u32>>>,
@@ -23,7 +22,7 @@ pub struct SendGuard {
 }
 
 impl Sending {
-    /// A key's record is being sent until the guard is dropped.
+    /// Marks a key's record as being sent until the guard is dropped.
     pub fn begin(&self, path: &KeyPath) -> SendGuard {
         let path = path.clone();
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);

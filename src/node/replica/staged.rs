@@ -1,4 +1,4 @@
-//! What a change makes of a record: it is computed here, under the key's lock, and committed by [`super::change`].
+//! Computes the change of a record under the key's lock. [`super::change`] commits it.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use starling_protocol::causality::{Context, Liveness, New, Record, encode_with_d
 use starling_storage::Batch;
 use starling_types::ActorId;
 
-/// What a change does to the stored record.
+/// The store operation of a change.
 pub(super) enum Act {
     Nothing,
     Put(Bytes),
@@ -36,7 +36,7 @@ pub(super) struct Staged {
 }
 
 impl Staged {
-    /// One that leaves the record as it is.
+    /// A change that leaves the record as it is.
     fn keeping(stored: Stored) -> Self {
         let Stored { record, tree_entry, health, .. } = stored;
         let changed = Changed {
@@ -62,7 +62,7 @@ impl Staged {
             && !self.changed.record.heads().all(|head| head.is_deletion())
     }
 
-    /// What changes in the indexes.
+    /// The change of the record's tree entry, relative to the entry in the indexes.
     pub fn in_indexes(&self) -> TreeEntryChange {
         let before = match self.changed.health {
             Health::WrongIndexes(indexed) => indexed,
@@ -73,7 +73,7 @@ impl Staged {
 }
 
 impl Replica {
-    /// Does what has to be on the disk before a change is computed. Most changes need nothing of it.
+    /// Persists any state that has to be on disk before the change is computed. Most changes need none.
     pub(super) async fn prepare(
         self: &Arc<Self>,
         place: &Place,
@@ -175,7 +175,7 @@ impl Replica {
         (new, seen): (New, Context),
         terms: &ChangeTerms,
     ) -> Result<Staged, Refusal> {
-        // It was there a moment ago. Where another key's batch has failed since, no dot is minted.
+        // `prepare` ensured an actor. If another key's failed batch has retired it since, no dot is minted.
         let Minter { actor, floor } =
             self.vnodes.current(place.vnode).ok_or(Refusal::StoreFailed)?;
         if terms.deadline.is_some_and(|at| self.runtime.is_too_late(at, terms.suspended)) {
@@ -195,7 +195,7 @@ impl Replica {
         Ok(staged)
     }
 
-    /// The actor of a place's vnode. It is drawn if there is none.
+    /// The actor of a place's vnode. Creates one if there is none.
     pub(super) async fn actor_of(&self, place: &Place) -> Result<ActorId, Refusal> {
         if self.vnodes.current(place.vnode).is_none() {
             self.draw_minter(place).await?;
@@ -203,8 +203,8 @@ impl Replica {
         self.vnodes.current(place.vnode).map(|minter| minter.actor).ok_or(Refusal::StoreFailed)
     }
 
-    /// Draws and persists a new actor, and one for each other vnode of this node that lacks one. If that fails,
-    /// no dot is minted.
+    /// Creates and persists an actor for this vnode, and for every other local vnode that lacks one. If that fails, no
+    /// dot is minted.
     async fn draw_minter(&self, place: &Place) -> Result<(), Refusal> {
         let own = self.layout.get().map(|layout| layout.own_vnodes()).unwrap_or_default();
         let vnodes = own.into_iter().filter(|vnode| *vnode != place.vnode).chain([place.vnode]);

@@ -1,7 +1,6 @@
-//! A record's index entries: its digest in the hash tree and, for one that is to be purged some time, an
-//! entry that says since when it is as it is. They depend on the record alone, never on the present
-//! time. Both change in the record's own batch (correctness, section 8), under the
-//! key's lock, so they match the record after any crash.
+//! A record's index entries: its digest in the hash tree and, if it will be purged, an entry with the time of its last
+//! change. Which entries exist depends only on the record, never on the current time. Both are written in the record's
+//! own batch (correctness, section 8), under the key's lock, so they match the record after any crash.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,13 +18,13 @@ use starling_types::KeyPath;
 /// The format of [`Deleted`].
 const DELETED_FORMAT: u8 = 1;
 
-/// What kind of record a key has, and its digest.
+/// The kind of a key's record, and its digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TreeEntry {
     /// No record.
     #[default]
     Absent,
-    /// A record with a value that lives without end.
+    /// A record with a value that never expires.
     Live(u64),
     /// A record that may be purged from this date on, in ms since 1970: until then a value is alive, or a
     /// write with an `Idempotency-Key` is remembered.
@@ -36,12 +35,12 @@ pub enum TreeEntry {
     Husk(u64),
 }
 
-/// What a record that is to be purged still has.
+/// The kind of a record that will be purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeletedKind {
     Tombstones,
     Husk,
-    /// Versions that may go from a date on, which is in the entry's key. From feature level 1 on.
+    /// Versions that may be purged from the date in the entry's key. Needs feature level 1.
     Dated,
 }
 
@@ -49,19 +48,17 @@ pub enum DeletedKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deleted {
     pub kind: DeletedKind,
-    /// Of exactly this record.
+    /// The digest of the record that this entry describes.
     pub digest: u64,
-    /// By this node's `LocalTime`.
+    /// The entry's date, in this node's `LocalTime`.
     pub since_ms: u64,
 }
 
 impl Deleted {
-    /// Reads an entry.
     pub fn decode(value: &[u8]) -> Result<Self, frame::FrameError> {
         frame::decode(value, DELETED_FORMAT)
     }
 
-    /// The entry's value.
     pub fn encode(&self) -> Bytes {
         frame::encode(DELETED_FORMAT, self)
     }
@@ -96,7 +93,7 @@ impl TreeEntry {
         }
     }
 
-    /// What `Space::Deletes` says of it.
+    /// The kind and digest for the record's entry in `Space::Deletes`, if it has one.
     pub const fn deleted(self) -> Option<(DeletedKind, u64)> {
         match self {
             Self::Tombstones(digest) => Some((DeletedKind::Tombstones, digest)),
@@ -116,19 +113,19 @@ impl TreeEntry {
     }
 }
 
-/// A record's change as its indexes see it.
+/// A record's tree entry before and after a change.
 #[derive(Clone, Copy, Debug)]
 pub struct TreeEntryChange {
     pub before: TreeEntry,
     pub after: TreeEntry,
 }
 
-/// Where a key lies in its vnode's tree.
+/// The leaf of a key in its vnode's tree.
 pub fn leaf_of(shape: Shape, path: &KeyPath) -> LeafIndex {
     shape.leaf_of(token_of(path))
 }
 
-/// A digest as `Space::Trees` keeps it.
+/// Encodes a digest for `Space::Trees`, with a checksum.
 pub fn encode_digest(key: &[u8], digest: u64) -> Bytes {
     let mut value = Vec::with_capacity(16);
     value.extend_from_slice(&digest.to_be_bytes());
@@ -136,7 +133,7 @@ pub fn encode_digest(key: &[u8], digest: u64) -> Bytes {
     value.into()
 }
 
-/// The reverse of [`encode_digest`]; `None` where it is damaged.
+/// The reverse of [`encode_digest`]; `None` if the value is damaged.
 pub fn decode_digest(key: &[u8], value: &[u8]) -> Option<u64> {
     let (digest, check) = value.split_first_chunk::<8>()?;
     let digest = u64::from_be_bytes(*digest);

@@ -32,11 +32,10 @@ use starling_types::{KeyPath, VnodeId};
 /// How much is read at once.
 pub const PAGE: ScanLimit = ScanLimit { entries: 16_384, bytes: 4 << 20 };
 
-/// How many leaves are rebuilt together. Each group closes the gate once: until the changes of records that
-/// are under way have ended, no other begins.
+/// How many leaves are rebuilt together. Each chunk closes the gate once, which blocks new changes of records until the
+/// pending ones have finished.
 const REMADE_TOGETHER: usize = 256;
 
-/// See the module's head.
 pub struct Trees {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -50,7 +49,7 @@ pub struct Trees {
     are_loaded: AtomicBool,
 }
 
-/// How many records of a vnode are deleted ones.
+/// The numbers of deleted records in a vnode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeletedCounts {
     pub tombstones: i64,
@@ -100,7 +99,7 @@ impl Trees {
         root.filter(|_| is_known())
     }
 
-    /// How many records here are deleted ones.
+    /// The numbers of deleted records on this node.
     pub fn deleted(&self) -> DeletedCounts {
         self.deleted_by_vnode().values().fold(DeletedCounts::default(), |sum, counts| {
             DeletedCounts {
@@ -245,8 +244,7 @@ impl Replica {
     /// change meanwhile.
     pub async fn remake_tree(self: &Arc<Self>, vnode: VnodeId) -> Result<(), ReadError> {
         self.trees.being_remade().insert(vnode);
-        // Clear the doubt before reading: one that is raised from now on may concern what was read, and has
-        // to stay.
+        // Clear the doubt before reading. A doubt that is raised later may concern data already read, and must stay.
         self.trees.doubts().remove(&vnode);
         let remade = self.remake_all_leaves(vnode).await;
         if remade.is_err() {
@@ -265,7 +263,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Computes leaves anew from their digests on disk. Leaves whose keys change meanwhile are tried again.
+    /// Recomputes leaves from their digests on disk. Retries the leaves whose keys change meanwhile.
     async fn remake_leaves(
         self: &Arc<Self>,
         vnode: VnodeId,
@@ -280,11 +278,11 @@ impl Replica {
                 .trees
                 .with(vnode, shape, |tree| leaves.iter().map(|leaf| tree.leaf(*leaf)).collect());
             let listed = self.trees.entries_of(&places, usize::MAX).await?;
-            // Wait for changes under way: each holds the gate open until the tree in memory has changed too.
-            // To lock the listed keys would not do, as a key that was just dropped is not among them.
+            // Wait for pending changes: each holds the gate open until it has updated the in-memory tree. Locking the
+            // listed keys is not enough, because a key that was just dropped is not listed.
             let replica = Arc::clone(self);
-            // In the foreground: requests wait for the gate, so the task that closes it must not give way to
-            // them.
+            // Run in the foreground: requests wait for the gate, so the task that closes it must not have a low
+            // priority.
             let ended = async move { drop(replica.locks.close_gate().await) };
             self.runtime.tasks.in_foreground(ended).await;
             let still = self.trees.entries_of(&places, usize::MAX).await?;
@@ -401,7 +399,7 @@ impl Trees {
         }
     }
 
-    /// Gives an index entry of a deletion a new date if the old one can't be true.
+    /// Replaces the date in a deletion's index entry if the date is implausible.
     pub async fn date_anew(&self, place: &Place, entry: Bytes, _held: &KeyGuard) {
         let stored = self.disk.store.get(Space::Deletes, entry.clone()).await.ok().flatten();
         let Some(Ok(deleted)) = stored.map(|value| Deleted::decode(&value)) else { return };
@@ -413,12 +411,12 @@ impl Trees {
         batch.put(Space::Deletes, entry, Deleted { since_ms, ..deleted }.encode());
         // If a power cut loses this, it is done again.
         if let Err(error) = self.disk.commit(batch, Syncing::Later).await {
-            tracing::warn!(key = ?place.path, %error, "a deletion could not be dated anew");
+            tracing::warn!(key = ?place.path, %error, "could not correct the date of a deletion");
         }
     }
 
-    /// The tree entry of a key's record according to the indexes. `record` is that of the record itself, unless it is
-    /// damaged.
+    /// The tree entry of a key according to the indexes. `record` is the entry computed from the record, or `None` if
+    /// the record is damaged.
     pub async fn tree_entry_in_indexes(
         &self,
         place: &Place,
@@ -444,7 +442,7 @@ impl Trees {
         })
     }
 
-    /// The date under which a key's record is noted, if it is.
+    /// The date under which a key's record is indexed, if any.
     async fn date_in_indexes(
         &self,
         place: &Place,
@@ -460,7 +458,7 @@ impl Trees {
         if record.is_some() {
             return Ok(None);
         }
-        // The indexes are of another record, whose date is not known: something is damaged.
+        // Damage: the indexes describe a different record. Its date is unknown, so scan for it.
         let mut range = dated_of(place.vnode);
         loop {
             let page = self.disk.store.scan(Space::Deletes, range.clone(), PAGE).await?;

@@ -1,8 +1,8 @@
-//! Puts the writes of a key that replace its current value in order.
+//! Orders the writes that replace a key's current value.
 //!
-//! All of them ask the key's first live replica for their turn, and get with it what that replica holds. So of two such
-//! writes at once the second one sees the first, though each is minted where it was taken. A turn ends when the write has
-//! arrived. If the writer is lost, its turn ends after one second. Siblings are possible then.
+//! Each such write requests a turn from the key's first live replica, which also returns its current versions. So the
+//! second of two concurrent writes sees the first, even if different nodes mint them. A turn ends when the write
+//! reaches that replica. If the writer is lost, its turn expires after one second, and siblings are possible.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,6 @@ const LONGEST: Duration = Duration::from_secs(1);
 /// With more keys than this, `begin` first removes turns that have expired.
 const MANY: usize = 1_024;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Turns {
     keys: Arc<Mutex<Keys>>,
@@ -29,11 +28,11 @@ pub struct Turns {
 #[derive(Debug)]
 struct Keys {
     turns: HashMap<KeyPath, KeyTurn>,
-    /// The number of keys from which on to look for turns that are over.
+    /// The number of keys at which expired turns are next removed.
     many: usize,
 }
 
-/// The present turn of a key, and who comes next.
+/// The current turn of a key, and the queue of waiting writers.
 #[derive(Debug)]
 struct KeyTurn {
     writer: Writer,
@@ -45,11 +44,12 @@ struct KeyTurn {
 enum Writer {
     /// Another node mints the write. The turn ends when a record of that request arrives.
     Remote(RequestId),
-    /// This node mints it. A record of the same request is then a repair from its earlier read, and must not end the turn.
+    /// This node mints the write. An arriving record of the same request is then a read repair, and must not end the
+    /// turn.
     Own(RequestId),
 }
 
-/// A turn of a write that this node does. Dropping it ends the turn.
+/// The turn of a write that this node mints. Dropping it ends the turn.
 #[derive(Debug)]
 pub struct OwnTurn {
     keys: Arc<Mutex<Keys>>,
@@ -104,14 +104,14 @@ impl Turns {
         }
     }
 
-    /// Like [`Turns::take_now`], for a write that this node does.
+    /// Like [`Turns::take_now`], for a write that this node mints.
     pub fn take_own_now(&self, path: &KeyPath, writer: &RequestId) -> Option<OwnTurn> {
         let writer = Writer::Own(writer.clone());
         let is_taken = self.take_if_free(path, writer.clone());
         is_taken.then(|| OwnTurn { keys: Arc::clone(&self.keys), path: path.clone(), writer })
     }
 
-    /// Like [`Turns::take`], for a write that this node does.
+    /// Like [`Turns::take`], for a write that this node mints.
     pub async fn take_own(
         &self,
         path: &KeyPath,
@@ -222,12 +222,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_writer_holds_others_up_for_a_moment_only() {
+    async fn a_lost_writer_blocks_others_only_briefly() {
         let (turns, key) = (Turns::default(), key("k"));
         let begun = Instant::now();
         let late = begun + 10 * LONGEST;
         assert!(turns.take(&key, &writer(1), late).await);
-        // This one waits no more when its turn comes.
+        // Writer 2 has stopped waiting when its turn comes.
         assert!(Box::pin(turns.take(&key, &writer(2), late)).now_or_never().is_none());
         assert!(!turns.take(&key, &writer(3), begun + LONGEST / 2).await);
         assert!(turns.take(&key, &writer(4), late).await);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn turns_that_nobody_ends_take_no_room_for_ever() {
+    async fn abandoned_turns_do_not_leak_memory() {
         let turns = Turns::default();
         for round in 0..10 {
             for i in 0..MANY {

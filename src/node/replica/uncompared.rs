@@ -1,9 +1,9 @@
 //! Vnodes that were not compared with their other replicas since a start that was not provably clean (correctness,
 //! section 11, rule 5).
 //!
-//! The directory may be a snapshot that lacks the writes of the last second before the crash, and no peer can tell. So
-//! before such a vnode answers a read, it fetches what the uncompared replicas have of the key. It counts by itself
-//! only where they don't answer.
+//! The directory may be a snapshot that lacks the writes of the last second before the crash, and no peer can detect
+//! that. So before such a vnode serves a read, it fetches the key from the uncompared replicas. It relies on its own
+//! record only if they don't respond.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// For how long after the start lists wait for comparisons. A list can't fetch single keys.
 const LISTS_WAIT_FOR: Duration = Duration::from_secs(5);
 
-/// Merges what other replicas have of a key.
+/// Fetches a key from other replicas, and merges their records.
 pub trait FetchKey: Send + Sync {
     fn fetch_key(
         self: Arc<Self>,
@@ -34,14 +34,13 @@ pub trait FetchKey: Send + Sync {
     ) -> BoxFuture<'static, ()>;
 }
 
-/// See the module's head.
 pub struct Uncompared {
-    /// Spares reads the lock once all vnodes are compared.
+    /// Lets reads skip the lock once all vnodes are compared.
     is_any: AtomicBool,
     /// The replicas that each vnode has yet to be compared with.
     left: Watched<BTreeMap<VnodeId, Vec<NodeId>>>,
     since: OnceLock<Instant>,
-    /// Weak, because it uses the replica itself.
+    /// Weak, because the fetcher refers back to the replica.
     fetcher: OnceLock<Weak<dyn FetchKey>>,
 }
 
@@ -73,7 +72,7 @@ impl Uncompared {
         self.is_any.load(Ordering::Relaxed)
     }
 
-    /// Notes that these vnodes have all that another node had of them at some time since the start.
+    /// Records that these vnodes have all data that `node` had in them at some time since the start.
     pub fn compared(&self, node: &NodeId, vnodes: &[VnodeId]) {
         if !self.is_any() {
             return;
@@ -118,7 +117,7 @@ impl Replica {
         !self.uncompared_peers(vnode).is_empty()
     }
 
-    /// Merges what the uncompared replicas have of a key, as far as they answer in time.
+    /// Fetches and merges a key from the uncompared replicas that respond in time.
     pub(super) async fn fetch_if_uncompared(&self, place: &Place) {
         let from = self.uncompared_peers(place.vnode);
         if from.is_empty() {
@@ -126,12 +125,12 @@ impl Replica {
         }
         let Some(fetcher) = self.uncompared.fetcher.get().and_then(Weak::upgrade) else { return };
         let deadline = Instant::now() + PATIENCE;
-        // A task of its own: a merge must not be cut off with the read.
+        // Spawn a task, so that cancelling the read does not interrupt a merge.
         let fetching = self.runtime.tasks.spawn(fetcher.fetch_key(place.clone(), from, deadline));
         drop(Box::pin(timeout_at(deadline, fetching)).await);
     }
 
-    /// Gives the first comparisons of the vnodes of a list or a query a moment.
+    /// Makes a list or query wait briefly for the first comparisons of its vnodes.
     pub(super) async fn wait_if_uncompared(&self, layout: &Layout, vnodes: &[VnodeId]) {
         let uncompared = &self.uncompared;
         if uncompared.since.get().is_some_and(|since| since.elapsed() < LISTS_WAIT_FOR) {

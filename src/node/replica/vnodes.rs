@@ -1,9 +1,8 @@
-//! What a node persists about its vnodes: the actor that mints, its floor, the purge numbers, and
-//! whether the vnode's data is complete (correctness, section 2 "When the actor is retired",
-//! section 3).
+//! The persistent metadata of vnodes: the actor that mints, its floor, the purge numbers, and whether the vnode's data
+//! is complete (correctness, section 2 "When the actor is retired", section 3).
 //!
-//! An actor is persisted and fsynced before its first dot. It is valid only in the *era* in which
-//! it was drawn: an unclean stop begins a new era, which retires all actors at once.
+//! An actor is persisted and fsynced before its first dot. It is valid only in the *era* in which it was created: an
+//! unclean stop begins a new era, which retires all actors at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,10 +21,10 @@ use starling_types::{ActorId, BootNumber, PurgeNumber, VnodeId};
 /// The format of [`Meta`]. Format 1 had no purge numbers.
 const VNODE_FORMAT: u8 = 2;
 
-/// What is persisted of a vnode.
+/// The persistent metadata of a vnode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Meta {
-    /// The actor that mints here, and the node's start in which it was drawn.
+    /// The actor that mints here, and the boot in which it was created.
     actor: Option<(ActorId, BootNumber)>,
     /// The highest counter of the actor that a purged record held.
     floor: u64,
@@ -33,7 +32,7 @@ struct Meta {
     is_incomplete: bool,
     /// The vnode's purge number: records that were read under a lower one are refused.
     purge: PurgeNumber,
-    /// The highest purge number that this node has promised to go on to.
+    /// The highest purge number to which this node has promised to advance.
     promised: PurgeNumber,
 }
 
@@ -54,7 +53,7 @@ pub enum PurgeStanding {
     Current,
     /// Lower: the record may be older than a purge.
     Stale,
-    /// Higher, as promised: the vnode has to go on to that number.
+    /// Higher, but promised: the vnode has to advance to that number.
     Ahead,
     /// Higher than the vnode ever promised: it has lost state.
     Unpromised,
@@ -87,7 +86,7 @@ impl Retirement {
     }
 }
 
-/// All vnodes of a node of which anything was ever persisted or noted.
+/// The metadata of this node's vnodes.
 pub struct Vnodes {
     disk: Arc<Disk>,
     boot: BootNumber,
@@ -102,7 +101,7 @@ pub struct Vnodes {
 }
 
 impl Vnodes {
-    /// Reads what is persisted; actors from before `era` were retired.
+    /// Loads the metadata. Actors created before `era` count as retired.
     pub async fn load(
         disk: &Arc<Disk>,
         boot: BootNumber,
@@ -129,8 +128,8 @@ impl Vnodes {
         })
     }
 
-    /// Draws and persists an actor for each of these vnodes that has none. After a start none has one: if each
-    /// were persisted alone, the first writes would wait for one fsync after the other.
+    /// Creates and persists an actor for each of these vnodes that has none. After a start, all may lack one. A single
+    /// batch saves the first writes from waiting for one fsync per vnode.
     pub async fn draw_actors(
         &self,
         vnodes: impl IntoIterator<Item = VnodeId>,
@@ -148,7 +147,7 @@ impl Vnodes {
             return Ok(());
         }
         self.persist(&drawn).await?;
-        // The rest of what is in memory may have changed by now.
+        // Set only these fields: the others may have changed in memory meanwhile.
         self.with(|metas| {
             for (vnode, Meta { actor, .. }) in drawn {
                 let meta = metas.entry(vnode).or_default();
@@ -164,9 +163,8 @@ impl Vnodes {
         meta.actor.map(|(actor, _)| Minter { actor, floor: meta.floor })
     }
 
-    /// Retires the actor, so that the next mint draws a new one. Returns whether there was one.
-    /// This changes memory only: the caller makes sure that this run does not end as a clean one,
-    /// or persists what follows.
+    /// Retires the actor, so that the next mint creates a new one. Returns whether there was one. This changes only
+    /// memory: the caller has to rule out a clean shutdown, or persist the new state.
     pub(super) fn retire(&self, vnode: VnodeId) -> bool {
         self.with(|metas| {
             let meta = metas.entry(vnode).or_default();
@@ -201,7 +199,7 @@ impl Vnodes {
         self.meta(vnode).is_incomplete
     }
 
-    /// The vnodes where acknowledged data may be missing, in their order.
+    /// The vnodes that may lack acknowledged data, sorted.
     pub fn incomplete(&self) -> Vec<VnodeId> {
         self.with(|metas| {
             let incomplete = metas.iter().filter(|(_, meta)| meta.is_incomplete);
@@ -300,7 +298,7 @@ impl Vnodes {
         self.change(&changing, vnode, take).await
     }
 
-    /// The vnodes of which anything is known.
+    /// The vnodes that have metadata.
     pub fn known(&self) -> BTreeSet<VnodeId> {
         self.with(|metas| metas.keys().copied().collect())
     }
@@ -324,8 +322,7 @@ impl Vnodes {
         }
     }
 
-    /// Promises to go on to a purge number, fsynced. Returns false if that or a higher one was
-    /// promised before.
+    /// Promises to advance to a purge number, fsynced. Returns false if that or a higher one was promised before.
     pub async fn promise_purge(
         &self,
         vnode: VnodeId,
@@ -339,7 +336,7 @@ impl Vnodes {
         Ok(true)
     }
 
-    /// Goes on to a purge number, fsynced. Does nothing if the vnode has reached it already.
+    /// Advances to a purge number, fsynced. Does nothing if the vnode has reached it already.
     pub async fn enter_purge(
         &self,
         vnode: VnodeId,
@@ -356,8 +353,8 @@ impl Vnodes {
         self.change(&changing, vnode, enter).await
     }
 
-    /// Raises the floors of actors to these counters, fsynced. Memory changes first, as a floor
-    /// there may be too high but never too low. Does nothing where another actor mints by now.
+    /// Raises the floors of actors to these counters, fsynced. Memory is updated first, because a floor in memory may
+    /// be too high but never too low. Skips actors that have been replaced.
     pub async fn raise_floors(
         &self,
         floors: &BTreeMap<(VnodeId, ActorId), u64>,
@@ -377,7 +374,7 @@ impl Vnodes {
         if raised.is_empty() { Ok(()) } else { self.persist(&raised).await }
     }
 
-    /// Changes what is persisted of a vnode: on disk first, then in memory.
+    /// Updates a vnode's metadata: on disk first, then in memory.
     async fn change(
         &self,
         _changing: &tokio::sync::MutexGuard<'_, ()>,
@@ -387,8 +384,7 @@ impl Vnodes {
         let mut meta = self.meta(vnode);
         change(&mut meta);
         self.persist(&[(vnode, meta)]).await?;
-        // Apply the change to what is in memory by now: some changes are made in memory alone, and
-        // have to stay.
+        // Apply the change to the current in-memory value, to preserve memory-only updates made meanwhile.
         self.with(|metas| change(metas.entry(vnode).or_default()));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Answers what coordinators ask about changes.
+//! Handles coordinators' requests for the change feed. A vnode's *limit* is the stamp up to which it may lack entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,21 +22,21 @@ use starling_storage::schema::FeedRows;
 use starling_storage::{ReadError, ScanLimit, Space, frame};
 use starling_types::{Bucket, KeyPath};
 
-/// A call that waits is answered this long before its deadline.
+/// A long-polling call gets its response this long before its deadline.
 pub const ANSWER_MARGIN: Duration = Duration::from_secs(2);
 
-/// How long a list waits for the batches that are open. The other replicas have listed their changes already, and a
-/// reader would get them twice.
+/// How long a request waits for uncommitted batches. Other replicas may have listed those changes already, so without
+/// the wait a reader would get them twice.
 const OPEN_BATCHES: Duration = Duration::from_millis(150);
 
-/// The most that one call reads of a list.
+/// The maximum size of one call's scan.
 const LOOKED_AT: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 
 /// How many records are loaded into memory at once.
 const WARMED: usize = 64;
 
 impl Replica {
-    /// Answers a question about changes in the cluster state `at`.
+    /// Handles a change feed request in the cluster state `at`.
     pub async fn answer_changes(
         self: &Arc<Self>,
         at: &StateStamp,
@@ -75,7 +75,7 @@ impl Replica {
         Ok(answer)
     }
 
-    /// Waits for something, at most until a time. A new epoch and a stop end the wait with a refusal.
+    /// Waits for a future, at most until `until`. A new epoch or a shutdown ends the wait with a refusal.
     async fn wait_in(
         &self,
         at: &StateStamp,
@@ -91,7 +91,7 @@ impl Replica {
         }
     }
 
-    /// A list without entries that ends below the oldest open batch.
+    /// Returns an empty list that ends just before the oldest uncommitted batch.
     async fn horizon(&self, feed: &Feed) -> ListedChanges {
         let (drawn, ended) = feed.with(|state| (state.count, state.ended));
         drop(timeout(OPEN_BATCHES, feed.state.wait_for(|state| state.horizon() >= drawn)).await);
@@ -106,8 +106,8 @@ impl Replica {
         }
     }
 
-    /// Adds the limits after a stamp, and the vnodes that don't count. This has to follow the scan: a limit rises before
-    /// its entry goes.
+    /// Adds the limits that are later than `after`, and the vnodes that don't count towards a majority. Call this after
+    /// the scan: a limit is raised before its entry is removed.
     fn complete(
         &self,
         feed: &Feed,
@@ -124,7 +124,8 @@ impl Replica {
         if state.is_damaged { Err(Refusal::Incomplete) } else { Ok(listed) }
     }
 
-    /// Where a new reader begins. Its reads don't see what new vnodes have received, so it begins at their limits.
+    /// The starting point of a new reader. Reads don't see the data that new vnodes have received, so the reader starts
+    /// at the limits of those vnodes.
     async fn beginning(
         &self,
         layout: &Layout,
@@ -232,7 +233,8 @@ impl Replica {
         loaded.map(Option::unwrap_or_default).map_err(|why| self.unreadable(place, why))
     }
 
-    /// Waits until a key has other versions than these, by a change or by an expiry. Returns the versions that it has.
+    /// Waits until an update or an expiry makes a key's versions differ from the given ones. Returns the current
+    /// versions.
     async fn other_versions(
         self: &Arc<Self>,
         at: &StateStamp,

@@ -1,7 +1,7 @@
 //! This node's lists of changes, one for each bucket that has `changes` on (correctness, section 13).
 //!
-//! `moves` changes a list in the batch of a record, `answers` reads it for coordinators, and `upkeep` does the
-//! recurring work. This file has what a node keeps of a list in memory.
+//! `moves` updates a list in the same batch as the record, `answers` reads it for coordinators, and `upkeep` does the
+//! recurring work. This file has the in-memory state of a list.
 
 mod answers;
 pub(super) mod moves;
@@ -26,10 +26,10 @@ use starling_types::{Bucket, Level, VnodeId};
 pub use answers::ANSWER_MARGIN;
 pub use upkeep::FeedUpkeep;
 
-/// How far the records of a vnode are listed. The numbers are stored.
+/// Whether the list covers a vnode's records. The discriminants are stored on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Listing {
-    /// Records from before `changes` was on may hold values whose expiry is not noted.
+    /// Records written before `changes` was enabled may have expiry dates that the list does not track yet.
     #[default]
     ExpiriesUnknown = 0,
     /// Every record needs a new entry. Until then the vnode counts in no majority.
@@ -40,23 +40,24 @@ enum Listing {
 /// One bucket's list.
 pub struct Feed {
     rows: FeedRows,
-    /// The number of this start of the node.
+    /// The node's boot number.
     start: u64,
     state: Watched<FeedState>,
 }
 
 #[derive(Debug, Default)]
 struct FeedState {
-    /// The count of the last stamp that was drawn.
+    /// The counter of the last allocated stamp.
     count: u64,
-    /// The first count of each batch that has not ended.
+    /// The first counter of each batch that is still being committed.
     open: BTreeSet<u64>,
-    /// The greatest count of a batch that has ended.
+    /// The highest counter in any finished batch.
     ended: u64,
-    /// Never lower than on disk: a limit is raised here before its batch is queued.
+    /// Each vnode's *limit*: the stamp up to which its entries may be missing. Never lower than on disk, because a
+    /// limit is raised here before its batch is queued.
     limits: BTreeMap<VnodeId, ChangeStamp>,
     listings: BTreeMap<VnodeId, Listing>,
-    /// How often vnodes were told to list their records again. A scan that began before the last time starts over.
+    /// Counts the requests to list vnodes again. A scan that began before the latest request starts over.
     restarts: u64,
     /// No value expires before this date, in ms since 1970.
     earliest_ms: u64,
@@ -65,7 +66,7 @@ struct FeedState {
 }
 
 impl FeedState {
-    /// The count up to which all batches have ended.
+    /// The counter up to which all batches have finished.
     fn horizon(&self) -> u64 {
         self.open.first().map_or(self.count, |first| first - 1)
     }
@@ -84,7 +85,7 @@ impl Feed {
         ChangeStamp { start: self.start, count }
     }
 
-    /// Changes the state without waking anybody.
+    /// Updates the state without waking waiters.
     fn with<T>(&self, work: impl FnOnce(&mut FeedState) -> T) -> T {
         let mut result = None;
         self.state.change(|state| {
@@ -105,7 +106,7 @@ impl Feed {
             let limit = state.limits.entry(vnode).or_default();
             std::mem::replace(limit, stamp.max(*limit))
         });
-        // Written even if memory had it: the batch that raised it there may have failed.
+        // Write the limit even if it is already in memory: the batch that raised it may have failed.
         batch.put(Space::Changes, self.rows.limit(vnode, stamp.max(before)), &[][..]);
         if before < stamp {
             batch.delete(Space::Changes, self.rows.limit(vnode, before));
@@ -192,8 +193,8 @@ impl Feeds {
         Arc::clone(self.lock().entry(id).or_insert_with(new))
     }
 
-    /// Adds to a batch what a new layout means for the lists. `fresh` are the vnodes that begin to receive data. No record
-    /// may be changing.
+    /// Adds the list updates that a new layout requires to the batch. `fresh` are the vnodes that begin to receive
+    /// data. No record may be changing.
     pub fn adopt(&self, batch: &mut Batch, layout: &Layout, fresh: &[VnodeId]) {
         let Some(transition) = &layout.state.transition else { return };
         for (bucket, id) in layout.state.features.feeds() {
@@ -204,8 +205,8 @@ impl Feeds {
             };
             feed.renew(batch, fresh.iter().copied().filter(is_new));
             if transition.phase == TransitionPhase::Switch && now == next {
-                // A record that only a minority had may be on a majority of a smaller set. Readers that began meanwhile
-                // have not seen it.
+                // When a replica set shrinks, a record that was on a minority may end up on a majority. Readers that
+                // started after it was written have not seen it.
                 let shrinks = |vnode: &VnodeId| {
                     let set = layout.replicas_of(*vnode);
                     let mut groups = set.write_quorums(Level::Quorum).into_iter();

@@ -17,7 +17,7 @@ use starling_types::{Key, VnodeId};
 /// The format of entries and of [`KeyRow`].
 pub(super) const ROW_FORMAT: u8 = 1;
 
-/// The row that finds a key's entry.
+/// The row that maps a key to its entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyRow {
     /// `None` for an expiring value that was written before `changes` was on.
@@ -25,14 +25,14 @@ pub(super) struct KeyRow {
     pub expiries: Expiries,
 }
 
-/// What becomes of a key's rows.
+/// An update of a key's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RowChange {
     /// The entry gets a new stamp.
     Listed(Expiries),
     /// The entry stays, and the next expiry is noted.
     Dated(Option<u64>),
-    /// The record becomes a husk. The limit rises now, so it has risen on all replicas before any loses the entry.
+    /// The record becomes a husk. The limit is raised now, so that all replicas raise it before any removes the entry.
     Stripped,
     /// The record is removed.
     Purged,
@@ -54,7 +54,7 @@ pub(in crate::replica) struct OpenStamps {
     feed: Arc<Feed>,
     first: u64,
     last: u64,
-    /// The earliest expiry that the batch notes.
+    /// The earliest expiry date in the batch.
     earliest_ms: u64,
 }
 
@@ -71,7 +71,7 @@ impl Drop for OpenStamps {
     }
 }
 
-/// The changes of lists that go into one batch. Their keys have to be locked.
+/// The list updates of one batch. Their keys have to be locked.
 #[derive(Default)]
 pub(in crate::replica) struct EntryMoves(Vec<EntryMove>);
 
@@ -88,7 +88,7 @@ impl EntryMoves {
         }
     }
 
-    /// Draws the stamps, and adds the rows to the batch. The result has to be kept until the batch has ended.
+    /// Allocates the stamps, and adds the rows to the batch. Keep the result until the batch has ended.
     pub fn add_to(mut self, batch: &mut Batch) -> Vec<OpenStamps> {
         self.0.sort_by_key(|one| one.feed.rows.0);
         let of_feed = |moves: &[EntryMove]| {
@@ -167,8 +167,7 @@ impl Feeds {
 }
 
 impl Replica {
-    /// What a change of a record means for its bucket's list. `stripped` has the expiries of a record that the change
-    /// turns into a husk.
+    /// Computes the list update for a changed record. `stripped` has the expiries of a record that is becoming a husk.
     pub(in crate::replica) async fn entry_move(
         &self,
         place: &Place,

@@ -1,7 +1,7 @@
 //! The recurring work on the lists of changes: it lists expired values, scans vnodes whose records lack rows, and removes
 //! the rows of dropped vnodes and of buckets that no longer have `changes` on.
 //!
-//! None of this needs an fsync of its own. What a crash undoes is done again, under later stamps.
+//! None of this needs its own fsync. Work that a crash undoes is repeated with later stamps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -25,16 +25,16 @@ use starling_storage::schema::{FeedRows, bucket_range, parse_record_key};
 use starling_storage::{Batch, CommitError, KeyRange, ScanLimit, Space, Syncing};
 use starling_types::{Bucket, Key, KeyPath, VnodeId};
 
-/// How often expired values are looked for. Also the longest that other work goes on in between.
+/// The interval between checks for expired values. Also the time limit for other work between two checks.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// How many keys are locked and changed in one batch.
 const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 4 << 20 };
 
-/// What is done to the rows of some keys.
+/// An operation on the rows of some keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Chore {
-    /// List what has expired, and note the next expiry.
+    /// List expired values, and record the next expiry.
     Expire,
     ListAgain,
     Forget,
@@ -53,7 +53,7 @@ impl Followed<'_> {
     }
 }
 
-/// Where the scan of a vnode goes on.
+/// The progress of a vnode's scan.
 struct VnodeScan {
     vnode: VnodeId,
     rest: KeyRange,
@@ -61,7 +61,6 @@ struct VnodeScan {
     restarts: u64,
 }
 
-/// See the module's head.
 pub struct FeedUpkeep {
     replica: Arc<Replica>,
     scans: BTreeMap<FeedId, VnodeScan>,
@@ -145,7 +144,7 @@ impl FeedUpkeep {
         if feed.state.borrow().earliest_ms > now_ms {
             return Ok(false);
         }
-        // Batches that end from now on lower it again.
+        // Batches that finish from now on lower `earliest_ms` again.
         let from_ms = feed.with(|state| std::mem::replace(&mut state.earliest_ms, u64::MAX));
         let next_ms = self.expire_from(followed, from_ms, now_ms).await;
         let earliest_ms = *next_ms.as_ref().unwrap_or(&from_ms);
@@ -182,7 +181,7 @@ impl FeedUpkeep {
         Ok(next_ms)
     }
 
-    /// Scans and forgets vnodes for a while. Returns whether nothing is left to do.
+    /// Scans held vnodes and removes the rows of others, for a limited time. Returns whether all work is done.
     async fn tidy(&mut self, all: &[Followed<'_>]) -> anyhow::Result<bool> {
         let (until, mut pace) = (Instant::now() + EVERY, Pace::new(&self.replica.runtime, 0));
         let held: Vec<_> = all.iter().map(|one| vnodes_of(one.layout, one.bucket)).collect();
@@ -209,7 +208,7 @@ impl FeedUpkeep {
         Ok(true)
     }
 
-    /// Gives the next records of a vnode the rows that they lack. Returns whether more records follow.
+    /// Adds the missing rows for the next page of a vnode's records. Returns whether more records follow.
     async fn scan_on(&mut self, followed: &Followed<'_>, vnode: VnodeId) -> anyhow::Result<bool> {
         let feed = &followed.feed;
         let (listing, restarts) = feed.with(|state| (state.listing(vnode), state.restarts));
@@ -279,7 +278,7 @@ impl FeedUpkeep {
     /// Removes the lists of buckets that no longer have `changes` on.
     async fn drop_unused(&mut self, layout: &Layout) -> anyhow::Result<()> {
         let Replica { feeds, disk, locks, .. } = &*self.replica;
-        // The next cluster state may bring a list that this one lacks.
+        // Hold the gate open: the next cluster state may add a list that looks unused in this state.
         let _guard = locks.lock_all(std::iter::empty()).await;
         self.replica.layout.refuse_stale(&layout.stamp)?;
         let is_used = |id: &FeedId| layout.state.features.feeds().any(|(_, used)| used == *id);
@@ -294,7 +293,7 @@ impl FeedUpkeep {
         Ok(())
     }
 
-    /// Does a chore under the locks of its keys, and commits it after what the batch holds already.
+    /// Locks the keys, appends the chore's writes to the batch, and commits it.
     async fn apply(
         &self,
         followed: &Followed<'_>,
@@ -334,7 +333,7 @@ impl FeedUpkeep {
             return Ok(RowChange::Forgotten);
         }
         let record = match self.replica.summary(place).await {
-            // The record of another replica takes its place, and is listed then.
+            // Another replica's record will replace this one, and will be listed then.
             Err(Refusal::Quarantined) => Summary::default(),
             read => read?.0,
         };
@@ -348,7 +347,7 @@ impl FeedUpkeep {
 }
 
 impl Replica {
-    /// Empties all lists, because a data file of theirs was damaged.
+    /// Empties all lists, after one of their data files was damaged.
     pub async fn empty_feeds(&self, layout: &Layout) -> Result<(), CommitError> {
         for (bucket, id) in layout.state.features.feeds() {
             self.empty_feed(bucket, id).await?;
@@ -359,7 +358,7 @@ impl Replica {
     /// Empties a damaged list. Its vnodes get new limits, and list their records again.
     async fn empty_feed(&self, bucket: &Bucket, id: FeedId) -> Result<(), CommitError> {
         let _gate = self.locks.close_gate().await;
-        let layout = self.layout.get().expect("lists are of a layout");
+        let layout = self.layout.get().expect("a node with change lists has a layout");
         let feed = self.feeds.named(id);
         let (mut batch, (start, end)) = (Batch::default(), feed.rows.all());
         batch.delete_range(Space::Changes, start, end);

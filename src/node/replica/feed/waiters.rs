@@ -9,10 +9,9 @@ use bytes::Bytes;
 use crate::layout::Place;
 use crate::runtime::watched::Watched;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct KeyWaiters {
-    /// Spares writes the lock while nobody waits.
+    /// Lets writes skip the lock while there are no waiters.
     count: AtomicUsize,
     keys: Mutex<BTreeMap<Bytes, AwaitedKey>>,
 }
@@ -23,7 +22,7 @@ struct AwaitedKey {
     changes: Watched<u64>,
 }
 
-/// One call's place among the waiters.
+/// The registration of one waiting call.
 pub(super) struct KeyWaiter<'a> {
     all: &'a KeyWaiters,
     key: Bytes,
@@ -63,7 +62,7 @@ impl Drop for KeyWaiter<'_> {
     fn drop(&mut self) {
         let mut keys = self.all.lock();
         self.all.count.fetch_sub(1, Ordering::SeqCst);
-        let awaited = keys.get_mut(&self.key).expect("it stays while it has waiters");
+        let awaited = keys.get_mut(&self.key).expect("a key stays registered while it has waiters");
         awaited.waiters -= 1;
         if awaited.waiters == 0 {
             keys.remove(&self.key);

@@ -1,4 +1,4 @@
-//! Gives rows to the records that were stored before their index was declared.
+//! Creates index rows for records that were stored before the index was declared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use starling_types::Order;
 const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
 
 impl IndexWork<'_> {
-    /// Indexes the first records in `left`, and removes them from it. Returns their length.
+    /// Indexes the first records in `left`, and advances `left` past them. Returns their size in bytes.
     ///
     /// The first scan finds the keys to lock, and the second one reads their records. A key that only the second scan
-    /// finds was written since, and has its rows. Scans leave the caches to what clients read.
+    /// finds was written in between, and already has its rows. Scans don't evict clients' data from the caches.
     pub(super) async fn build_on(
         &self,
         index: &DeclaredIndex,

@@ -33,7 +33,7 @@ const FORMAT: u8 = 1;
 /// A batch takes no further record once its rows have this many bytes. A small value can have megabytes of rows.
 pub(super) const BATCH_ROW_BYTES: usize = 1 << 20;
 
-/// The key of the record with which a build goes on; `None` once it has ended.
+/// The record key at which a build resumes; `None` once the build has finished.
 type NextRecord = Option<Bytes>;
 
 /// The progress of a build that has not begun.
@@ -53,11 +53,11 @@ struct IndexesState {
     builds: BTreeMap<IndexId, NextRecord>,
     /// A row could not be read. No index is served until all are emptied.
     is_damaged: bool,
-    /// How often all indexes were emptied. A scan that began before the last time may lack rows.
+    /// Counts how often all indexes were emptied. A scan during which this changes may lack rows.
     emptied: u64,
-    /// How often a sweep was asked for.
+    /// The number of sweep requests so far.
     sweeps_asked: u64,
-    /// The disk may have the mark that asks the next start for a sweep.
+    /// The disk may have the mark that triggers a sweep at the next start.
     has_sweep_mark: bool,
 }
 
@@ -96,7 +96,7 @@ impl Indexes {
         }
     }
 
-    /// Has the rows swept, because this batch removes records without reading them. No record may be changing.
+    /// Requests a sweep, because this batch removes records without reading them. No record may be changing.
     pub fn sweep_after(&self, batch: &mut Batch) {
         if self.sweep_soon() {
             self.lock().has_sweep_mark = true;
@@ -104,7 +104,7 @@ impl Indexes {
         }
     }
 
-    /// Has the rows swept. Returns false if there is no index.
+    /// Requests a sweep. Returns false if there is no index.
     pub fn sweep_soon(&self) -> bool {
         let mut state = self.lock();
         if state.builds.is_empty() {
@@ -163,8 +163,8 @@ fn percent_before(record_key: &[u8], layout: &Layout, bucket: &Bucket) -> u8 {
     }
 }
 
-/// The rows of a record. One that an earlier layout has left in another partition has none: they would be those of the
-/// key's real record.
+/// The index rows of a record. A leftover from an earlier layout in another partition has none, because they would
+/// collide with the rows of the key's real record.
 fn rows_of(
     layout: &Layout,
     place: &Place,
@@ -183,7 +183,8 @@ fn rows_of(
 impl Replica {
     /// The changes of rows when one record replaces another. Needs the key's lock.
     ///
-    /// Rows that stay are put again. An earlier batch may have failed and deleted them, and a restart may replay both.
+    /// Unchanged rows are written again. An earlier, failed batch may have deleted them, and a restart may replay both
+    /// batches.
     pub(super) fn changed_rows(&self, place: &Place, before: &Record, after: &Record) -> Batch {
         let mut batch = Batch::default();
         let Some(layout) = self.layout.get() else { return batch };
@@ -204,7 +205,7 @@ impl Replica {
             self.runtime.metrics.index_skipped(1);
         }
         for ((id, position), expires_ms) in &rows.expiries {
-            // Most values never expire, and 0 is the shortest number.
+            // Most values never expire, and 0 has the shortest encoding.
             let value =
                 frame::encode(FORMAT, &if *expires_ms == u64::MAX { 0 } else { *expires_ms });
             batch.put(Space::Index, IndexRows(*id).row(position, place.vnode.table), value);

@@ -12,7 +12,7 @@ use starling_storage::schema::IndexRows;
 use starling_storage::{KeyRange, Page, ReadError, ScanLimit, Space, frame};
 use starling_types::{Bucket, Order, ReplicationFactor};
 
-/// The most that one call reads.
+/// The limit on the rows that one call scans.
 const LOOKED_AT: ScanLimit = ScanLimit { entries: 16_384, bytes: 2 << 20 };
 
 /// A row is skipped this long after its value has expired, in ms. The coordinator's clock may be behind this node's.
@@ -57,8 +57,8 @@ impl Replica {
         Ok(IndexAnswer::Rows(page?, VnodeSet::new(uncounted)))
     }
 
-    /// The rows come from one scan: between two scans, a key could move to a term that the first one has passed. So if
-    /// too many rows have expired, a longer scan begins again.
+    /// Reads the first rows of a range in a single scan: between two scans, a key could move to a term that the first
+    /// scan has passed. If too many rows have expired, the scan restarts with a higher limit.
     async fn first_rows(&self, range: &IndexRange, limit: usize) -> Result<RowPage, Refusal> {
         let expired_ms = self.runtime.shared_ms().saturating_sub(EXPIRY_MARGIN_MS);
         let (rows, limit) =

@@ -1,4 +1,5 @@
-//! Removes rows that their records lack. Such rows never change a result, because each match is read. They only cost time.
+//! Removes stale index rows, which no longer match their records. They cost time but never change a result, because a
+//! query reads the record of each match.
 //!
 //! Rows are sorted by term, so the rows of a dropped vnode can't be deleted by a range.
 
@@ -20,11 +21,11 @@ use starling_types::{Bucket, KeyPath, Order, VnodeId};
 /// How many rows are checked at once.
 const AT_ONCE: ScanLimit = ScanLimit { entries: 128, bytes: 1 << 20 };
 
-/// Positions, with the place of their record, by the key of that record.
+/// Maps a record's key to the record's place and the positions of its rows.
 type RowsByRecord = BTreeMap<Bytes, (Place, Vec<Bytes>)>;
 
 impl IndexWork<'_> {
-    /// Checks the first rows of a range. Returns the row with which to go on, and the length of the records that were read.
+    /// Checks the first rows of a range. Returns the row at which to resume, and the bytes of records read.
     pub(super) async fn sweep_on(
         &self,
         bucket: &Bucket,
@@ -41,7 +42,7 @@ impl IndexWork<'_> {
             };
             rows.entry(place.key().clone()).or_insert((place, Vec::new())).1.push(position);
         }
-        // Most rows are right, and clients need not wait while that is found out.
+        // Check without locks first: most rows are correct, and clients should not wait for that check.
         let bytes = self.keep_stale(index, &mut rows).await?;
         if !rows.is_empty() {
             let _guard = self.lock(rows.keys()).await?;
@@ -67,7 +68,7 @@ impl IndexWork<'_> {
         Some((Place::new(VnodeId { table, partition }, path), position))
     }
 
-    /// Leaves only the rows that their records lack. Returns the length of the records.
+    /// Keeps only the stale rows in `rows`. Returns the bytes of records read.
     async fn keep_stale(
         &self,
         index: &DeclaredIndex,

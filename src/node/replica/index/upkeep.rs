@@ -1,4 +1,4 @@
-//! The recurring work on the indexes of ordinary buckets: it removes those that are no longer declared, builds, and sweeps.
+//! Maintains the indexes of ordinary buckets: removes undeclared indexes, builds new ones, and sweeps stale rows.
 //!
 //! None of this needs an fsync of its own. Work that a crash undoes is done again.
 
@@ -22,7 +22,7 @@ use starling_storage::schema::IndexRows;
 use starling_storage::{Batch, KeyRange, Space, Syncing};
 use starling_types::Bucket;
 
-/// The longest round. A stop of the node waits for its end.
+/// The time limit of a round. A shutdown waits for the current round.
 const ROUND: Duration = Duration::from_millis(500);
 
 /// How soon a failed round is tried again.
@@ -31,7 +31,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How many bytes of records a sweep reads in a second at most.
 const SWEEP_BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// See the module's head.
 pub struct IndexUpkeep {
     replica: Arc<Replica>,
     /// The cluster state of the last round.
@@ -40,9 +39,9 @@ pub struct IndexUpkeep {
     again_after: Option<Duration>,
     /// How many batches had failed before the last fsync of this work.
     settled_failures: u64,
-    /// How many of the sweeps that were asked for are done.
+    /// The number of sweep requests that have been served.
     sweeps_done: u64,
-    /// The running sweep: how many were asked for when it began, and its next row.
+    /// The running sweep: the number of requests when it began, and its next row.
     sweep: Option<(u64, Bytes)>,
 }
 
@@ -161,7 +160,8 @@ impl IndexUpkeep {
         if asked() == self.sweeps_done {
             return Ok(true);
         }
-        // Vnodes are dropped behind the closed gate, so the records of those that were counted are gone.
+        // Vnodes are dropped while the gate is closed. So once it is open, every drop that requested a sweep has
+        // finished.
         let gate = work.lock([].into_iter()).await?;
         let (begun_for, next_row) = self.sweep.get_or_insert_with(|| (asked(), Bytes::new()));
         drop(gate);
@@ -209,7 +209,7 @@ impl IndexWork<'_> {
     /// Removes the rows of the indexes that are no longer declared.
     async fn drop_undeclared(&self, declared: &[(&Bucket, &DeclaredIndex)]) -> anyhow::Result<()> {
         let Replica { indexes, disk, .. } = &**self.replica;
-        // The next cluster state may bring an index that this one lacks.
+        // Hold the gate open: the next cluster state may add an index that looks undeclared in this state.
         let _gate = self.lock([].into_iter()).await?;
         let is_undeclared = |id: &IndexId| declared.iter().all(|(_, index)| index.id != *id);
         let undeclared: Vec<IndexId> =

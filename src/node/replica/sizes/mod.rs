@@ -17,7 +17,7 @@ use crate::layout::Place;
 use starling_protocol::causality::Record;
 use starling_types::{Bucket, Key, VnodeId};
 
-/// The length of a key and of all its values, also of expired ones. A deleted key has no size.
+/// The length of a key plus all its values, including expired ones. 0 for a deleted key.
 pub(super) fn stored_bytes(key: &Key, record: &Record) -> u64 {
     let kept = record.versions().iter().filter(|version| !version.head().is_deletion());
     let values =
@@ -65,7 +65,7 @@ struct SizeScan {
     /// The records before this key are counted in `bytes`.
     next: Bytes,
     bytes: u64,
-    /// The later records that have changed since the present page was begun, with their new sizes.
+    /// The new sizes of uncounted records that changed since the read of the current page began.
     changed: BTreeMap<Bytes, u64>,
 }
 
@@ -92,7 +92,7 @@ impl Sizes {
         }
     }
 
-    /// Has a vnode measured again, because its records have changed by an unknown amount.
+    /// Discards a vnode's sizes, so that it is measured again. Call this when its records change by an unknown amount.
     pub(super) fn forget(&self, vnode: VnodeId) {
         if !self.is_used.load(Ordering::SeqCst) {
             return;

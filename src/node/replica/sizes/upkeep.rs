@@ -21,7 +21,7 @@ use starling_types::{Bucket, VnodeId};
 
 const PAGE: ScanLimit = ScanLimit { entries: 256, bytes: 1 << 20 };
 
-/// The rates of a scan. Clients slow it down to the lower one.
+/// The highest and lowest rate of a scan. Client load slows the scan down.
 const BYTES_PER_SECOND: u64 = 64 << 20;
 const LEAST_BYTES_PER_SECOND: u64 = 4 << 20;
 
@@ -37,7 +37,7 @@ pub struct SizeUpkeep {
 
 impl Recurring for SizeUpkeep {
     const NAME: &'static str = "bucket-sizes";
-    // It takes the locks of keys, and clients wait for those.
+    // The scan takes key locks, which clients may wait for.
     const GIVES_WAY: bool = false;
 
     async fn due(&mut self) {
@@ -77,7 +77,8 @@ impl SizeUpkeep {
         self.replica.runtime.phase.borrow().is_over()
     }
 
-    /// Forgets the sizes that are no longer needed. Returns those that are missing, and then those that are old.
+    /// Discards sizes that are no longer needed. Returns the sizes to measure: first the missing, then the outdated
+    /// ones.
     fn unmeasured(&self, layout: &Layout) -> Vec<(Bucket, VnodeId)> {
         let (state, own) = (&layout.state, layout.own_vnodes());
         let mut wanted = BTreeSet::new();
