@@ -2,7 +2,7 @@
 //!
 //! | measure | shows |
 //! |---|---|
-//! | the p99 of this node's clients, beside that before the background work | harm of any cause: disk, network, peers |
+//! | the p99 of this node's clients, compared with the p99 before the background work | slowdown of any cause: disk, network, peers |
 //! | how long new foreground work waits before it begins | that clients leave no processor free |
 //! | these two at the peers with which this node exchanges data | harm to clients that this node does not see |
 
@@ -16,37 +16,37 @@ use tokio::time::Instant;
 const TOLERATED: f64 = 1.6;
 const UNNOTICED: Duration = Duration::from_millis(1);
 
-/// The usual p99 is the median of the p99s of so many slices of requests. So one stall of a disk does not count.
+/// The usual p99 is the median of the p99s of this many slices of requests, so a single disk stall does not count.
 const SLICES: u64 = 7;
 const SLICE_REQUESTS: u64 = 512;
 
-/// Requests are judged in windows of this time. A window with too few requests lasts up to ten times as long.
+/// Latencies are evaluated in windows of this length. A window with too few requests lasts up to ten times as long.
 const WINDOW: Duration = Duration::from_millis(100);
 const WINDOW_REQUESTS: u64 = 128;
 
-/// The strain rises or falls by this much after each window. So it rests where clients suffer in half of the windows.
+/// The strain rises or falls by this much after each window. It settles where clients suffer in half of the windows.
 const STEP: f64 = 0.125;
 
-/// If nobody has asked for the strain for this long, no background work has run, and the present p99 is the usual one.
+/// If the strain was not read for this long, no background work has run, and the current p99 becomes the usual one.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(2);
 
-/// From this strain on, background work mostly rests. If clients go on suffering for so long, it is not the cause, and
-/// their p99 of that time is the usual one.
+/// At a strain of `RESTING` or more, background work mostly pauses. If clients still suffer for `CHANGED_AFTER`, the
+/// work is not the cause, and the p99 of that period becomes the usual one.
 const RESTING: f64 = 0.75;
 const CHANGED_AFTER: Duration = Duration::from_secs(2);
 
-/// For how long the clients of a peer count, and their strain.
+/// How long a peer's report of its clients and strain stays valid.
 const HEARD_FOR: Duration = Duration::from_millis(200);
 
-/// New foreground work begins after 10 to 20 µs on an idle processor. The strain is 0 up to the first of these waits, and
-/// 1 from the second.
+/// New foreground work begins after 10 to 20 µs on an idle processor. The strain is 0 up to a wait of `FREE`, and 1
+/// from `CROWDED` on.
 const FREE: Duration = Duration::from_micros(250);
 const CROWDED: Duration = Duration::from_millis(1);
 
 /// Roughly how many waits the moving mean covers.
 const WAITS: u32 = 8;
 
-/// The clients' requests being served now, by this node or by others that need its part.
+/// Tracks the client requests on which this node works, as coordinator or for a peer.
 #[derive(Debug)]
 pub struct Clients {
     in_flight: AtomicUsize,
@@ -55,7 +55,7 @@ pub struct Clients {
     strain: Mutex<Strain>,
 }
 
-/// The latencies of the latest requests, in a ring.
+/// A ring buffer with the latencies of the latest requests.
 #[derive(Debug)]
 struct Latencies {
     count: AtomicU64,
@@ -71,17 +71,17 @@ struct Strain {
     of_latency: f64,
     /// Since when background work mostly rests, and how many requests were timed by then.
     resting_since: Option<(Instant, u64)>,
-    /// The greatest recent strain of a peer, and when it was told.
+    /// The highest recent strain of a peer, and when it was reported.
     heard: Option<(f64, Instant)>,
     /// When a peer last said that it serves clients.
     peer_served: Option<Instant>,
-    /// How many requests had begun when the strain was last told, and when that number was last seen to grow.
+    /// The request count at the last report to a peer, and when that count was last seen to grow.
     told: (u64, Option<Instant>),
     /// How long new work waits in the foreground: a moving mean. Until it is measured, the node counts as crowded.
     wait: Option<Duration>,
 }
 
-/// A client's request, while it is worked on.
+/// A guard that counts a client's request as in flight.
 pub struct Serving<'a> {
     clients: &'a Clients,
     /// Set if the request is timed.
@@ -119,7 +119,7 @@ impl Clients {
         strain.wait = Some((strain.wait.unwrap_or(wait) * (WAITS - 1) + wait) / WAITS);
     }
 
-    /// The strain to tell a peer that does background work. `None` if no client was served lately.
+    /// The strain to report to a peer that does background work. `None` if no client was served lately.
     pub fn tell(&self) -> Option<f64> {
         let (own, begun) = (self.own_strain(), self.begun());
         let told = &mut self.lock().told;
@@ -129,7 +129,7 @@ impl Clients {
         told.1.is_some_and(is_recent).then_some(own)
     }
 
-    /// Records the strain that a peer has told.
+    /// Records the strain that a peer has reported.
     pub fn hear(&self, theirs: f64) {
         let mut strain = self.lock();
         strain.peer_served = Some(Instant::now());
@@ -138,7 +138,7 @@ impl Clients {
         }
     }
 
-    /// The strain without that of peers. Only background work may ask for it: see [`FORGOTTEN_AFTER`].
+    /// The local strain, ignoring peers. Only background work may read it: see [`FORGOTTEN_AFTER`].
     fn own_strain(&self) -> f64 {
         let mut strain = self.lock();
         strain.judge(&self.latencies);
@@ -146,7 +146,7 @@ impl Clients {
         strain.of_latency.max(beyond.div_duration_f64(CROWDED - FREE).min(1.0))
     }
 
-    /// See the module's head.
+    /// The higher of the local strain and the strain that peers report.
     pub(super) fn strain(&self) -> f64 {
         let own = self.own_strain();
         own.max(self.lock().heard())
@@ -232,7 +232,7 @@ impl Latencies {
         &self.micros[(request % (SLICES * SLICE_REQUESTS)) as usize]
     }
 
-    /// The p99 of the requests with these numbers, as far as the ring has them.
+    /// The p99 of the requests in `from..to` that are still in the ring buffer.
     fn p99(&self, from: u64, to: u64) -> Option<Duration> {
         let from = from.max(to.saturating_sub(SLICES * SLICE_REQUESTS));
         let mut micros: Vec<u32> = (from..to).map(|it| self.slot(it).load(Relaxed)).collect();
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_tells_only_its_own_strain_and_only_while_it_serves_clients() {
+    async fn a_node_reports_only_its_own_strain_and_only_while_it_serves_clients() {
         let clients = clients();
         clients.hear(1.0);
         assert_eq!(clients.tell(), None);

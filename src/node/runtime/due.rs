@@ -1,5 +1,4 @@
-//! Background work that is due before its time. The code that finds this out notes it here, and
-//! need not know the part that does the work.
+//! Signals that trigger background work ahead of its schedule. The sender need not know the part that does the work.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +8,6 @@ use tokio::time::Instant;
 
 use starling_types::NodeId;
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Due {
     /// A vnode has become incomplete, or a record was found damaged.
@@ -22,7 +20,7 @@ pub struct Due {
     comparisons: Mutex<BTreeMap<Option<NodeId>, Instant>>,
 }
 
-/// Says that something needs mending when it is dropped.
+/// A guard that triggers a repair when it is dropped.
 pub struct MendingDue<'a>(pub &'a Due);
 
 impl Drop for MendingDue<'_> {
@@ -32,17 +30,17 @@ impl Drop for MendingDue<'_> {
 }
 
 impl Due {
-    /// Something needs mending.
+    /// Triggers the repair of incomplete vnodes and damaged records.
     pub fn mend(&self) {
         self.mending.notify_one();
     }
 
-    /// Hints may be deliverable: a node may be back, or other nodes hold its keys now.
+    /// Triggers hint delivery: a node may be back, or other nodes hold its keys now.
     pub fn hand_off(&self) {
         self.handing_off.notify_one();
     }
 
-    /// All vnodes shared with a node, or with every node, are to be compared now.
+    /// Triggers a comparison of all vnodes shared with a node, or with every node.
     pub fn compare(&self, node: Option<&NodeId>) {
         let mut comparisons = self.comparisons.lock().unwrap_or_else(PoisonError::into_inner);
         comparisons.insert(node.cloned(), Instant::now());
@@ -50,7 +48,7 @@ impl Due {
         self.comparing.notify_one();
     }
 
-    /// The reasons to compare have changed: what is due has to be worked out again.
+    /// Makes anti-entropy recompute which comparisons are due.
     pub fn compare_soon(&self) {
         self.comparing.notify_one();
     }
@@ -68,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_up_midway_is_mended_all_the_same() {
+    fn a_cancelled_caller_still_triggers_the_repair() {
         let due = Due::default();
         assert_eq!(due.mending.notified().now_or_never(), None);
         let interrupted = async {

@@ -1,4 +1,4 @@
-//! What a simulation puts into a node: witnesses of what the node does, and a bug to be found.
+//! The simulator's hooks in a node: callbacks (*witnesses*) that observe the node, and a planted bug.
 //!
 //! Instruments have an effect only in tests, and with the feature `sim`.
 
@@ -11,7 +11,7 @@ use starling_protocol::listing::ListSteps;
 use starling_storage::ScanLimit;
 use starling_types::{KeyPath, NodeId, RequestId};
 
-/// A constant, so that a build for users has no code of planted bugs.
+/// A constant, so that planted bugs are compiled out of production builds.
 const IS_ON: bool = cfg!(any(test, feature = "sim"));
 
 /// A mistake that the simulator must find; each breaks a rule of the design in one place.
@@ -27,19 +27,19 @@ pub enum PlantedBug {
     MergeOutsideTheLock,
     /// A forwarded write whose outcome is unknown is sent to the next replica.
     MintTwiceOnStartingOver,
-    /// Of two records the one with the newer stamp is kept, whole.
+    /// A merge keeps only the record with the newer timestamp.
     WallClockMerge,
     /// Reads count replicas that may lack acknowledged data.
     IncompleteCounts,
-    /// Reads answer before what they show is on a write quorum.
+    /// A read responds before its result is on a write quorum.
     RepairNotWaitedFor,
-    /// A forwarded write that comes a second time is done a second time.
+    /// A duplicate of a forwarded write is applied again.
     RepeatedForwardTaken,
     /// A record changes and its digest does not.
     TreeNotUpdated,
-    /// No hint is kept for a replica that did not take a write.
+    /// No hint is kept for a replica that missed a write.
     SkippedHint,
-    /// A hint that was counted in an answer is dropped for age.
+    /// A hint that counted towards a consistency level is dropped for age.
     CountedHintDropped,
     /// A tombstone is purged whatever the other replicas hold.
     PurgeWithoutProof,
@@ -57,12 +57,11 @@ pub enum PlantedBug {
     WipedNodeVotes,
     /// A vnode that was dropped and received again keeps its old actor.
     ActorKeptOnReacquisition,
-    /// Records that an earlier change of a bucket left in a vnode are taken in with the next
-    /// bucket.
+    /// Leftovers from an earlier transition of one bucket are received along with the next bucket.
     LeftoversTakenIn,
     /// A copy of a running node's disk is allowed to start.
     CopyLetIn,
-    /// The token of a write does not name what its client replaced before, unless there is room.
+    /// A write's token omits the versions that its client replaced earlier, unless there is room.
     HistoryLeftOutOfToken,
     /// The feature level rises though a node does not support it.
     LevelRaisedTooEarly,
@@ -70,17 +69,17 @@ pub enum PlantedBug {
     ExpiredDropped,
     /// A write is done again though its `Idempotency-Key` is known.
     KeyForgotten,
-    /// A list reads a key on which replicas differ from one of them.
+    /// A list reads a key from only one replica although the replicas differ.
     DifferingKeyReadOnce,
     /// A reader follows only the first replica of each key.
     OneReplicaFollowed,
     /// A reader gets the record of the replica that has listed the key.
     ListersRecordTold,
-    /// A reader gets a round that was made before it asked.
+    /// A reader gets the result of a round from before its request.
     EarlierReadReused,
     /// A record that arrives by repair is not listed.
     RepairMovesNoEntry,
-    /// A position passes an entry though the read has lacked that replica.
+    /// A position passes an entry although the read did not include the replica that listed it.
     ListerNotRead,
     /// A list is read beyond batches that are still open.
     OpenBatchesPassed,
@@ -90,13 +89,13 @@ pub enum PlantedBug {
     OneReplicaLeavesOut,
     /// A node that a position does not name is read from its present stamp.
     NewNodeReadFromNow,
-    /// A reader goes on from every position.
+    /// A reader may resume from any position, regardless of limits.
     LimitsIgnored,
-    /// A position is good if it has reached the limit of one replica.
+    /// A position is accepted if it has reached the limit of just one replica.
     OneLimitEnough,
     /// A listed key without a record is left out.
     GoneKeyLeftOut,
-    /// A copy takes its stamps at its end.
+    /// A reader's full copy takes its stamps when it ends, instead of when it begins.
     StampsTakenAfterCopy,
     /// A reader keeps only in memory which keys have come since a reset.
     ResetKeptInMemory,
@@ -110,7 +109,7 @@ pub enum PlantedBug {
     AgreementAssumed,
     /// Lists skip a run of deleted keys though one of them was written since.
     DeletedRunKept,
-    /// A process goes on serving after it has heard of a greater start of its node.
+    /// A process keeps serving after it has learned of a later start of its node.
     ReplacedStartServes,
     /// A snapshot passes as the original if it knows all starts.
     PositionIgnored,
@@ -128,7 +127,7 @@ pub enum PlantedBug {
     MemberIdKept,
     /// A coordinator that asks the next member of a group gives up its call to the first.
     FirstCallGivenUp,
-    /// A former member deletes its copy as soon as one member knows of the change.
+    /// A former member deletes its copy as soon as one member knows of the membership change.
     LeftOnTheLeadersWord,
     /// A group removes its old voter before the new one has caught up.
     OldMemberRemovedFirst,
@@ -140,7 +139,7 @@ pub enum PlantedBug {
     StuckLeaderStays,
     /// A node that is declared dead counts as the operator's consent to lose its writes.
     ConsentAssumed,
-    /// A copy whose log was cut short counts as damaged, and loses against any whole one.
+    /// A copy with a truncated log counts as damaged, and loses against any intact copy.
     CutLogCountsAsDamage,
     /// A group acknowledges a write once its voters have it, however few they are.
     FounderAcknowledgesAlone,
@@ -148,7 +147,7 @@ pub enum PlantedBug {
     SummaryIgnored,
     /// A new leader goes on with the era of the last one.
     EraContinued,
-    /// A reader's position is taken although the disks have gone back behind it.
+    /// A reader's position is accepted although the disks were rolled back to before it.
     WitnessesIgnored,
     /// A bucket that is closed still serves reads.
     ClosedBucketRead,
@@ -162,7 +161,7 @@ pub enum PlantedBug {
     DropReopened,
     /// A drop removes records, and forgets their dots.
     FloorNotRaised,
-    /// A drop removes hints beside the task that delivers them.
+    /// A drop removes hints concurrently with the task that delivers them.
     HintsDeletedAside,
     /// A hint of an earlier epoch is stored.
     HintEpochUnchecked,
@@ -180,9 +179,9 @@ pub enum PlantedBug {
     RunningReadJoined,
     /// A write of a document replaces versions of which its minter has seen only the heads.
     UnjoinedVersionsReplaced,
-    /// A node goes on in its slot of a document after its actor was retired.
+    /// A node keeps using its slot of a document after its actor was retired.
     SlotKeptByNewActor,
-    /// A change of a record does not put the rows that the old record has too.
+    /// A change of a record does not rewrite the unchanged index rows.
     UnchangedRowsSkipped,
     /// The build of an index reads a record before it locks the key.
     BuildOutsideTheLock,
@@ -214,7 +213,7 @@ pub enum PlantedBug {
     ProofDatedAtItsEnd,
     /// A read of one replica makes a proof.
     ProofByOneReplica,
-    /// A read that a proof allows renews that proof.
+    /// A read that is served under a freshness proof renews that proof.
     HitRenewsProof,
     /// Any replica serves while there is a proof.
     ProofWithoutDots,
@@ -253,7 +252,7 @@ pub enum PlantedBug {
 }
 
 impl PlantedBug {
-    /// The bugs that only readers of changes meet.
+    /// The bugs that affect only readers of the change feed.
     pub const OF_CHANGES: [Self; 17] = [
         Self::OneReplicaFollowed,
         Self::ListersRecordTold,
@@ -274,7 +273,7 @@ impl PlantedBug {
         Self::WaitForNextChange,
     ];
 
-    /// The bugs that only runs of an exact bucket meet.
+    /// The bugs that affect only runs with an exact bucket.
     pub const OF_EXACT_BUCKETS: [Self; 9] = [
         Self::RefusalForgotten,
         Self::LeaderReadsAlone,
@@ -287,7 +286,7 @@ impl PlantedBug {
         Self::StuckLeaderStays,
     ];
 
-    /// The bugs that only the plots with an exact bucket meet.
+    /// The bugs that only the scripted scenarios (plots) with an exact bucket trigger.
     pub const OF_EXACT_PLOTS: [Self; 9] = [
         Self::ConsentAssumed,
         Self::CutLogCountsAsDamage,
@@ -300,13 +299,13 @@ impl PlantedBug {
         Self::ReadsKeepReceipts,
     ];
 
-    /// The bugs that only runs of a document bucket meet.
+    /// The bugs that affect only runs with a document bucket.
     pub const OF_DOCUMENTS: [Self; 2] = [Self::UnjoinedVersionsReplaced, Self::SlotKeptByNewActor];
 
-    /// The bugs that runs with an index meet. Tests of whole nodes aim at the other bugs of indexes.
+    /// The bugs that runs with an index trigger. Node tests cover the other index bugs.
     pub const OF_INDEXES: [Self; 2] = [Self::UnbuiltCounts, Self::OneReplicaQueried];
 
-    /// The bugs that runs with sessions meet. Tests of whole nodes aim at the other bugs of sessions.
+    /// The bugs that runs with sessions trigger. Node tests cover the other session bugs.
     pub const OF_SESSIONS: [Self; 5] = [
         Self::MajorityEndsSession,
         Self::WriteIgnoresSession,
@@ -315,10 +314,10 @@ impl PlantedBug {
         Self::ProofWithoutDots,
     ];
 
-    /// The bugs that sessions in an exact bucket meet.
+    /// The bugs that sessions in an exact bucket trigger.
     pub const OF_EXACT_SESSIONS: [Self; 2] = [Self::RevisionTakenBeforeRead, Self::FollowerTrusted];
 
-    /// The bugs that only several sites meet.
+    /// The bugs that affect only runs with several sites.
     pub const OF_SITES: [Self; 14] = [
         Self::NumberNotedLate,
         Self::EpochNotNoted,
@@ -376,12 +375,11 @@ impl PlantedBug {
     ];
 }
 
-/// What a mint did.
+/// A minted write, as reported to the simulator.
 #[derive(Clone, Debug)]
 pub struct MintedWrite {
     /// The client's request.
     pub request_id: RequestId,
-    /// Which key.
     pub path: KeyPath,
     /// The new version.
     pub dot: Dot,
@@ -389,38 +387,35 @@ pub struct MintedWrite {
     pub seen: Context,
 }
 
-/// Told of every mint, once its batch is queued.
+/// Called for every mint, once its batch is queued.
 pub type MintWitness = Arc<dyn Fn(&MintedWrite) + Send + Sync>;
 
-/// Told of every version that was minted, but refused before it was stored anywhere.
+/// Called for every version that was minted, but refused before it was stored anywhere.
 pub type DiscardWitness = Arc<dyn Fn(Dot) + Send + Sync>;
 
-/// Told of every replica that did not take a write of this key and dot, once the write is kept for
-/// it.
+/// Called for every replica that missed the write with this key and dot, once its hint is stored.
 pub type UntakenWitness = Arc<dyn Fn(&NodeId, &KeyPath, Dot) + Send + Sync>;
 
-/// Told of every cluster state that the node adopts.
+/// Called for every cluster state that the node adopts.
 pub type AdoptedWitness = Arc<dyn Fn(&StateStamp) + Send + Sync>;
 
-/// Told of every read that is answered: all that the record shown has seen. Its token may name less.
+/// Called for every successful read, with the full context of the returned record. The client's token may cover less.
 pub type ShowWitness = Arc<dyn Fn(&RequestId, &KeyPath, &Context) + Send + Sync>;
 
-/// See the module's head.
 #[derive(Clone, Default)]
 pub struct Instruments {
-    /// The bug that is planted.
     pub bug: Option<PlantedBug>,
     /// Called for every mint.
     pub on_mint: Option<MintWitness>,
     /// Called for every version that was never stored.
     pub on_discard: Option<DiscardWitness>,
-    /// Called for every write that a replica did not take.
+    /// Called for every write that a replica missed.
     pub on_untaken: Option<UntakenWitness>,
     /// Called for every state that is adopted.
     pub on_adopted: Option<AdoptedWitness>,
     /// Called for every read.
     pub on_show: Option<ShowWitness>,
-    /// Context tokens name what they must, and no other superseded version.
+    /// Context tokens are minimal: they omit all optional superseded versions.
     pub has_least_tokens: bool,
     /// Lists read few records at once, and skip short runs of deleted keys. Exact buckets keep short logs, and are copied
     /// in small pages.
@@ -430,7 +425,7 @@ pub struct Instruments {
 }
 
 impl Instruments {
-    /// Whether this bug is planted. False in every build for users.
+    /// Whether this bug is planted. Always false in production builds.
     #[inline(always)]
     pub(crate) fn has(&self, bug: PlantedBug) -> bool {
         IS_ON && self.bug == Some(bug)
@@ -450,7 +445,7 @@ impl Instruments {
         }
     }
 
-    /// Reports a write that is kept for a replica that did not take it.
+    /// Reports a hint for a replica that missed a write.
     pub(crate) fn untaken(&self, target: &NodeId, path: &KeyPath, dot: Dot) {
         if IS_ON && let Some(witness) = &self.on_untaken {
             witness(target, path, dot);
@@ -471,7 +466,7 @@ impl Instruments {
         }
     }
 
-    /// How much context tokens may name.
+    /// The size budget of context tokens.
     pub(crate) fn token_room(&self) -> TokenRoom {
         let is_least = self.has_least_tokens || self.has(PlantedBug::HistoryLeftOutOfToken);
         if IS_ON && is_least { TokenRoom::of(0) } else { TokenRoom::default() }

@@ -1,14 +1,12 @@
-//! The time by which a node dates what it stores, and tells how long ago that was.
+//! The clock with which a node dates stored items and computes their age.
 //!
-//! Tombstones wait to be purged, and hints for their targets, while an operator may set the wall
-//! clock by years in either direction. So the wall clock is read once, when the node starts, and
-//! from then on this time runs by itself. If the wall clock is ahead later, it was behind before:
-//! this time follows it, but nothing grows older by the jump. If the wall clock goes back, this
-//! time goes on.
+//! Tombstones wait to be purged, and hints wait for their targets, while an operator may move the wall clock by years
+//! in either direction. So the wall clock is read once, at startup, and local time then advances monotonically. If the
+//! wall clock jumps forward, local time follows, but no item ages by the jump. If the wall clock jumps back, local time
+//! ignores it.
 //!
-//! A start reads the wall clock anew, so stored dates may lie in the future. Code that finds such a
-//! date replaces it with the present time. So things may wait longer than they have to, but neither
-//! for ever nor for too short a time.
+//! A restart reads the wall clock again, so stored dates may lie in the future. Code that finds such a date replaces it
+//! with the current time. So an item may wait longer than necessary, but never forever or too briefly.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -16,27 +14,26 @@ use std::time::Duration;
 use crate::runtime::Runtime;
 use crate::runtime::seams::Clock;
 
-/// How far this time may be behind the wall clock, in ms. That is nothing to waits of minutes.
-/// Without it, a clock that is put forward a little again and again would restart the waits each
-/// time.
+/// How far local time may lag behind the wall clock, in ms. This is negligible for waits of minutes. Without the
+/// tolerance, every small forward adjustment of the clock would restart the waits.
 const MOST_BEHIND_MS: u64 = 10_000;
 
-/// The time of a node, in ms since 1970 as far as its wall clock is right. See the module's head.
+/// A node's local time, in ms since 1970 if its wall clock is right.
 #[derive(Clone, Copy)]
 pub struct LocalTime<'a> {
     clock: &'a dyn Clock,
     reading: &'a LastReading,
 }
 
-/// When the wall clock was last followed; `None` before the first time.
+/// The last synchronization with the wall clock; `None` before the first.
 pub type LastReading = Mutex<Option<ClockReading>>;
 
-/// What the clocks of a machine said at one moment.
+/// A simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockReading {
     wall_ms: u64,
     steady: Duration,
-    /// Anything with an earlier date counts from here.
+    /// Items with an earlier date age from this time.
     counts_from_ms: u64,
 }
 
@@ -45,25 +42,25 @@ impl<'a> LocalTime<'a> {
         Self { clock, reading }
     }
 
-    /// The date for what is stored now.
+    /// The date for items that are stored now.
     pub fn now_ms(self) -> u64 {
         self.read().0
     }
 
-    /// The moment from which something with this date counts: the date itself, unless it lies in
-    /// the future, or the wall clock was behind then.
+    /// The time from which an item with this date ages. This is the date itself, unless it lies in the future or before
+    /// a forward jump of the wall clock.
     pub fn counts_from(self, date_ms: u64) -> u64 {
         let (now_ms, counts_from_ms) = self.read();
         date_ms.clamp(counts_from_ms, now_ms)
     }
 
-    /// The least age of something with this date, in ms.
+    /// A lower bound on the age of an item with this date, in ms.
     pub fn age_ms(self, date_ms: u64) -> u64 {
         let (now_ms, counts_from_ms) = self.read();
         now_ms - date_ms.clamp(counts_from_ms, now_ms)
     }
 
-    /// Now, and the moment before which no date counts.
+    /// Returns the current time, and the earliest time from which items age.
     fn read(self) -> (u64, u64) {
         let mut last = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
         let (wall_ms, steady) = (self.clock.wall_ms(), self.clock.steady());
@@ -79,7 +76,7 @@ impl<'a> LocalTime<'a> {
         }
         tracing::warn!(
             by_ms = behind_ms,
-            "the wall clock was put forward: what waits here for its time waits anew"
+            "the wall clock was put forward: waiting periods of hints and tombstones restart"
         );
         *last = Some(ClockReading { wall_ms, steady, counts_from_ms: wall_ms });
         (wall_ms, wall_ms)
@@ -87,7 +84,7 @@ impl<'a> LocalTime<'a> {
 }
 
 impl Runtime {
-    /// The time by which this node dates what it stores.
+    /// The clock with which this node dates stored items.
     pub fn time(&self) -> LocalTime<'_> {
         LocalTime::new(&*self.clock, self.pulse.last_reading())
     }

@@ -1,5 +1,4 @@
-//! What every part of a node builds on: settings, clocks and randomness, the node's phase, and the
-//! tasks that its work runs in.
+//! The base of all parts of a node: settings, clocks, randomness, the node's phase, and its tasks.
 
 pub mod clients;
 pub mod due;
@@ -39,18 +38,17 @@ use self::tally::Tally;
 use self::tasks::Tasks;
 use self::watched::Watched;
 
-/// How often the log says that another node's clock is ahead.
+/// The minimum interval between warnings that a peer's clock is ahead.
 const TELL_OF_DRIFT_EVERY: Duration = Duration::from_secs(60);
 
-/// A line that carries fewer bytes than this in a second is too slow for a cluster.
+/// The lowest supported network bandwidth between nodes, in bytes per second.
 const SLOWEST_LINE: u64 = 2 << 20;
 
-/// Where a node is in its life.
+/// The lifecycle phase of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Not serving yet, and why.
     Starting(String),
-    /// Serving.
     Serving,
     /// Not serving, and why; it takes an operator to change that.
     Refusing(String),
@@ -59,40 +57,39 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Whether the node serves no more.
+    /// Whether the node has stopped serving for good.
     pub(crate) fn is_over(&self) -> bool {
         matches!(self, Self::Refusing(_) | Self::Stopping)
     }
 }
 
-/// See the module's head.
 pub struct Runtime {
-    /// What this node speaks and supports.
+    /// The message versions and feature levels that this node supports.
     pub release: Release,
     pub settings: Arc<Settings>,
-    /// What was found in the data directory when it was opened.
+    /// The state of the data directory when it was opened.
     pub opened: Opened,
     pub clock: Arc<dyn Clock>,
     pub random: Randomness,
-    /// Where this node's own token with all rights is kept.
+    /// The file with this node's admin token.
     pub admin: Option<Arc<dyn AdminFile>>,
     pub metrics: Arc<Metrics>,
     /// `None`: nothing is traced.
     pub tracer: Option<Tracer>,
     pub instruments: Instruments,
     pub phase: Watched<Phase>,
-    /// All that runs in the background.
+    /// The node's spawned tasks.
     pub tasks: Tasks,
     /// Recurring work reports its progress here.
     pub reports: Reports,
     pub clients: Clients,
-    /// How requests of clients fare, for people.
+    /// Statistics of client requests, for status views.
     pub tally: Tally,
     /// Bounds the memory that requests hold.
     pub memory: Memory,
     pub due: Due,
     hlc: Mutex<Hlc>,
-    /// When the log last said that another node's clock is ahead.
+    /// The time of the last warning that a peer's clock is ahead.
     drift_told: Mutex<Option<Instant>>,
     pulse: Pulse,
 }
@@ -131,7 +128,7 @@ impl Runtime {
 }
 
 impl Runtime {
-    /// Serves nothing until [`Runtime::resume`], for a reason that passes.
+    /// Stops serving temporarily, until [`Runtime::resume`].
     pub fn suspend(&self, why: &str) {
         self.phase.change(|phase| {
             let is_serving = *phase == Phase::Serving;
@@ -153,7 +150,7 @@ impl Runtime {
         });
     }
 
-    /// Serves nothing from now on, for a reason that only an operator can change.
+    /// Stops serving permanently, because of a problem that only an operator can fix.
     pub fn refuse(&self, why: &str) {
         tracing::error!(why, "not serving");
         self.advance(Phase::Refusing(why.into()));
@@ -177,8 +174,8 @@ impl Runtime {
         });
     }
 
-    /// How long a message with records may take: as long as `usual`, unless the largest value takes longer on a slow
-    /// line.
+    /// The timeout of a message with records: `usual`, or the time that the largest value takes on the slowest
+    /// supported network if that is longer.
     pub fn time_for_records(&self, usual: Duration) -> Duration {
         let largest = self.settings.max_value_bytes as u64;
         usual.max(Duration::from_secs(largest / SLOWEST_LINE))
@@ -190,19 +187,19 @@ impl Runtime {
         hlc.tick_after(self.clock.wall_ms(), after_s)
     }
 
-    /// The time that nodes tell one another, in ms since 1970: wall time, or that of a later stamp that was seen. By it
-    /// values expire.
+    /// The time that nodes exchange and by which values expire, in ms since 1970: the later of the wall time and the
+    /// latest stamp seen.
     pub fn shared_ms(&self) -> u64 {
         let hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
         hlc.now_ms(self.clock.wall_ms())
     }
 
-    /// Adopts the time that a peer has told with a read, unless it is too far ahead.
+    /// Adopts the time that a peer has sent with a read, unless it is too far ahead.
     pub fn hear_time(&self, theirs_ms: u64, from: &str) {
         let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(drift) = hlc.observe(HlcStamp::new(theirs_ms, 0), self.clock.wall_ms()) {
             drop(hlc);
-            // Every read tells: a warning each would fill the log.
+            // Every read carries the time, so warnings would flood the log.
             tracing::debug!(from, %drift, "a peer's clock is ahead of this node's");
         }
     }
@@ -215,7 +212,7 @@ impl Runtime {
         let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(drift) = hlc.observe(latest, self.clock.wall_ms()) {
             drop(hlc);
-            // Every write may be: a warning each would fill the log.
+            // This can happen on every write, so the warning is rate-limited.
             if self.is_drift_to_be_told() {
                 tracing::warn!(%from, %drift, "a version is stamped ahead of this node's clock");
             }
@@ -223,7 +220,7 @@ impl Runtime {
         }
     }
 
-    /// Whether the log has said nothing of clocks for a while; from now on it has.
+    /// Whether a clock drift warning is due. If so, restarts the interval.
     fn is_drift_to_be_told(&self) -> bool {
         let mut told = self.drift_told.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = told.is_none_or(|told| told.elapsed() >= TELL_OF_DRIFT_EVERY);
@@ -233,12 +230,12 @@ impl Runtime {
         is_due
     }
 
-    /// The node's phase, now and from now on.
+    /// A watchable handle on the node's phase.
     pub fn phase(&self) -> Watched<Phase> {
         self.phase.clone()
     }
 
-    /// Says why this node does not serve yet.
+    /// Sets the reason why this node is not serving yet.
     pub fn say(&self, why: &str) {
         self.phase.change(|phase| {
             let next = Phase::Starting(why.into());

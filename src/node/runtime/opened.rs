@@ -1,4 +1,4 @@
-//! What a data directory contained when it was opened.
+//! The metadata found in a data directory when it was opened.
 
 use serde::{Deserialize, Serialize};
 use starling_peer::PeerAddress;
@@ -11,7 +11,6 @@ use starling_types::{BootNumber, ClusterId, DataIncarnation, FeatureLevel, NodeI
 /// The directory's owner; written once, with the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node's name.
     pub node: NodeId,
     /// The directory's own identity.
     pub incarnation: DataIncarnation,
@@ -22,18 +21,18 @@ pub struct Identity {
 pub struct Boot {
     /// The number and nonce of this start.
     pub this: PastBoot,
-    /// Those before it, the latest first.
+    /// The earlier starts, the latest first.
     pub history: Vec<PastBoot>,
-    /// The durability that it ran with: this decides what an unclean stop may have lost.
+    /// The durability setting of this start. It determines what an unclean stop may have lost.
     pub durability: Durability,
     /// An earlier stop may have lost acknowledged data, and the vnodes are not yet marked.
     pub may_lack_writes: bool,
 }
 
-/// What a directory knows of its own past beyond its starts (correctness, section 11).
+/// A directory's history, in addition to its list of starts (correctness, section 11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// The keys that prove the directory's address to its peers are derived from this.
+    /// The source of the keys with which the node proves its address to peers.
     pub secret: u128,
     /// Where the earlier starts ended, the latest first.
     pub ends: Vec<Mark>,
@@ -42,59 +41,58 @@ pub struct Lineage {
     pub behind: Option<Behind>,
     /// The last start stopped before it had compared all vnodes.
     pub is_uncompared: bool,
-    /// A running process of this directory went back in time.
+    /// The directory's process was rolled back while it ran.
     pub has_forgotten: bool,
 }
 
-/// How far a directory has recovered that turned out to be an older copy.
+/// The recovery progress of a directory that turned out to be an old copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Behind {
-    /// Its data can't be used yet. The next start has to be greater than this one, which a peer knows.
+    /// The data can't be used yet. The next boot number has to exceed this one, which a peer has seen.
     Found(BootNumber),
-    /// Its vnodes are emptied or marked as incomplete. The node votes again in a state after this one.
+    /// The vnodes have been emptied or marked as incomplete. The node may vote again in later cluster states.
     Sorted(StateStamp),
 }
 
-/// What a node keeps of a peer's data directory.
+/// A node's stored knowledge of a peer's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerNote {
     pub node: NodeId,
     pub incarnation: DataIncarnation,
-    /// The greatest start, at its greatest position.
+    /// The peer's highest known start, and the highest position seen in it.
     pub mark: Mark,
     /// The start that was known before that one.
     pub before: Option<PastBoot>,
-    /// The greatest start lacks something that an earlier one had.
+    /// The highest start lacks history that an earlier start had.
     pub is_lacking: bool,
-    /// The last address that has answered for the directory, if that is not the listed one.
+    /// The last address at which the peer responded, if it differs from the address in the cluster state.
     pub address: Option<PeerAddress>,
-    /// Checks the directory's proofs.
+    /// The key that verifies the peer's address proofs.
     pub key: Option<u128>,
 }
 
 impl PeerNote {
-    /// The note of a directory of which only a start is known.
+    /// Creates a note for a peer when only one start is known.
     pub fn new(node: NodeId, incarnation: DataIncarnation, start: PastBoot) -> Self {
         let mark = Mark { start, position: 0 };
         Self { node, incarnation, mark, before: None, is_lacking: false, address: None, key: None }
     }
 }
 
-/// Since when only releases that support a feature level have opened a directory.
+/// The period in which a directory was opened only by releases that support `level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgraded {
-    /// The level.
     level: FeatureLevel,
-    /// The date of the first such start.
+    /// The date of the first start in this period.
     pub since_ms: u64,
-    /// The last start. Older releases count theirs elsewhere, so it shows if one ran since.
+    /// The last start. Older releases don't update this field, so a mismatch shows that one has run since.
     boot: BootNumber,
     /// No older release ever opened the directory.
     pub is_first: bool,
 }
 
 impl Upgraded {
-    /// What holds from this start on.
+    /// Computes the value to store for this start.
     pub fn at_start(
         kept: Option<Self>,
         previous: Option<&Boot>,
@@ -111,12 +109,11 @@ impl Upgraded {
     }
 }
 
-/// What was found when a directory was opened.
+/// The state of a data directory when it was opened.
 #[derive(Clone, Debug)]
 pub struct Opened {
-    /// Whose it is.
     pub identity: Identity,
-    /// Nothing was ever written to it.
+    /// The directory was never written to.
     pub is_new: bool,
     /// This start.
     pub boot: Boot,
@@ -134,18 +131,18 @@ pub struct Opened {
     pub recovered: Option<StateStamp>,
     /// Actors drawn before this start are retired.
     pub actor_era: BootNumber,
-    /// Since when no older release has opened it; `None` for release 0.1.0.
+    /// The period in which no older release has opened the directory; `None` for release 0.1.0.
     pub upgraded: Option<Upgraded>,
-    /// Its past, up to this start.
+    /// The directory's history up to this start.
     pub lineage: Lineage,
-    /// What it knew of its peers.
+    /// The stored notes about peers.
     pub peers: Vec<PeerNote>,
-    /// Set if it was ever started with `--new-cluster`.
+    /// Set if the directory was ever started with `--new-cluster`.
     pub renewal: Option<Renewal>,
 }
 
 impl Opened {
-    /// What the directory brings into a new cluster, if that was not merged before this start.
+    /// The copied folder that this directory contributes to a new cluster, unless it was merged before this start.
     pub fn copied_folder(&self) -> Option<&CopiedFolder> {
         self.renewal.as_ref()?.folder.as_ref()
     }

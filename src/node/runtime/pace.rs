@@ -1,8 +1,8 @@
-//! How fast background work goes: within a budget of bytes, and out of the way of clients.
+//! Throttles background work, to keep it within a byte rate and out of the way of clients.
 //!
-//! Work is done in pieces. The more clients suffer (`clients`), the smaller a piece is, and the longer the rest after it.
-//! So background work takes the capacity that clients leave. (LEDBAT, RFC 6817, yields to others on a network in the same
-//! way, by the delay that it sees.)
+//! Work is done in pieces. The higher the strain on clients (see `clients`), the smaller each piece and the longer the
+//! rest after it. So background work uses only spare capacity. LEDBAT (RFC 6817) yields to other network traffic in the
+//! same way, by observing delay.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::runtime::Runtime;
 
-/// At full strain, a rest lasts this many times the work before it, unless set otherwise.
+/// The default ratio of rest time to work time at full strain.
 const RESTS: u32 = 4;
 
 /// The longest rest for the sake of clients.
@@ -25,17 +25,17 @@ pub struct Pace {
     rests: u32,
     /// How many nodes do this work at once.
     together: u32,
-    /// Rests for clients don't slow the work below this rate; 0: they may.
+    /// Rests for clients never slow the work below this rate; 0 for no minimum.
     least_bytes_per_second: u64,
     piece_begun: Instant,
     requests_before: u64,
     were_clients_served: bool,
-    /// As of the last rest.
+    /// The strain at the last rest.
     strain: f64,
 }
 
 impl Pace {
-    /// A pace of at most so many bytes a second; 0 for no limit.
+    /// Creates a pace of at most `bytes_per_second`; 0 for no limit.
     pub fn new(runtime: &Arc<Runtime>, bytes_per_second: u64) -> Self {
         let requests_before = runtime.clients.begun();
         Self {
@@ -51,7 +51,7 @@ impl Pace {
         }
     }
 
-    /// Sets how many times the work before it a rest lasts at full strain.
+    /// Sets the ratio of rest time to work time at full strain.
     pub const fn resting(mut self, rests: u32) -> Self {
         self.rests = rests;
         self
@@ -65,8 +65,8 @@ impl Pace {
         self
     }
 
-    /// Sets a rate below which rests for clients don't slow the work. On a slow disk, or beside
-    /// others that wait for the processor, a piece takes long without doing much.
+    /// Sets a rate below which rests for clients don't slow the work. On a slow disk or a busy processor, even a small
+    /// piece takes long, and would cause a long rest.
     pub const fn at_least(mut self, bytes_per_second: u64) -> Self {
         self.least_bytes_per_second = bytes_per_second;
         self
@@ -78,12 +78,13 @@ impl Pace {
         clients.begun() != self.requests_before || clients.are_served() || self.were_clients_served
     }
 
-    /// The size of the next piece beside clients: the least of these at full strain, the greatest without strain.
+    /// The size of the next piece while clients are served: the smallest in `sizes` at full strain, the largest at
+    /// none.
     pub fn piece(&self, sizes: RangeInclusive<usize>) -> usize {
         size_at(self.strain, sizes)
     }
 
-    /// Ends a piece that has moved so many bytes, and rests before the next.
+    /// Ends a piece that has moved `bytes`, and rests before the next.
     pub async fn rest(&mut self, bytes: u64) {
         let ended = Instant::now();
         let took = ended - self.piece_begun;
@@ -105,7 +106,7 @@ impl Pace {
         if rest.is_zero() {
             tokio::task::yield_now().await;
         } else {
-            // A stop waits for the work, and so not for its rests.
+            // A shutdown waits for the work, so it cuts the rest short.
             let is_over = self.runtime.phase.wait_for(|phase| phase.is_over());
             drop(tokio::time::timeout_at(ended + rest, is_over).await);
         }
@@ -128,7 +129,7 @@ fn size_at(strain: f64, sizes: RangeInclusive<usize>) -> usize {
     (most * (least / most).powf(strain)).round() as usize
 }
 
-/// The rest after a piece: `rest`, or less if the work would otherwise fall below the least rate.
+/// The rest after a piece: `rest`, or less if the work would otherwise fall below the minimum rate.
 fn rest_for_clients(rest: Duration, took: Duration, bytes: u64, least_per_second: u64) -> Duration {
     // A piece that moved nothing says nothing about the rate.
     let least = time_for(bytes, least_per_second).filter(|_| bytes > 0);
@@ -136,7 +137,7 @@ fn rest_for_clients(rest: Duration, took: Duration, bytes: u64, least_per_second
     rest.min(most).min(LONGEST_REST)
 }
 
-/// How long so many bytes take; `None` without a rate.
+/// The time to move `bytes`; `None` if the rate is 0.
 fn time_for(bytes: u64, bytes_per_second: u64) -> Option<Duration> {
     let micros = bytes.saturating_mul(1_000_000).checked_div(bytes_per_second);
     micros.map(Duration::from_micros)
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn rests_make_it_no_slower_than_the_least_rate() {
+    fn rests_never_slow_work_below_the_minimum_rate() {
         const RATE: u64 = 2_000_000;
         let rest = |took, bytes, least| {
             let took = Duration::from_millis(took);

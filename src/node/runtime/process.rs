@@ -1,9 +1,8 @@
 //! The process that a node's tasks run in.
 //!
-//! On a real machine the operating system stops, resumes and kills it, and nothing here does
-//! anything. In a simulation many nodes share one thread, and each has a gate that every one of its
-//! tasks passes whenever it is polled: a stopped process polls nothing, while messages and expired
-//! timers wait for it, as after SIGSTOP; a killed one drops what it was doing, wherever it was.
+//! On a real machine, the operating system stops, resumes and kills the process. In a simulation, many nodes share one
+//! thread, and each has a gate that its tasks pass on every poll. A stopped process polls nothing, so messages and
+//! expired timers wait, as after SIGSTOP. A killed process drops its tasks wherever they are.
 
 use std::fmt;
 use std::future::Future;
@@ -15,14 +14,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::Span;
 
-/// A handle on the process; clones are the same one.
+/// A handle on the process. Clones refer to the same process.
 #[derive(Clone, Debug, Default)]
 pub struct Process {
     gate: Option<Arc<Gate>>,
     threads: Option<Threads>,
 }
 
-/// What tasks run on.
+/// The tokio runtimes on which tasks run.
 #[derive(Clone, Debug)]
 pub(crate) struct Threads {
     /// For work that clients wait for.
@@ -35,7 +34,7 @@ pub(crate) struct Threads {
 struct Gate {
     state: Mutex<GateState>,
     killed: Notify,
-    /// What its tasks log is within this span.
+    /// The span for the logs of the process's tasks.
     span: Span,
 }
 
@@ -43,7 +42,7 @@ struct Gate {
 struct GateState {
     is_stopped: bool,
     is_killed: bool,
-    /// Tasks that became due while it was stopped, in that order.
+    /// Tasks that were woken while the process was stopped, in order.
     waiting: Vec<Waker>,
 }
 
@@ -66,7 +65,7 @@ impl Process {
         self.change(|state| state.is_stopped = true);
     }
 
-    /// Goes on where it was stopped.
+    /// Resumes a stopped process.
     pub fn resume(&self) {
         self.change(|state| state.is_stopped = false);
     }
@@ -79,7 +78,7 @@ impl Process {
         }
     }
 
-    /// Resolves when it is killed; never for the real process.
+    /// Resolves when the process is killed; never for a real process.
     pub async fn killed(&self) {
         let Some(gate) = &self.gate else { return std::future::pending().await };
         let killed = gate.killed.notified();
@@ -93,7 +92,7 @@ impl Process {
         Running { gate: self.gate.clone(), work: Some(Box::pin(work)) }
     }
 
-    /// What tasks run on; `None`: all of them on the present runtime.
+    /// The runtimes for tasks; `None` if all tasks use the current runtime.
     pub(crate) const fn threads(&self) -> Option<&Threads> {
         self.threads.as_ref()
     }
@@ -125,7 +124,7 @@ enum Passage {
 }
 
 impl Gate {
-    /// Lets a due task through, or has it wait until the process is resumed.
+    /// Lets a woken task run, or parks it until the process is resumed.
     fn pass(&self, waker: &Waker) -> Passage {
         self.with(|state| match (state.is_killed, state.is_stopped) {
             (true, _) => Passage::Killed,
@@ -144,7 +143,7 @@ impl Gate {
 
 /// Work in a [`Process`].
 pub struct Running<F> {
-    /// `None`: the process is the operating system's.
+    /// `None` for a real process.
     gate: Option<Arc<Gate>>,
     /// `None` once the process was killed.
     work: Option<Pin<Box<F>>>,
@@ -200,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stopped_process_goes_on_where_it_was_and_a_killed_one_never() {
+    async fn a_stopped_process_can_resume_and_a_killed_one_cannot() {
         let process = Process::simulated(Span::none());
         let count = counting(&process);
         sleep(Duration::from_micros(10_500)).await;

@@ -1,12 +1,11 @@
-//! Whether this process was stopped for a while (SIGSTOP), or its machine (suspended, paused).
+//! Detects pauses of this process (SIGSTOP) or of its machine (suspended, paused).
 //!
-//! Frames that arrive during a pause wait in the sockets, and their time left counts from when they
-//! are read. An old forwarded write could so be done after its client was told that it failed, and
-//! replace what was written since. So for a moment after a pause, forwarded writes are refused,
-//! unbegun.
+//! Frames that arrive during a pause wait in the sockets, and their timeouts start only when they are read. An old
+//! forwarded write could thus be applied after its client was told that it failed, and overwrite newer data. So
+//! forwarded writes are refused for a short time after a pause, before they have any effect.
 //!
-//! While a machine is suspended, timers stand still, and deadlines with them. Work that must not be
-//! done after its deadline looks here how long the machine was suspended.
+//! Timers, and thus deadlines, stand still while a machine is suspended. Work that must not run after its deadline also
+//! counts the suspended time, which this module measures.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,10 +17,10 @@ use crate::runtime::Runtime;
 use crate::runtime::local_time::LastReading;
 use crate::runtime::runner::{Recurring, Report, Stand};
 
-/// How often the process shows that it runs.
+/// The interval of the process's heartbeat.
 const BEAT: Duration = Duration::from_millis(100);
 
-/// A silence of this length is a pause.
+/// A gap of this length between heartbeats counts as a pause.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// How long after a pause old frames may still be read.
@@ -42,7 +41,7 @@ impl Pulse {
         Self::default()
     }
 
-    /// When the wall clock was last followed.
+    /// The last synchronization of local time with the wall clock.
     pub const fn last_reading(&self) -> &LastReading {
         &self.last_reading
     }
@@ -57,7 +56,7 @@ impl Pulse {
         let last_ms = self.last_beat_ms.load(Ordering::SeqCst);
         if now_ms.saturating_sub(last_ms) > in_ms(PAUSE) {
             tracing::warn!(paused_ms = now_ms - last_ms, "the process was stopped for a while");
-            // Before the beat, so that there is no moment between in which all looks well.
+            // Store this before the beat, or the pause would be invisible between the two stores.
             self.distrust_until_ms.store(now_ms + in_ms(DISTRUST), Ordering::SeqCst);
         }
         self.last_beat_ms.store(now_ms, Ordering::SeqCst);
@@ -98,7 +97,7 @@ impl Recurring for Beats {
 }
 
 impl Runtime {
-    /// Keeps the pulse until the node stops.
+    /// Runs the heartbeat until the node stops.
     pub fn keep_pulse(self: &Arc<Self>) {
         self.pulse.begin(self.clock.steady());
         self.run(Beats(Arc::clone(self)));
@@ -127,7 +126,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silence_is_a_pause_during_it_and_for_a_moment_after() {
+    async fn a_gap_in_heartbeats_counts_as_a_pause_until_shortly_after_it() {
         let pulse = Pulse::new();
         let mut now = Duration::from_secs(1_000);
         pulse.begin(now);

@@ -12,7 +12,7 @@ const MOST_PROOFS: usize = 65_536;
 #[derive(Clone, Debug)]
 pub struct ReadProof<T> {
     pub result: T,
-    /// By [`Clock::steady`](super::seams::Clock::steady).
+    /// When the read began, by [`Clock::steady`](super::seams::Clock::steady).
     pub begun: Duration,
 }
 

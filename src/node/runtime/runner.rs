@@ -22,32 +22,31 @@ pub trait Recurring: Send + 'static {
     /// The name that operators see.
     const NAME: &'static str;
 
-    /// Whether it gives way to clients, on background threads. Work that others wait for runs in
-    /// the foreground.
+    /// Whether the work runs on the low-priority background threads. Work that others wait for runs in the foreground.
     const GIVES_WAY: bool;
 
     /// Resolves when the next round is due.
     fn due(&mut self) -> impl Future<Output = ()> + Send;
 
-    /// Does one round. A stop waits for its end.
+    /// Does one round. A shutdown waits for the round to finish.
     fn round(&mut self, report: &Report) -> impl Future<Output = Stand> + Send;
 
     /// Called when the node stops.
     fn end(&mut self) {}
 }
 
-/// How a piece of work stands after a round.
+/// The outcome of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stand {
     /// Nothing is left to do for now.
     Done,
-    /// It can't go on without this.
+    /// The work is blocked. The text names what it waits for.
     Waiting(String),
-    /// It failed for this reason, and is tried again.
+    /// The round failed for this reason, and will be retried.
     Failed(String),
 }
 
-/// Where work reports its progress.
+/// A handle through which work reports its progress.
 #[derive(Clone, Debug)]
 pub struct Report(Arc<Mutex<Status>>);
 
@@ -57,7 +56,7 @@ struct Status {
     /// `None` while a round runs.
     stand: Option<Stand>,
     since: Instant,
-    /// What the present round is doing.
+    /// The current step of the running round.
     at: Option<String>,
 }
 
@@ -110,7 +109,7 @@ impl Reports {
         report
     }
 
-    /// What operators see, in the order in which the work was started.
+    /// The status of each task for operators, in the order in which the tasks were started.
     pub fn view(&self) -> Vec<TaskView> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().map(Report::view).collect()
     }
@@ -126,7 +125,7 @@ impl Runtime {
         }
     }
 
-    /// Like [`Runtime::run`], but a stop waits for the work's end.
+    /// Like [`Runtime::run`], but a shutdown waits for the work to finish.
     pub fn run_to_its_end<W: Recurring>(self: &Arc<Self>, work: W) {
         let running = Arc::clone(self).run_rounds(work, self.reports.add(W::NAME));
         drop(self.tasks.spawn(running));
@@ -148,10 +147,10 @@ impl Runtime {
             match self.tasks.track(round).await {
                 Ok(stand) => report.end(stand),
                 Err(_) => {
-                    tracing::error!(task = W::NAME, "a task has panicked, and is begun anew");
+                    tracing::error!(task = W::NAME, "a task has panicked, and will be restarted");
                     self.metrics.alarm("task-panicked");
                     report.end(Stand::Failed("it panicked; see the log".into()));
-                    // A stop does not wait for the rest.
+                    // A shutdown cuts this pause short.
                     drop(timeout(AFTER_PANIC, phase.wait_for(|phase| phase.is_over())).await);
                 }
             }

@@ -1,4 +1,5 @@
-//! Clocks, randomness and a file: what a node must not take from its surroundings directly.
+//! Clocks, randomness and the admin token file. A node must reach them only through these types, so that tests can
+//! replace them.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -14,32 +15,31 @@ use starling_storage::BoxFuture;
 
 /// The clocks of a machine. Timers are tokio's.
 pub trait Clock: Send + Sync + 'static {
-    /// Wall time, in milliseconds since 1970. It can be wrong, and be set at any moment. Only `lww`
-    /// orders by it, and `LocalTime` tells how old something is.
+    /// Wall time, in milliseconds since 1970. It can be wrong, and can jump at any moment. Use it for ordering only
+    /// where the last write wins, and use `LocalTime` for ages.
     fn wall_ms(&self) -> u64;
 
-    /// The time since some moment in the past. Nobody sets this clock, and it goes on while the
-    /// machine is suspended, which timers and tokio's `Instant` don't.
+    /// Monotonic time since an arbitrary point. Unlike timers and tokio's `Instant`, it advances while the machine is
+    /// suspended.
     fn steady(&self) -> Duration;
 }
 
-/// Where a node keeps the token with all rights for whoever administers its machine.
+/// The file with a node's admin token, which gives the machine's administrator all rights.
 pub trait AdminFile: Send + Sync + 'static {
-    /// The present token.
     fn token(&self) -> AdminToken;
 
-    /// Whether this process made it, so that nobody can have revoked it before.
+    /// Whether this process created the token. If so, it can't have been revoked earlier.
     fn is_new(&self) -> bool;
 
-    /// Puts a new one in its place.
+    /// Replaces the token with a new one.
     ///
     /// # Errors
-    /// What the system says.
+    /// An I/O error.
     fn renew(&self) -> BoxFuture<'_, std::io::Result<AdminToken>>;
 }
 
-/// The clock that goes on while the machine is suspended. Systems without a clock of that name use
-/// their monotonic one, which goes on too on some of them.
+/// The clock that advances while the machine is suspended. Systems without `Boottime` use their monotonic clock, which
+/// does the same on some of them.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const STEADY: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
@@ -62,7 +62,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// One seeded generator for all that a node draws.
+/// The seeded generator that supplies all randomness of a node.
 pub struct Randomness(Mutex<StdRng>);
 
 impl Randomness {
@@ -74,30 +74,27 @@ impl Randomness {
     /// Seeded by the operating system.
     ///
     /// # Errors
-    /// That of the operating system, which has no randomness to give.
+    /// The operating system provides no randomness.
     pub fn from_system() -> anyhow::Result<Self> {
         let rng = StdRng::try_from_rng(&mut rand::rngs::SysRng)?;
         Ok(Self(Mutex::new(rng)))
     }
 
-    /// A number below 2^64.
     pub fn u64(&self) -> u64 {
         self.with(|rng| rng.next_u64())
     }
 
-    /// A number below 2^128.
     pub fn u128(&self) -> u128 {
         self.with(|rng| rng.random())
     }
 
-    /// So many random bytes.
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         self.with(|rng| rng.fill_bytes(&mut bytes));
         bytes
     }
 
-    /// A generator of its own for one part of the node.
+    /// A separate generator for one part of the node.
     pub fn fork(&self) -> StdRng {
         StdRng::seed_from_u64(self.u64())
     }

@@ -1,4 +1,4 @@
-//! How clients' requests for keys fare: totals since the start, and how long those of the last minute took.
+//! Statistics of clients' key requests: totals since the start, and latencies of the last minute.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,19 +10,18 @@ use tokio::time::Instant;
 use starling_api::codes::Code;
 use starling_peer::messages::Requests;
 
-/// What is shown covers this long at least, and twice as much at most.
+/// Recent statistics cover between one and two periods.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// The longest time that is told apart, in microseconds.
+/// The upper bound of the latency histograms, in microseconds.
 const LONGEST_US: u64 = 60_000_000;
 
-/// A node that turns away fewer requests than this in the last minute is not called overloaded.
+/// A node counts as overloaded only if it has rejected at least this many requests in the last minute.
 const LEAST_REFUSED: u64 = 10;
 
-/// Nor is one that takes more than this many for each that it turns away.
+/// A node does not count as overloaded if it accepts more than this many requests for each rejected one.
 const TAKEN_FOR_EACH: u64 = 100;
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct Tally {
     reads: AtomicU64,
@@ -47,12 +46,12 @@ struct Period {
     refused: u64,
 }
 
-/// How requests fared lately.
+/// Statistics of recent requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lately {
-    /// Half of the reads, 99 of 100 reads, and the same of writes were faster than this, in microseconds.
+    /// The p50 and p99 of reads, then the p50 and p99 of writes, in microseconds.
     pub latencies_us: [Option<u32>; 4],
-    /// Many were turned away.
+    /// Many requests were rejected.
     pub is_overloaded: bool,
 }
 
@@ -99,7 +98,7 @@ impl Recent {
 }
 
 impl Tally {
-    /// A request was answered. `operation` and `outcome` are as in the metrics; only requests for keys count.
+    /// Counts a finished request. `operation` and `outcome` are as in the metrics; only requests for keys count.
     pub fn count(&self, operation: &str, outcome: &str, took: Duration) {
         let is_write = match operation {
             "get" | "head" | "list" | "find" => false,
@@ -120,7 +119,7 @@ impl Tally {
         }
         let mut recent = self.recent();
         if is_refused {
-            // How quickly they are turned away says nothing of the others.
+            // Don't record the latency: fast rejections would distort the percentiles.
             recent.now.refused += 1;
             return;
         }
@@ -141,7 +140,7 @@ impl Tally {
         }
     }
 
-    /// What holds of the last minute or so.
+    /// The statistics of about the last minute.
     pub fn lately(&self) -> Lately {
         let recent = self.recent();
         let both = |of: fn(&Period) -> &Histogram<u32>| {
@@ -173,7 +172,7 @@ impl Tally {
     }
 }
 
-/// Whether an error is no mistake of the client's.
+/// Whether an outcome is a server error.
 fn is_own_fault(outcome: &str) -> bool {
     Code::by_name(outcome).is_some_and(|code| code.about().status.is_server_error())
 }
@@ -185,7 +184,7 @@ mod tests {
     const QUICK: Duration = Duration::from_micros(500);
 
     #[tokio::test(start_paused = true)]
-    async fn requests_for_keys_are_counted_by_what_became_of_them() {
+    async fn key_requests_are_counted_by_outcome() {
         let tally = Tally::default();
         for (operation, outcome) in [
             ("get", "ok"),
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn latencies_and_refusals_are_those_of_the_last_minute() {
+    async fn latencies_and_rejections_cover_the_last_minute() {
         let tally = Tally::default();
         assert_eq!(tally.lately().latencies_us, [None; 4]);
         (0..90).for_each(|_| tally.count("get", "ok", QUICK));
@@ -222,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_turns_few_of_many_away_is_not_overloaded() {
+    async fn a_node_that_rejects_a_small_share_is_not_overloaded() {
         let tally = Tally::default();
         (0..10_000).for_each(|_| tally.count("get", "ok", QUICK));
         (0..20).for_each(|_| tally.count("get", "overloaded", Duration::ZERO));

@@ -1,11 +1,10 @@
 //! The tasks of a node, all of them in its [`Process`].
 //!
-//! Repair and streams are *background* work. It runs on threads of its own, which the system runs
-//! only when no others want to, so neither a long list nor a large page delays a client. A part
-//! that others wait for (a commit that holds keys' locks, a closed gate) is spawned, and so runs on
-//! the other threads.
+//! Repair and streams are *background* work. They run on separate, low-priority threads, so neither a long list nor a
+//! large page delays a client. Steps that others wait for (a commit that holds key locks, a closed gate) are spawned on
+//! the foreground threads.
 //!
-//! What is begun for a client's request stays in the request's [`Scope`]. Recurring work is in none.
+//! Tasks spawned for a client's request inherit the request's [`Scope`]. Recurring work has no scope.
 
 use std::future::Future;
 use std::time::Duration;
@@ -18,10 +17,10 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::runtime::process::{Process, Threads};
 use starling_telemetry::Scope;
 
-/// Larger futures than this are moved to the heap before they become tasks: else each step on that way copies them.
+/// Larger futures are boxed before they are spawned. Otherwise each layer of the spawn would copy them.
 const MOST_BYTES_MOVED: usize = 512;
 
-/// Spawns the work of a node, and waits for what a stop has to wait for.
+/// Spawns a node's tasks, and tracks those that a shutdown has to wait for.
 #[derive(Debug)]
 pub struct Tasks {
     process: Process,
@@ -33,7 +32,7 @@ impl Tasks {
         Self { process, tracker: TaskTracker::new() }
     }
 
-    /// Begins work that a stop waits for. It always runs in the foreground.
+    /// Spawns a task that a shutdown waits for. It always runs in the foreground.
     pub fn spawn<F>(&self, work: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -66,7 +65,7 @@ impl Tasks {
         }
     }
 
-    /// Begins work that ends by itself when the node stops, and that a stop does not wait for.
+    /// Spawns a task that a shutdown does not wait for. The task has to end by itself when the node stops.
     pub fn spawn_untracked<F>(&self, work: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -89,7 +88,7 @@ impl Tasks {
         }
     }
 
-    /// Does something in the background; once begun, it runs to its end.
+    /// Runs a future in the background. Once started, it runs to completion.
     pub async fn in_background<F>(&self, work: F) -> F::Output
     where
         F: Future + Send + 'static,
@@ -101,8 +100,8 @@ impl Tasks {
         }
     }
 
-    /// Does a part of background work in the foreground, because others wait for it. Once begun, it
-    /// runs to its end, and a stop waits for it.
+    /// Runs a step of background work in the foreground, because others wait for it. Once started, it runs to
+    /// completion, and a shutdown waits for it.
     pub async fn in_foreground<F>(&self, work: F) -> F::Output
     where
         F: Future + Send + 'static,
@@ -118,8 +117,7 @@ impl Tasks {
     /// of its own.
     pub async fn foreground_delay(&self) -> Option<Duration> {
         let Threads { foreground, background } = self.process.threads()?.clone();
-        // Measured from outside: work that a foreground thread spawns may overtake all that waits
-        // there.
+        // Measure from a background thread: a task that a foreground thread spawns may jump the queue.
         let looking = async move {
             let begun = Instant::now();
             done(foreground.spawn(async move { begun.elapsed() })).await
@@ -127,23 +125,23 @@ impl Tasks {
         Some(done(background.spawn(looking)).await)
     }
 
-    /// Does work in the caller's task, and has a stop wait for it.
+    /// Runs work in the caller's task, and makes a shutdown wait for it.
     pub async fn track<F: Future>(&self, work: F) -> F::Output {
         self.tracker.track_future(work).await
     }
 
-    /// A stop waits until this is dropped.
+    /// A shutdown waits until this token is dropped.
     pub fn token(&self) -> TaskTrackerToken {
         self.tracker.token()
     }
 
-    /// How many pieces of work a stop would wait for now.
+    /// The number of tasks and tokens that a shutdown would wait for now.
     #[cfg(any(test, feature = "sim"))]
     pub fn count(&self) -> usize {
         self.tracker.len()
     }
 
-    /// From now on [`Tasks::wait`] can end.
+    /// Allows [`Tasks::wait`] to return.
     pub fn close(&self) {
         self.tracker.close();
     }
@@ -154,13 +152,13 @@ impl Tasks {
     }
 }
 
-/// The output of a task. If the task panicked, the panic goes on here.
+/// Awaits a task's output, and propagates its panic.
 async fn done<T>(task: JoinHandle<T>) -> T {
     match task.await {
         Ok(output) => output,
         Err(died) => match died.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // Nothing aborts tasks: the process ends.
+            // Tasks are never aborted, so the process must be exiting.
             Err(_) => std::future::pending().await,
         },
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use tokio::sync::Notify;
 
-/// See the module's head. Clones are the same value.
+/// Clones share the same value.
 #[derive(Debug)]
 pub struct Watched<T> {
     shared: Arc<WatchedValue<T>>,
@@ -26,14 +26,13 @@ impl<T> Clone for Watched<T> {
 }
 
 impl<T> Watched<T> {
-    /// A new one with this value.
     pub(crate) fn new(value: T) -> Self {
         Self {
             shared: Arc::new(WatchedValue { value: RwLock::new(value), changed: Notify::new() }),
         }
     }
 
-    /// The present value. Not to be held for long: it can't change meanwhile.
+    /// The current value. Don't hold the guard for long: it blocks updates.
     pub fn borrow(&self) -> RwLockReadGuard<'_, T> {
         self.shared.value.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -51,7 +50,7 @@ impl<T> Watched<T> {
     /// Waits until `is_it` is true of the value; returns at once if it is already.
     pub async fn wait_for(&self, mut is_it: impl FnMut(&T) -> bool) {
         loop {
-            // Notified from here on, so that no change between the look and the wait is missed.
+            // Register before the check, so that no update between the check and the wait is missed.
             let changed = self.shared.changed.notified();
             if is_it(&self.borrow()) {
                 return;

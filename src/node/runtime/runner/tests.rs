@@ -31,7 +31,7 @@ async fn runtime() -> Arc<Runtime> {
     ))
 }
 
-/// Returns the given stands, one round a second, and panics once none is left.
+/// Returns the given outcomes, one round a second, and panics once none is left.
 struct Scripted {
     rounds: Arc<AtomicU32>,
     stands: Vec<Stand>,
@@ -54,7 +54,7 @@ impl Recurring for Scripted {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_tells_how_it_stands_survives_its_panic_and_ends_with_the_node() {
+async fn a_task_reports_its_status_survives_a_panic_and_ends_with_the_node() {
     let (runtime, rounds) = (runtime().await, Arc::new(AtomicU32::new(0)));
     let stands = vec![Stand::Failed("why".into()), Stand::Waiting("node-2".into()), Stand::Done];
     runtime.run(Scripted { rounds: Arc::clone(&rounds), stands });
@@ -80,13 +80,13 @@ async fn a_task_tells_how_it_stands_survives_its_panic_and_ends_with_the_node() 
     }
     sleep(Duration::from_secs(11)).await;
     let before = rounds.load(Ordering::Relaxed);
-    assert!(before > 4, "it was begun anew");
+    assert!(before > 4, "the task was restarted");
     runtime.advance(Phase::Stopping);
     sleep(Duration::from_secs(60)).await;
     assert!(rounds.load(Ordering::Relaxed) <= before + 1, "it ends with the node");
 }
 
-/// Panics at every second try to say when it is due.
+/// Panics in every second call of `due`.
 struct Unsteady {
     tries: u32,
     rounds: Arc<AtomicU32>,
@@ -113,7 +113,7 @@ impl Recurring for Unsteady {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_panics_before_its_round_is_begun_anew_and_told_of_the_end() {
+async fn work_that_panics_before_its_round_is_restarted_and_notified_of_shutdown() {
     let (runtime, rounds) = (runtime().await, Arc::new(AtomicU32::new(0)));
     runtime.run_to_its_end(Unsteady { tries: 0, rounds: Arc::clone(&rounds) });
     sleep(Duration::from_millis(1_500)).await;
