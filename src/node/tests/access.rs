@@ -1,4 +1,4 @@
-//! Tokens in whole clusters: where they work, and where they don't any more.
+//! The validity and revocation of access tokens in whole clusters.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -15,13 +15,13 @@ use starling_protocol::cluster::TokenError;
 use starling_storage::BoxFuture;
 use starling_types::{AuthMode, CallerName, ClientCertificate, Release, Serial, TokenId};
 
-/// The file of node `i`, which outlives its process: the first token is always the same.
+/// A node's admin token file. Its first token is always the same, as if the file survived restarts.
 struct File {
     node: usize,
     present: Mutex<(u8, bool)>,
 }
 
-/// A node's own token, as it was made for the n-th time.
+/// A node's admin token; `time` is its generation.
 fn own(node: usize, time: u8) -> BearerToken {
     BearerToken::new(TokenId::new(node as u64 * 100 + u64::from(time)), [time; SECRET_BYTES])
 }
@@ -42,7 +42,7 @@ impl AdminFile for File {
     }
 }
 
-/// What a node of these tests gets: only where callers have to be known, so that others stay as they are.
+/// The admin token file of a test node. It exists only if authentication is enforced, so other tests are unaffected.
 pub(super) fn admin_file(node: usize, auth: AuthMode) -> Option<Arc<dyn AdminFile>> {
     let file = || Arc::new(File { node, present: Mutex::new((1, false)) }) as Arc<dyn AdminFile>;
     (auth == AuthMode::Enforce).then(file)
@@ -74,7 +74,7 @@ fn identify(world: &World, i: usize, token: &BearerToken) -> Result<String, Call
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_nodes_own_tokens_come_with_the_feature_level_and_take_no_epoch() {
+async fn admin_tokens_are_shared_with_the_feature_level_without_an_extra_epoch() {
     let (with, without) = (guarded(3).started().await, World::new(3).started().await);
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(with.state(1).epoch, without.state(1).epoch);
@@ -104,7 +104,7 @@ async fn a_token_works_everywhere_at_once_and_is_refused_everywhere_at_once() {
     let again = world.member(2).node.create_token(new_token("ada")).await.expect_err("taken");
     assert!(matches!(again, TopologyError::Token(TokenError::NameTaken(_))), "{again}");
 
-    // A node that is away must not serve by what it knew.
+    // A node that was down during the revocation must not rely on its outdated tokens.
     world.stop(3).await;
     world.settle().await;
     world.member(2).node.revoke_token(token.id()).await.expect("revoked");
@@ -117,7 +117,7 @@ async fn a_token_works_everywhere_at_once_and_is_refused_everywhere_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_token_is_told_from_an_unknown_one() {
+async fn an_expired_token_is_distinguished_from_an_unknown_one() {
     let world = guarded(1).started().await;
     let expires_ms = Some(world.member(1).node.wall_ms() + 10_000);
     let token = make(&world, 1, NewToken { expires_ms, ..new_token("ci") }).await;
@@ -137,7 +137,7 @@ async fn a_revoked_token_of_a_node_is_replaced_by_a_new_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_brings_its_token_and_takes_it_along() {
+async fn an_admin_token_joins_and_leaves_the_cluster_with_its_node() {
     let mut world = guarded(3).started().await;
     world.start_candidate(4, false).await;
     world.settle().await;

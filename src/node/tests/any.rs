@@ -1,4 +1,4 @@
-//! Writes at `any`, which one node may take alone, whether it is a replica or not.
+//! Writes at level `any`, which a single node may accept, whether it is a replica or not.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use starling_storage::Space;
 use starling_types::{KeyPath, Level, ReplicationFactor};
 
 #[tokio::test(start_paused = true)]
-async fn any_is_kept_by_the_accepting_node_alone_and_comes_to_the_replicas() {
+async fn a_write_at_any_is_stored_by_the_coordinator_alone_and_reaches_the_replicas() {
     let world = World::new(4).started().await;
     world.settle().await;
     let key = key_outside_of(&world, 4).await;
@@ -31,13 +31,13 @@ async fn any_is_kept_by_the_accepting_node_alone_and_comes_to_the_replicas() {
     assert_eq!(world.count(4, Space::Hints), 1);
     world.network.rejoin(&address(4));
     world.within(10, "the hint is gone", |world| world.count(4, Space::Hints) == 0).await;
-    // One replica has it so far, which a quorum may do without.
+    // Read at `all`: only one replica has the value so far, and a quorum may miss it.
     let values = values_of(&world.get_at(1, &key, Level::All).await.expect("all are up"));
     assert!(values.contains(&"w".to_owned()) && !values.contains(&"v".to_owned()), "{values:?}");
 }
 
-/// With one replica a key, what node 1 keeps for keys of node 2 must not hold up those of node 3, whichever
-/// comes first on the disk.
+/// With n = 1, node 1's hints for the keys of node 2 must not block those for the keys of node 3, in either order on
+/// disk.
 #[tokio::test(start_paused = true)]
 async fn hints_for_any_replica_do_not_wait_for_those_of_other_keys() {
     for (down, back) in [(2, 3), (3, 2)] {
@@ -69,7 +69,7 @@ async fn hints_for_any_replica_do_not_wait_for_those_of_other_keys() {
 
 /// Node 1 keeps hints for node 3, of which some are for keys that node 3 does not hold any more.
 #[tokio::test(start_paused = true)]
-async fn a_node_gets_its_hints_though_another_one_that_some_of_them_go_to_is_down() {
+async fn a_node_gets_its_hints_while_the_new_target_of_some_is_down() {
     let mut world = World::new(3).configure(|settings| {
         settings.replication_factor = ReplicationFactor::new(1).expect("valid");
     });
@@ -112,7 +112,7 @@ async fn a_node_gets_its_hints_though_another_one_that_some_of_them_go_to_is_dow
     world.within(90, "no hint is left", |world| world.count(1, Space::Hints) == 0).await;
 }
 
-/// Each of them goes to all replicas now, and one of these takes none.
+/// Each hint now goes to all replicas, and one replica rejects them all.
 #[tokio::test(start_paused = true)]
 async fn hints_for_a_node_that_has_left_are_not_sent_again_and_again_while_a_disk_is_full() {
     let world = World::new(3).started().await;
@@ -159,9 +159,9 @@ async fn kept_record(world: &World) -> Bytes {
     world.stored(1, &key).expect("just written").to_stored_bytes()
 }
 
-/// Its answer may have been lost. Meanwhile the replicas are back, and somebody has replaced the value.
+/// The first response may have been lost. Before the retry, the replicas return and another client replaces the value.
 #[tokio::test(start_paused = true)]
-async fn a_write_that_one_node_took_alone_is_known_by_its_key_when_it_is_sent_again() {
+async fn a_retried_write_at_any_is_recognized_by_its_idempotency_key() {
     let world = World::new(4).started().await;
     world.settle().await;
     let key = key_outside_of(&world, 4).await;

@@ -1,4 +1,4 @@
-//! Operations that share their messages, each with an outcome of its own.
+//! Batches: operations that share messages, but succeed or fail independently.
 
 use bytes::Bytes;
 use tokio::time::{Duration, Instant};
@@ -59,8 +59,8 @@ fn calls(world: &World, nodes: usize) -> f64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_batch_asks_of_a_node_goes_in_few_messages() {
-    // Of five nodes, two have no replica of a key, and ask others for all of it.
+async fn a_batch_sends_few_messages_to_each_node() {
+    // With five nodes, two hold no replica of a given key and depend entirely on peers for it.
     for nodes in [3, 5] {
         let world = World::new(nodes).started().await;
         world.settle().await;
@@ -170,7 +170,7 @@ async fn a_condition_that_fails_fails_its_own_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_of_the_first_release_are_asked_one_by_one() {
+async fn nodes_of_the_first_release_get_one_request_per_key() {
     let world = World::new(5).running(Release::FIRST).started().await;
     let mut world = world.running(Release::THIS);
     for i in [1, 2] {
@@ -195,7 +195,7 @@ async fn a_write_of_a_batch_does_not_count_a_damaged_copy_as_read() {
         let (_, replicas) = world.member(1).node.place_of(key).expect("it serves");
         replicas.first() == Some(&id(1))
     };
-    // Node 1 gives the turns of this key itself, and asks the next replica alone.
+    // Choose a key whose turns node 1 grants itself, so that it reads only one other replica.
     let key = all.iter().find(key).expect("one of 20");
     let (vnode, replicas) = world.member(1).node.place_of(key).expect("it serves");
     let second = if replicas[1] == id(2) { 2 } else { 3 };
@@ -230,7 +230,7 @@ async fn a_write_that_waits_for_its_turn_holds_up_no_other() {
     let world = World::new(3).started().await;
     world.settle().await;
     let keys = keys(30);
-    // A lost writer has the turn of every third key, whichever replica gives it.
+    // A lost writer holds the turn of every third key, on all replicas.
     let lost = RequestId::from_random(1);
     for (i, key) in keys.iter().step_by(3).flat_map(|key| (1..=3).map(move |i| (i, key))) {
         assert!(world.member(i).node.replica.turns.take_now(key, &lost));

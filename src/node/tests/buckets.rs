@@ -31,13 +31,13 @@ async fn a_bucket_gets_an_n_of_its_own_and_loses_it_again() {
         let (view, moves) =
             node.change_bucket(bucket.clone(), Some(change)).await.expect("it fits");
         assert_eq!((view.n, moves), (n, true));
-        // How long values live has nothing to do with where they are.
+        // The ttl does not affect placement, so it may change during the transition.
         let patch = BucketPatch { ttl: Some("30m".parse().ok()), ..BucketPatch::default() };
         let patched = node.patch_bucket(bucket.clone(), patch).await;
         assert_eq!(patched.expect("it fits").0.n, n);
         let other = BucketChange { n: Some(2), ..BucketChange::default() };
         let present = BucketChange { n: Some(before), ..BucketChange::default() };
-        // A change without n asks for the default.
+        // A change without n means the default n.
         let unnamed = (n != 3).then(BucketChange::default);
         for change in [other, present].into_iter().chain(unnamed) {
             let refused = node.change_bucket(bucket.clone(), Some(change)).await;
@@ -85,7 +85,7 @@ async fn a_patch_changes_only_what_it_names_and_null_returns_to_the_default() {
     assert_eq!(view(patch("{}").await), reset);
     assert_eq!(world.state(1).epoch, epoch, "nothing was decided");
     assert!(matches!(patch(r#"{"r": 4}"#).await, Err(TopologyError::Wrong(_))));
-    // The level that stays does not fit the new n.
+    // The bucket's existing `r` exceeds the new n.
     patch(r#"{"r": 3}"#).await.expect("it fits");
     assert!(matches!(patch(r#"{"n": 1}"#).await, Err(TopologyError::Wrong(_))));
 }
@@ -119,7 +119,7 @@ async fn patches_of_different_properties_at_the_same_time_all_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_that_is_changed_to_what_it_is_does_not_move_with_another() {
+async fn a_bucket_with_a_no_op_change_does_not_move_with_another() {
     let world = World::new(4).started().await;
     world.settle().await;
     let node = &world.member(1).node;
@@ -157,7 +157,7 @@ async fn a_damaged_record_of_a_bucket_that_has_moved_leaves_nothing_behind() {
     for place in held {
         let damaged = Bytes::from_static(b"no record");
         member.store.damage(Space::Records, place.key().clone(), damaged);
-        // As a scrub does, which finds the damage before the record is dropped.
+        // Imitate a scrub that finds the damage before the record is dropped.
         let looked = member.node.replica.change(place, Look, &ChangeTerms::verifying()).await;
         looked.expect("the store works");
     }
@@ -168,7 +168,7 @@ async fn a_damaged_record_of_a_bucket_that_has_moved_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_that_wants_more_replicas_than_there_are_nodes_is_under_replicated() {
+async fn a_bucket_whose_n_exceeds_the_node_count_is_under_replicated() {
     let world = World::new(3).started().await;
     let short = || {
         world.member(1).node.cluster.topology.cluster_view().expect("it serves").under_replicated
@@ -181,10 +181,9 @@ async fn a_bucket_that_wants_more_replicas_than_there_are_nodes_is_under_replica
     assert_eq!(short(), 16);
 }
 
-/// A node may still hold what an earlier change of a bucket left. It sends none of that with the
-/// next bucket.
+/// A node may still hold leftovers from one bucket's transition. It must not send them when the next bucket moves.
 #[tokio::test(start_paused = true)]
-async fn what_a_bucket_has_left_in_another_table_is_not_taken_in_with_the_next_bucket() {
+async fn leftovers_in_another_table_are_not_received_with_the_next_bucket() {
     let world = World::new(5).started().await;
     world.settle().await;
     let widen = async |bucket: &str| {
@@ -211,7 +210,7 @@ async fn what_a_bucket_has_left_in_another_table_is_not_taken_in_with_the_next_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_bucket_has_left_in_another_table_keeps_no_vnode_incomplete() {
+async fn leftovers_in_another_table_keep_no_vnode_incomplete() {
     let world = World::new(3).started().await;
     world.settle().await;
     let [moved, at_home] = ["moved", "at-home"].map(|bucket| keys_of(bucket, 1).remove(0));

@@ -1,4 +1,4 @@
-//! Clocks that are wrong, are set, or go on while the machine is suspended.
+//! Clocks that are wrong, that jump, or that advance while the machine is suspended.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl TestClock {
         self.ahead_ms.store(by_ms, Ordering::SeqCst);
     }
 
-    /// Has the clocks show that the machine was suspended for so long.
+    /// Advances the clocks as if the machine had been suspended for `time`.
     pub(super) fn suspend(&self, time: Duration) {
         self.suspended_ms.fetch_add(time.as_millis() as u64, Ordering::SeqCst);
     }
@@ -68,7 +68,7 @@ async fn restart(world: &mut World, i: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_deleted_while_a_clock_was_a_year_ahead_is_purged() {
+async fn a_key_deleted_while_a_clock_was_a_year_ahead_is_purged() {
     let mut world = three().started().await;
     world.settle().await;
     for is_wrong_at_the_start in [false, true] {
@@ -91,7 +91,7 @@ async fn what_was_deleted_while_a_clock_was_a_year_ahead_is_purged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_deletion_gets_older_by_clocks_that_are_put_forward() {
+async fn tombstones_do_not_age_when_clocks_jump_forward() {
     let mut world = three();
     (1..=3).for_each(|i| world.clock(i).set_ahead(-YEAR_MS));
     world.start(&[1, 2, 3]).await;
@@ -100,7 +100,7 @@ async fn no_deletion_gets_older_by_clocks_that_are_put_forward() {
     (1..=3).for_each(|i| world.clock(i).set_ahead(0));
     tokio::time::sleep(GRACE / 2).await;
     assert_eq!(deletions(&world), [1; 3]);
-    // A restart forgets what the nodes have read of the clock.
+    // A restart discards the nodes' earlier clock readings.
     for i in 1..=3 {
         restart(&mut world, i).await;
     }
@@ -111,7 +111,7 @@ async fn no_deletion_gets_older_by_clocks_that_are_put_forward() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hint_that_was_kept_while_a_clock_was_ahead_gets_old() {
+async fn a_hint_stored_while_a_clock_was_ahead_still_ages() {
     let mut world = World::new(3).configure(|settings| settings.hints.max_age = GRACE);
     world.clock(1).set_ahead(YEAR_MS);
     world.start(&[1, 2, 3]).await;

@@ -1,4 +1,4 @@
-//! What replicas send one another while they compare.
+//! The messages that replicas exchange during anti-entropy.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::world::{World, id, keys};
 use starling_peer::messages::{Answer, KeysOfVnode, Request};
 use starling_types::{KeyPath, Level};
 
-/// The peer was away. It has small old records of keys that have large ones now, all in a few leaves.
+/// The peer was down. Its small records, all in a few leaves, have since been replaced by large ones.
 #[tokio::test(start_paused = true)]
 async fn a_peer_is_asked_for_old_records_only_once_it_was_sent_the_newer_ones() {
     let world = World::new(3).started().await;

@@ -61,7 +61,7 @@ async fn deleted_keys_are_gone_for_good_once_all_replicas_agree_and_not_before()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_beside_a_live_value_is_not_purged() {
+async fn a_tombstone_with_a_live_sibling_is_not_purged() {
     let world = three().await;
     world.settle().await;
     let key = path("b", "k");
@@ -73,7 +73,7 @@ async fn a_record_beside_a_live_value_is_not_purged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_is_written_anew_after_its_purge_with_dots_that_were_never_used() {
+async fn a_key_written_after_its_purge_gets_unused_dots() {
     let world = three().await;
     world.settle().await;
     let key = path("b", "k");
@@ -91,7 +91,7 @@ async fn a_key_is_written_anew_after_its_purge_with_dots_that_were_never_used() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_read_before_a_purge_is_refused_after_it() {
+async fn a_record_read_before_a_purge_is_refused_after_it() {
     let world = three().await;
     world.settle().await;
     let key = path("b", "k");
@@ -99,7 +99,7 @@ async fn what_was_read_before_a_purge_is_refused_after_it() {
     let node = &world.member(1).node;
     let vnode = node.layout.get().expect("it serves").state.vnode_of(&key);
     let place = Place::new(vnode, key.clone());
-    // This record is on its way for hours.
+    // This record stands for a message that is delayed for hours.
     let late: Carried = node.replica.carried(&place).await.expect("it reads").expect("it is there");
     world.delete(1, &key).level(Level::All).ok().await;
     world.within(20 * GRACE.as_secs(), "it is gone", is_empty).await;
@@ -111,7 +111,7 @@ async fn what_was_read_before_a_purge_is_refused_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hint_stops_the_purging_of_its_partition_until_it_was_brought() {
+async fn a_hint_blocks_purges_of_its_partition_until_it_is_delivered() {
     let world = World::new(4).configure(|settings| settings.gc_grace = GRACE).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -139,7 +139,7 @@ async fn a_hint_stops_the_purging_of_its_partition_until_it_was_brought() {
 /// The message that delivered a hint may arrive again after the key is gone. It would carry the
 /// number of the purge that removed the key.
 #[tokio::test(start_paused = true)]
-async fn what_was_kept_and_told_under_a_number_stops_the_purge_of_that_number() {
+async fn a_hint_sent_under_a_purge_number_blocks_the_purge_with_that_number() {
     let mut world = World::new(4).configure(|settings| settings.gc_grace = GRACE).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -175,7 +175,7 @@ async fn keeps_none(world: &World, i: usize, vnode: VnodeId, number: PurgeNumber
 
 /// If all other replicas hold only a husk, nothing else shows that the key was deleted.
 #[tokio::test(start_paused = true)]
-async fn husks_are_given_to_whoever_mends() {
+async fn husks_are_sent_to_a_replica_under_repair() {
     let world = three().await;
     world.settle().await;
     let key = path("b", "k");
@@ -196,7 +196,7 @@ async fn a_husk(world: &World) -> Bytes {
     tombstone.stripped().expect("nothing else").to_stored_bytes()
 }
 
-/// Stores a record at a node that has nothing of the key.
+/// Stores a record at a node that does not have the key.
 async fn hold(world: &World, i: usize, key: &KeyPath, record: Bytes) {
     let node = &world.member(i).node;
     let at = node.layout.get().expect("it serves").stamp;
@@ -220,7 +220,7 @@ async fn fence_halfway(world: &World, key: &KeyPath) -> VnodeId {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vnode_is_mended_whose_purge_number_came_to_no_other_replica() {
+async fn a_vnode_is_repaired_although_no_other_replica_has_its_purge_number() {
     let world = three().await;
     world.settle().await;
     let key = path("b", "k");
@@ -232,7 +232,7 @@ async fn a_vnode_is_mended_whose_purge_number_came_to_no_other_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_is_mended_whose_purge_number_came_to_no_other_replica() {
+async fn a_key_is_repaired_although_no_other_replica_has_its_purge_number() {
     let world = three().await;
     world.settle().await;
     let key = path("b", "k");
@@ -245,8 +245,7 @@ async fn a_key_is_mended_whose_purge_number_came_to_no_other_replica() {
     world.within(30, "it counts again", |world| world.count(1, Space::Quarantine) == 0).await;
 }
 
-/// Husks are in no hash tree, so the old replicas are equal and adopt no purge number for the
-/// husks' sake.
+/// Husks are in no hash tree, so the old replicas compare as equal and never exchange their purge numbers.
 #[tokio::test(start_paused = true)]
 async fn a_node_joins_though_a_purge_number_came_to_one_old_replica_only() {
     let mut world = three().await;

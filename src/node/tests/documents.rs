@@ -1,4 +1,4 @@
-//! Document buckets on whole nodes: the write path, and the features that it meets.
+//! Document buckets on whole nodes: the write path, and its interaction with other features.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn documents() -> BucketPatch {
     BucketPatch { documents: Some(Some(true)), ..BucketPatch::default() }
 }
 
-/// Nodes whose messages take time, a key of a document bucket, and its replicas in their order.
+/// Starts nodes with network latency. Also returns a key of a document bucket, and its replicas in order.
 async fn started(world: World, size: usize) -> (World, KeyPath, Vec<usize>) {
     let (world, key) = (world.started().await, path("docs", "k"));
     world.settle().await;
@@ -74,7 +74,7 @@ async fn an_edit_of_a_round_fails_alone_and_a_repeated_one_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minter_that_was_away_joins_what_it_has_missed() {
+async fn a_minter_that_was_down_joins_the_states_that_it_missed() {
     for (bug, expected) in
         [(None, r#"{"n":3}"#), (Some(PlantedBug::UnjoinedVersionsReplaced), r#"{"n":2}"#)]
     {
@@ -142,7 +142,7 @@ async fn a_deleted_document_keeps_its_receipts_beyond_gc_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_takes_a_delete_from_its_reserve_and_no_edit() {
+async fn a_full_disk_accepts_a_delete_from_its_reserve_but_rejects_edits() {
     let (world, key, _) =
         started(World::new(1).configure(|it| it.storage.min_free_bytes = 128 << 20), 1).await;
     edit(&world, 1, &key, PLUS_ONE).ok().await;
@@ -169,7 +169,7 @@ async fn a_dropped_bucket_is_ordinary_again_and_nothing_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_edited_while_a_node_can_go_back() {
+async fn edits_are_rejected_while_a_downgrade_is_possible() {
     let (world, key) = (World::new(3).running(Release::FIRST).started().await, path("docs", "k"));
     let refused = world.member(1).node.patch_bucket(key.bucket.clone(), documents()).await;
     assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");

@@ -1,4 +1,4 @@
-//! Dropped and declared buckets. Each scenario of a rule also runs with the planted bugs that it has to find.
+//! Dropped and declared buckets. Each rule's scenario also runs with the planted bugs that it has to detect.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ async fn stay_empty(world: &World, nodes: &[usize]) -> bool {
     nodes.iter().all(|i| spaces.iter().all(|space| world.count(*i, *space) == 0))
 }
 
-/// Asserts that a scenario ends well, and badly with each of these bugs.
+/// Asserts that a scenario passes, and that it fails with each of these bugs.
 async fn assert_finds(bugs: &[PlantedBug], ends_well: impl AsyncFn(Option<PlantedBug>) -> bool) {
     assert!(ends_well(None).await);
     for bug in bugs {
@@ -70,7 +70,7 @@ async fn assert_finds(bugs: &[PlantedBug], ends_well: impl AsyncFn(Option<Plante
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_name_takes_any_properties_and_other_buckets_stay() {
+async fn a_dropped_name_can_be_reused_with_any_properties_and_other_buckets_stay() {
     let world = started(World::new(4), None).await;
     let own = BucketPatch { n: Some(Some(2)), ttl: Some("1h".parse().ok()), ..<_>::default() };
     patch(&world, BucketPatch { changes: Some(Some(true)), declared: Some(Some(true)), ..own })
@@ -164,7 +164,7 @@ async fn a_bucket_refuses_requests_until_a_failed_node_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_node_repairs_nothing_into_one_that_has_confirmed() {
+async fn a_slow_node_cannot_restore_records_on_a_node_that_confirmed_the_drop() {
     assert_finds(&[PlantedBug::MergesNotRefused], async |bug| {
         let world = World::new(3).configure(|it| it.repair.interval = Duration::from_secs(10));
         let world = started(world, bug).await;
@@ -219,7 +219,7 @@ async fn a_hint_that_a_delivery_has_read_is_not_sent_after_the_drop() {
         for key in keys(200) {
             world.put(1, &key, "old").sloppy().level(Level::All).ok().await;
         }
-        // Beside clients, hints are delivered in pieces, with a long pause after each.
+        // While clients are served, hints are delivered in pieces, with a long pause after each.
         let nodes = [1, 2, 3].map(|i| std::sync::Arc::clone(&world.member(i).node));
         let _clients = nodes.each_ref().map(|node| node.runtime.clients.serve());
         world.start(&[4]).await;
@@ -291,7 +291,7 @@ async fn a_restored_disk_removes_the_bucket_before_it_serves() {
     .await;
 }
 
-/// Finishes drops behind the nodes' backs, as their peers would have while they were away.
+/// Marks drops as finished without carrying them out, as if the nodes had been down during the drops.
 async fn finish_drops(world: &World, names: impl Iterator<Item = String> + Clone) {
     let finished = world.member(1).node.cluster.register.propose(|state| {
         let dropped = names.clone().try_fold(state.clone(), |state, name| {
@@ -303,7 +303,7 @@ async fn finish_drops(world: &World, names: impl Iterator<Item = String> + Clone
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_serving_node_that_lacks_a_drop_starts_again_and_a_very_old_one_needs_a_rebuild() {
+async fn a_serving_node_that_missed_a_drop_restarts_and_a_very_old_one_needs_a_rebuild() {
     let mut world = started(World::new(1), None).await;
     let other = path("other", "k");
     write_all(&world, 1, &[path("b", "k"), other.clone()], "old").await;

@@ -1,4 +1,4 @@
-//! Copies of a node's disk that are started beside it.
+//! Copies of a node's disk that are started while the original may still run.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{Duplicate, StartError};
 use starling_storage::{MemoryStore, Space};
 use starling_types::Level;
 
-/// The place where copies run.
+/// The address index at which copies run.
 const ASIDE: usize = 8;
 
 /// The metadata on a disk.
@@ -23,13 +23,13 @@ fn is_duplicate_of_node_1(started: &Result<(), StartError>) -> bool {
     matches!(started, Err(StartError::Duplicate(found)) if *found == expected)
 }
 
-/// What a snapshot of a running node's disk holds.
+/// Takes a snapshot of a running node's disk.
 fn snapshot(member: &Member) -> MemoryStore {
     member.store.crash()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_beside_its_original_ends_and_nobody_has_heard_of_it() {
+async fn a_copy_of_a_running_node_exits_without_leaving_a_trace() {
     let mut world = World::new(3).started().await;
     let key = path("b", "k");
     world.put(1, &key, "v").level(Level::All).ok().await;
@@ -49,7 +49,7 @@ async fn a_copy_beside_its_original_ends_and_nobody_has_heard_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_only_peers_can_tell_of_its_original_ends_too() {
+async fn a_copy_exits_even_if_only_peers_can_reach_its_original() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     for cut in [true, false] {
@@ -67,7 +67,7 @@ async fn a_copy_that_only_peers_can_tell_of_its_original_ends_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_of_the_only_node_ends() {
+async fn a_copy_of_the_only_node_exits() {
     let mut world = World::new(1).started().await;
     let copy = snapshot(world.member(1));
     let (_, started) = world.start_copy(1, copy, ASIDE).await;
@@ -75,7 +75,7 @@ async fn a_copy_of_the_only_node_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_that_ends_leaves_the_mark_of_a_clean_stop() {
+async fn a_refused_start_keeps_the_mark_of_a_clean_stop() {
     let mut world = World::new(3).started().await;
     world.put(1, &path("b", "k"), "v").level(Level::All).ok().await;
     world.stop(1).await;
@@ -90,7 +90,7 @@ async fn a_start_that_ends_leaves_the_mark_of_a_clean_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_waits_for_nothing_though_all_take_the_dead_process_for_up() {
+async fn a_restart_is_not_delayed_although_peers_consider_the_dead_process_up() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let begun = Instant::now();
@@ -108,9 +108,9 @@ async fn a_node_whose_machine_is_gone_starts_from_a_copy_elsewhere() {
     assert!(started.is_ok(), "{started:?}");
 }
 
-/// An original that is suspended or cut off can't be told from one whose machine is gone.
+/// A suspended or unreachable original is indistinguishable from one whose machine is gone.
 #[tokio::test(start_paused = true)]
-async fn an_original_that_says_nothing_delays_its_copy_and_no_more() {
+async fn an_unresponsive_original_only_delays_its_copy() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let copy = snapshot(world.member(1));
@@ -122,13 +122,13 @@ async fn an_original_that_says_nothing_delays_its_copy_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_copies_that_start_at_once_one_goes_on() {
+async fn only_one_of_two_concurrently_started_copies_continues() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let copies = [snapshot(world.member(1)), snapshot(world.member(1))];
     world.crash(1);
     let [one, other] = copies;
-    // One of them runs where the node is listed: otherwise neither would be found.
+    // One copy runs at the node's listed address. Otherwise neither would be found.
     let one = world.open_at(1, 1, one).await.expect("it opens");
     let other = world.open_at(1, ASIDE, other).await.expect("it opens");
     let started = tokio::join!(one.node.start(), other.node.start());

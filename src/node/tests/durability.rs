@@ -1,4 +1,4 @@
-//! What survives a power cut, a clean stop, a copied or exchanged disk.
+//! Durability across power cuts, clean stops, and copied or swapped disks.
 
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ async fn a_peer_that_was_away_does_not_vouch_for_an_old_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_at_a_peers_address_stops_nobody_else() {
+async fn a_foreign_node_at_a_peers_address_stops_no_other_node() {
     let mut world = World::new(3).started().await;
     let key = path("b", "k");
     world.crash(3);
@@ -192,7 +192,7 @@ async fn a_failed_batch_retires_the_actor_and_the_write_may_be_applied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_sync_a_crashed_node_counts_towards_no_read_until_it_was_mended() {
+async fn without_sync_a_crashed_node_counts_towards_no_read_until_it_is_repaired() {
     let mut world = World::new(3).configure(|s| s.durability = Durability::Os).started().await;
     let keys: Vec<_> = (0..40).map(|i| path("b", &format!("key-{i}"))).collect();
     for key in &keys {
@@ -235,7 +235,7 @@ async fn a_thousand_unclean_restarts_leave_tokens_within_their_bound() {
     assert_eq!(world.values(2, &key).await, ["1000"]);
 }
 
-/// Otherwise the first writes after a start wait for one fsync after the other.
+/// With one batch per vnode, the first writes after a start would wait for one fsync after the other.
 #[tokio::test(start_paused = true)]
 async fn the_first_write_draws_the_actors_of_all_vnodes_at_once() {
     let mut world = World::new(3).started().await;
@@ -254,7 +254,7 @@ async fn the_first_write_draws_the_actors_of_all_vnodes_at_once() {
     }
 }
 
-/// A stop waits a few seconds for the work that is under way, and a scrub of this vnode takes longer.
+/// A shutdown waits only a few seconds for running work, and the scrub of this vnode takes longer.
 #[tokio::test(start_paused = true)]
 async fn a_stop_during_a_scrub_is_clean() {
     let every = Duration::from_secs(60);

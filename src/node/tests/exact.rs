@@ -1,4 +1,4 @@
-//! Exact buckets: what they keep, and what the status says of them. The simulator's plots have their faults.
+//! Exact buckets: retention, and their status reports. The simulator's plots cover faults.
 
 use std::time::Duration;
 
@@ -192,7 +192,7 @@ async fn late_heartbeats_after_a_large_write_cause_no_election() {
         sleep(Duration::from_millis(350)).await;
         world.network.heal_all();
     };
-    // The write keeps the leader awake. One that has gone to sleep unheard is replaced anyway.
+    // The write keeps the leader active. A leader that goes idle while its followers can't hear it is replaced anyway.
     let key = path("b", "small");
     tokio::join!(biased; world.put(first, &key, "v").ok(), healing);
     world.settle().await;

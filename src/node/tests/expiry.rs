@@ -20,13 +20,13 @@ const GRACE: Duration = Duration::from_secs(120);
 const YEAR_MS: i64 = 365 * 24 * 60 * 60 * 1_000;
 
 impl Request<'_> {
-    /// As the parameter `ttl`.
+    /// Sets the `ttl` parameter.
     fn ttl(mut self, ttl: &str) -> Self {
         self.write.lifespan = ttl.parse().expect("valid");
         self
     }
 
-    /// With an `Idempotency-Key`.
+    /// Sets an `Idempotency-Key`.
     fn with_key(mut self, key: u128) -> Self {
         self.write.intent = Some(Intent { key, request: 1 });
         self
@@ -82,7 +82,7 @@ async fn a_value_reads_as_deleted_from_its_date_on_at_every_level_and_through_ev
     assert_eq!(world.values(3, &key).await, ["new"]);
 }
 
-/// Whoever has seen that a value is gone must not be shown it again, whichever clocks are ahead.
+/// A client that has seen a value expire must not see the value again, whichever clocks are ahead.
 #[tokio::test(start_paused = true)]
 async fn once_a_value_has_expired_for_one_reader_it_has_for_all() {
     for ahead_ms in [[0, 250, 450], [450, 0, 250], [250, 450, 0], [-200, 0, 200]] {
@@ -114,7 +114,7 @@ async fn a_clock_that_is_a_year_ahead_expires_nothing_for_others() {
     world.clock(3).set_ahead(YEAR_MS);
     assert!(is_deleted(&world, 3, &key, Level::All).await, "it can't know better");
     assert_eq!(values_of(&world.get_at(1, &key, Level::All).await.expect("up")), ["v"]);
-    // Nor is it purged, though it seems to be long gone there.
+    // The value is not purged either, although it expired long ago by node 3's clock.
     tokio::time::sleep(GRACE * 5).await;
     assert_eq!(values_of(&world.get_at(1, &key, Level::All).await.expect("up")), ["v"]);
     world.clock(3).set_ahead(0);
@@ -142,9 +142,9 @@ async fn expired_keys_are_purged_and_leave_nothing_behind() {
     assert!(is_empty(&world), "and nothing comes back");
 }
 
-/// Else nothing would ever free the room again.
+/// Without the purge, the space would never be freed.
 #[tokio::test(start_paused = true)]
-async fn what_has_expired_is_purged_while_disks_are_full() {
+async fn expired_values_are_purged_while_disks_are_full() {
     let world = three().await;
     for key in &keys(60) {
         world.put(1, key, "v").ttl("1h").level(Level::All).ok().await;
@@ -156,7 +156,7 @@ async fn what_has_expired_is_purged_while_disks_are_full() {
     world.within(3_600 + 10 * GRACE.as_secs(), "all is gone", is_empty).await;
 }
 
-/// If it dropped the expired value, it would show the one that this had replaced.
+/// If the replica dropped the expired value, it would serve the previous value again.
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_was_down_while_a_value_expired_does_not_bring_back_the_one_before() {
     let mut world = three().await;
@@ -183,7 +183,7 @@ async fn a_replica_that_was_down_while_a_value_expired_does_not_bring_back_the_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_that_lives_on_bars_the_purge_and_where_the_last_write_wins_it_stays_hidden() {
+async fn a_live_sibling_blocks_the_purge_and_stays_hidden_under_lww() {
     let lww = BucketSettings { resolve: Resolve::Lww, ..BucketSettings::default() };
     let bucket = Bucket::new("lww").expect("valid");
     let world = World::new(3)
@@ -210,9 +210,9 @@ async fn a_value_that_lives_on_bars_the_purge_and_where_the_last_write_wins_it_s
     assert_eq!(world.values(2, &hidden).await, ["new"]);
 }
 
-/// If it were forgotten, the write that is sent again would be done again.
+/// If the receipt were purged, a retry of the write would be applied again.
 #[tokio::test(start_paused = true)]
-async fn what_was_written_with_an_idempotency_key_is_not_purged_for_a_day() {
+async fn a_write_with_an_idempotency_key_is_not_purged_for_a_day() {
     const DAY_MS: i64 = 24 * 3_600 * 1_000;
     let world = three().await;
     let key = path("b", "k");
@@ -227,7 +227,7 @@ async fn what_was_written_with_an_idempotency_key_is_not_purged_for_a_day() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_ttl_is_kept_left_to_the_bucket_or_overridden() {
+async fn a_ttl_is_kept_inherited_from_the_bucket_or_overridden() {
     let world = three().await;
     let bucket = Bucket::new("b").expect("valid");
     let node = &world.member(2).node;
@@ -274,7 +274,7 @@ async fn a_node_that_holds_no_replica_passes_the_ttl_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bucket_that_moves_takes_its_dates_along() {
+async fn a_bucket_that_moves_keeps_its_expiry_dates() {
     let world = World::new(4).configure(|settings| settings.gc_grace = GRACE).started().await;
     world.settle().await;
     let keys: Vec<KeyPath> = (0..40).map(|i| path("moving", &format!("k{i}"))).collect();
@@ -312,9 +312,9 @@ async fn before_all_nodes_are_upgraded_nothing_expires() {
     assert!(matches!(refused, Err(TopologyError::LevelTooLow(_))), "{refused:?}");
 }
 
-/// A damaged record does not tell under which date it is noted.
+/// The date under which a damaged record is indexed can't be read from the record.
 #[tokio::test(start_paused = true)]
-async fn what_is_emptied_leaves_no_date_behind_though_its_record_is_damaged() {
+async fn emptying_a_bucket_removes_the_date_entry_of_a_damaged_record() {
     let world = three().await;
     let key = path("b", "k");
     world.put(1, &key, "v").ttl("1h").level(Level::All).ok().await;
@@ -329,7 +329,7 @@ async fn what_is_emptied_leaves_no_date_behind_though_its_record_is_damaged() {
     assert_eq!([Space::Records, Space::Deletes].map(|space| world.count(1, space)), [0; 2]);
 }
 
-/// A client may guard a write by the date that it was shown.
+/// A client may make a write conditional on the modification date that it has read.
 #[tokio::test(start_paused = true)]
 async fn a_second_change_within_a_second_is_dated_later_through_any_node() {
     let world = World::new(3).started().await;

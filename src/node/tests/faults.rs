@@ -83,7 +83,7 @@ async fn all_is_refused_at_once_when_a_replica_is_known_to_be_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_replica_is_mended_by_reads_and_then_it_is_quiet() {
+async fn reads_repair_a_stale_replica_and_then_send_no_more_repairs() {
     let world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -109,7 +109,7 @@ async fn a_stale_replica_is_mended_by_reads_and_then_it_is_quiet() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_mends_a_stale_replica_as_a_get_does() {
+async fn a_head_repairs_a_stale_replica_as_a_get_does() {
     let world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -198,7 +198,7 @@ async fn a_node_outside_the_set_that_is_cut_off_from_a_replica_forwards_to_anoth
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_corrupt_record_is_never_served_and_is_mended_from_the_others() {
+async fn a_corrupt_record_is_never_served_and_is_repaired_from_other_replicas() {
     let world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -216,7 +216,7 @@ async fn a_corrupt_record_is_never_served_and_is_mended_from_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readiness_waits_until_it_is_known_who_is_up() {
+async fn readiness_waits_until_the_liveness_of_peers_is_known() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     assert_eq!(world.member(1).node.readiness_view(), Readiness::Ready);
@@ -233,7 +233,7 @@ async fn readiness_waits_until_it_is_known_who_is_up() {
 
 /// Former holders can drop their data only once all replicas have confirmed that they have it.
 #[tokio::test(start_paused = true)]
-async fn a_full_node_confirms_what_it_has_and_takes_nothing_new() {
+async fn a_full_node_confirms_existing_records_and_rejects_new_ones() {
     let world = World::new(3).started().await;
     world.settle().await;
     let (key, other) = (path("b", "k"), path("b", "other"));
@@ -267,12 +267,12 @@ async fn a_full_node_confirms_what_it_has_and_takes_nothing_new() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_node_has_other_replicas_do_its_writes() {
+async fn a_full_node_forwards_its_writes_to_other_replicas() {
     let world = World::new(3).started().await;
     world.settle().await;
     world.member(1).store.leave_free(Some(0));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    // The full node is the first replica of some of them.
+    // The full node is the first replica of some of these keys.
     for key in keys(12) {
         world.put(1, &key, "plain").ok().await;
         world.put(1, &key, "if it is there").only_if(Condition::SomethingLive).ok().await;
@@ -285,7 +285,7 @@ async fn a_full_node_has_other_replicas_do_its_writes() {
     assert!(matches!(refused, Err(OperationError::DiskFull { .. })), "{refused:?}");
 }
 
-/// Otherwise nobody could make room without another disk.
+/// Otherwise a full disk could not be freed by deleting keys.
 #[tokio::test(start_paused = true)]
 async fn full_disks_take_deletions_until_their_reserve_is_used_up() {
     let world = World::new(3).started().await;

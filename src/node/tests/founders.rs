@@ -8,7 +8,7 @@ use starling_peer::loopback::Link;
 use starling_storage::{Durability, MemoryStore};
 use starling_types::Level;
 
-/// Nodes with equal settings, which name the addresses of the first five.
+/// Nodes with identical settings, whose `join` lists the addresses of nodes 1 to 5.
 fn pods(expected: usize) -> World {
     World::new(0).configure(|settings| {
         settings.join = (1..=5).map(address).collect();
@@ -46,7 +46,7 @@ async fn more_nodes_than_expected_form_one_cluster_however_their_starts_overlap(
         let mut world = pods(3);
         let delay = Duration::ZERO..=Duration::from_millis(5);
         world.network.set_climate(Link { delay, ..<_>::default() });
-        // Each later node has a lesser name, and would be chosen.
+        // Each later node has a lower name, and so would be preferred as a founder.
         for i in (1..=5).rev() {
             world.launch(i).await;
             tokio::time::sleep(Duration::from_millis(apart_ms)).await;

@@ -13,7 +13,7 @@ use starling_protocol::operation::OperationError;
 use starling_storage::{Batch, MemoryStore, Space, Store, Syncing};
 use starling_types::{KeyPath, Level, ReplicationFactor};
 
-/// A key of which this node is no replica.
+/// A key for which `node` is not a replica.
 pub(super) async fn key_outside_of(world: &World, node: usize) -> KeyPath {
     for i in 0.. {
         let key = path("b", &format!("outside-{i}"));
@@ -48,7 +48,7 @@ async fn a_node_that_was_down_for_a_minute_has_everything_within_seconds_before_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_one_replica_misses_in_passing_is_brought_to_it() {
+async fn a_write_that_a_briefly_unreachable_replica_misses_is_delivered() {
     let world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -61,7 +61,7 @@ async fn a_write_that_one_replica_misses_in_passing_is_brought_to_it() {
 #[tokio::test(start_paused = true)]
 async fn hints_survive_a_restart_of_their_holder() {
     let mut world = World::new(3).configure(|settings| {
-        // Leaves the work to hints alone.
+        // Disable anti-entropy, so that only hints can deliver the writes.
         settings.repair.interval = Duration::from_secs(365 * 24 * 3_600);
     });
     world.start(&[1, 2, 3]).await;
@@ -78,7 +78,7 @@ async fn hints_survive_a_restart_of_their_holder() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_none_is_kept_is_said_only_once_a_power_cut_brings_none_back() {
+async fn zero_hints_are_reported_only_after_an_fsync() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(3);
@@ -90,7 +90,7 @@ async fn that_none_is_kept_is_said_only_once_a_power_cut_brings_none_back() {
     world.start(&[3]).await;
     let begun = Instant::now();
     while world.count(1, Space::Hints) > 0 {
-        assert!(begun.elapsed() < Duration::from_secs(10), "it is brought");
+        assert!(begun.elapsed() < Duration::from_secs(10), "the hint is delivered");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(after_a_power_cut(&world), 1, "removing it is not fsynced by itself");
@@ -140,7 +140,7 @@ async fn a_sloppy_write_that_no_replica_can_mint_was_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sloppy_read_counts_the_nodes_that_stand_in_for_replicas() {
+async fn a_sloppy_read_counts_fallbacks() {
     let mut world = World::new(5).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -180,7 +180,7 @@ async fn a_sloppy_read_does_not_wait_for_the_repair_of_replicas_that_were_just_l
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_counted_hint_outlives_any_age_and_others_do_not() {
+async fn only_uncounted_hints_are_dropped_for_age() {
     let mut world = World::new(4)
         .configure(|settings| settings.hints.max_age = Duration::from_secs(60))
         .started()
@@ -202,7 +202,7 @@ async fn a_counted_hint_outlives_any_age_and_others_do_not() {
     world.within(10, "the replica has it", |world| world.stored(3, &key).is_some()).await;
 }
 
-/// Has node 1 keep a hint of this key for node 3, as a fallback does. Its record is another key's.
+/// Makes node 1 store a hint of this key for node 3, as a fallback does. The record is copied from another key.
 async fn keep_for_an_answer(world: &World, key: &KeyPath) {
     let other = path("b", "other");
     world.put(1, &other, "counted").ok().await;
@@ -225,7 +225,7 @@ async fn keep_for_an_answer(world: &World, key: &KeyPath) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_kept_for_an_answer_is_not_removed_with_the_hint_that_stood_in_its_place() {
+async fn a_counted_hint_survives_the_delivery_of_the_hint_that_it_replaced() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(3);
@@ -237,7 +237,7 @@ async fn what_is_kept_for_an_answer_is_not_removed_with_the_hint_that_stood_in_i
     keep_for_an_answer(&world, &key).await;
     world.network.refuse(&address(1), &address(3));
     world.start(&[3]).await;
-    // The round of deliveries that the node's return has woken fails.
+    // The node's return triggers a delivery round. Let that round fail.
     tokio::time::sleep(Duration::from_millis(10)).await;
     world.network.heal_all();
     // Delivers the hint as it was read before.
@@ -249,7 +249,7 @@ async fn what_is_kept_for_an_answer_is_not_removed_with_the_hint_that_stood_in_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_a_replica_misses_leaves_what_is_kept_for_an_answer() {
+async fn a_missed_write_does_not_overwrite_a_counted_hint() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(3);
@@ -264,7 +264,7 @@ async fn a_write_that_a_replica_misses_leaves_what_is_kept_for_an_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hints_that_are_brought_together_are_brought_whatever_one_of_them_meets() {
+async fn a_problem_with_one_hint_does_not_block_the_rest_of_its_delivery() {
     let mut world = World::new(3)
         .configure(|settings| settings.repair.interval = Duration::from_secs(365 * 24 * 3_600))
         .started()
@@ -281,7 +281,7 @@ async fn hints_that_are_brought_together_are_brought_whatever_one_of_them_meets(
         world.put(1, key, "v").seen_nothing().ok().await;
     }
     assert_eq!(world.count(1, Space::Hints), keys.len());
-    // One hint goes alone, because its record is gone.
+    // One hint is handled separately, because its record is gone.
     let place = Place::new(vnode, keys[4].clone());
     let mut batch = Batch::default();
     batch.delete(Space::Records, place.key().clone());
@@ -296,7 +296,7 @@ async fn hints_that_are_brought_together_are_brought_whatever_one_of_them_meets(
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_no_hints_are_kept_none_is_counted() {
+async fn no_hint_counts_towards_a_level_when_hints_are_disabled() {
     let mut world =
         World::new(4).configure(|settings| settings.hints.max_bytes = 0).started().await;
     world.settle().await;
@@ -308,7 +308,7 @@ async fn where_no_hints_are_kept_none_is_counted() {
     assert_eq!((1..=4).filter(|i| *i != 3).map(|i| world.count(i, Space::Hints)).sum::<usize>(), 0);
 }
 
-/// Four nodes and a key. Node 3 is down, and node 4 keeps a write of the key for it.
+/// Starts four nodes. Node 3 is down, and node 4 has a counted hint of the returned key for it.
 async fn kept_for_an_answer() -> (World, KeyPath) {
     let mut world = World::new(4).started().await;
     world.settle().await;
@@ -321,7 +321,7 @@ async fn kept_for_an_answer() -> (World, KeyPath) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hint_stays_where_nobody_is_left_to_take_it() {
+async fn a_hint_stays_while_no_replica_is_left_to_receive_it() {
     let (mut world, key) = kept_for_an_answer().await;
     world.crash(1);
     world.crash(2);
@@ -333,9 +333,9 @@ async fn a_hint_stays_where_nobody_is_left_to_take_it() {
     assert_eq!(world.count(4, Space::Hints), 1, "it is the only copy");
     // Once node 4 holds the key itself, it merges its own hint.
     let alone = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
-    world.change(4, alone).await.expect("the lost are sent away");
+    world.change(4, alone).await.expect("the lost nodes are removed");
     world.settled(60).await;
-    world.within(60, "it is brought", |world| world.count(4, Space::Hints) == 0).await;
+    world.within(60, "the hint is delivered", |world| world.count(4, Space::Hints) == 0).await;
     assert_eq!(values_of(&world.get_at(4, &key, Level::One).await.expect("it is here")), ["v"]);
 }
 
@@ -360,13 +360,13 @@ async fn a_hint_for_a_lost_disk_stays_until_the_others_have_it() {
     assert_eq!(world.count(4, Space::Hints), 1);
     world.network.heal_all();
     world.settled(60).await;
-    world.within(60, "it is brought", |world| world.count(4, Space::Hints) == 0).await;
+    world.within(60, "the hint is delivered", |world| world.count(4, Space::Hints) == 0).await;
     world.within(60, "the new disk has it", |world| world.stored(3, &key).is_some()).await;
 }
 
 /// As above, but no other node holds the key.
 #[tokio::test(start_paused = true)]
-async fn a_hint_for_replicas_that_are_all_lost_is_not_brought_to_what_an_abort_drops() {
+async fn a_hint_for_lost_replicas_is_not_handed_to_vnodes_that_an_abort_drops() {
     let mut world = World::new(5).configure(|settings| {
         settings.replication_factor = ReplicationFactor::new(2).expect("valid");
     });
@@ -399,7 +399,7 @@ async fn a_hint_for_replicas_that_are_all_lost_is_not_brought_to_what_an_abort_d
         ..ChangeRequest::default()
     };
     world.change(2, themselves).await.expect("they wait for that");
-    // Node 1 drives the transition, but can't hear how far nodes 3 and 4 are.
+    // Node 1 drives the transition, but can't get the progress of nodes 3 and 4.
     world.network.refuse(&address(1), &address(3));
     world.network.refuse(&address(1), &address(4));
     world.within(30, "they prepare", |world| world.serves(3) && world.serves(4)).await;
@@ -416,7 +416,7 @@ async fn a_hint_for_replicas_that_are_all_lost_is_not_brought_to_what_an_abort_d
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_a_replica_misses_leaves_a_damaged_hint() {
+async fn a_missed_write_does_not_overwrite_a_damaged_hint() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(3);
@@ -483,9 +483,9 @@ async fn a_damaged_hint_stays_until_its_loss_is_accepted() {
         .await;
 }
 
-/// Meanwhile it is in replica sets twice: as it was, and as it is to be.
+/// A node that replaces itself is in replica sets twice, with its old and its new incarnation.
 #[tokio::test(start_paused = true)]
-async fn hints_for_a_node_that_takes_its_own_place_again_are_counted_once() {
+async fn hints_for_a_node_that_replaces_itself_are_counted_once() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(3);

@@ -1,4 +1,4 @@
-//! Indexes on whole nodes: declaring and querying them, and the features that they meet. `rules.rs` has the interleavings.
+//! Indexes on whole nodes: declarations, queries, and interaction with other features. `rules.rs` tests races.
 
 mod rules;
 
@@ -273,7 +273,7 @@ async fn a_unique_index_fails_on_duplicates_and_then_holds_through_a_new_leader(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_changed_or_dropped_index_leaves_no_rows_and_takes_no_old_cursor() {
+async fn a_changed_or_dropped_index_leaves_no_rows_and_rejects_old_cursors() {
     let world = started(World::new(3)).await;
     put(&world, "a", json!([1, 2])).await;
     declare(&world, false).await;

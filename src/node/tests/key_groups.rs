@@ -1,4 +1,4 @@
-//! Buckets whose keys lie together in groups.
+//! Buckets with key groups: keys with the same prefix share a partition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(super) async fn grouped(size: usize) -> World {
     world
 }
 
-/// So many keys in each of four groups, and as many in none.
+/// `each` keys under each of four prefixes, and as many without a prefix.
 fn keys(each: usize) -> Vec<KeyPath> {
     let groups = ["ada/", "bob/", "a/", "ada/x/", ""];
     let of = |group: &str| (0..each).map(|i| path("log", &format!("{group}{i:03}"))).collect();
@@ -56,7 +56,7 @@ pub(super) fn of_group(prefix: &str, limit: usize, order: Order) -> List {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_lies_together_and_is_listed_in_order_both_ways() {
+async fn a_key_group_shares_a_partition_and_is_listed_in_order_both_ways() {
     let world = grouped(4).await;
     let keys = keys(30);
     write_all(&world, 1, &keys, "v").await;
@@ -91,7 +91,7 @@ async fn a_group_lies_together_and_is_listed_in_order_both_ways() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_is_listed_exactly_once_while_the_ring_changes() {
+async fn a_key_group_is_listed_exactly_once_during_a_transition() {
     let mut world = grouped(3).await;
     let keys = keys(20);
     write_all(&world, 1, &keys, "v").await;
@@ -112,9 +112,10 @@ async fn a_group_is_listed_exactly_once_while_the_ring_changes() {
     world.assert_trees_are_right().await;
 }
 
-/// Nodes then hold a partition in two tables, and a replica answers with a part of so many keys.
+/// During the transition, nodes hold a partition in two tables. With this many keys, a replica returns only a part of
+/// them at a time.
 #[tokio::test(start_paused = true)]
-async fn a_large_group_is_listed_while_its_bucket_changes_its_n() {
+async fn a_large_key_group_is_listed_while_its_bucket_changes_its_n() {
     let world = grouped(5).await;
     let keys: Vec<KeyPath> = (0..200).map(|i| path("log", &format!("ada/{i:03}"))).collect();
     write_all(&world, 1, &keys, "v").await;
@@ -132,7 +133,7 @@ async fn a_large_group_is_listed_while_its_bucket_changes_its_n() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn groups_stay_until_the_last_deleted_key_is_purged() {
+async fn group_by_cannot_change_until_the_last_deleted_key_is_purged() {
     let world = grouped(3).await;
     let key = path("log", "ada/1");
     world.put(1, &key, "v").ok().await;
@@ -167,10 +168,10 @@ async fn groups_stay_until_the_last_deleted_key_is_purged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_wait_for_the_change_and_are_found_after_it() {
+async fn writes_wait_while_group_by_changes_and_are_found_afterwards() {
     let world = World::new(3).started().await;
     world.settle().await;
-    // The change may find the first of them, and is refused then. None may be lost in either case.
+    // Setting `group_by` is refused if it finds one of the concurrent writes. No write may be lost in either case.
     for round in 0..20_u64 {
         let keys: Vec<KeyPath> =
             (0..10).map(|i| path(&format!("log{round}"), &format!("ada/{i}"))).collect();
@@ -212,7 +213,7 @@ async fn every_node_has_to_confirm_and_the_bucket_takes_writes_again_if_one_does
 }
 
 #[tokio::test(start_paused = true)]
-async fn buckets_get_their_groups_though_several_are_declared_at_once() {
+async fn group_by_can_be_set_on_several_buckets_at_once() {
     let world = World::new(3).started().await;
     world.settle().await;
     let slash = || Separator::new("/").ok();
@@ -222,7 +223,7 @@ async fn buckets_get_their_groups_though_several_are_declared_at_once() {
     for outcome in futures_util::future::join_all(declared).await {
         assert_eq!(outcome.expect("it only has to wait"), Some("/".into()));
     }
-    // Others change buckets at the same time.
+    // Several clients update different buckets at the same time.
     let changed = (0..24).map(|i| {
         let node = &world.member(1 + i % 3).node;
         let change = BucketChange { ttl: "1h".parse::<Ttl>().ok(), ..BucketChange::default() };
@@ -231,7 +232,7 @@ async fn buckets_get_their_groups_though_several_are_declared_at_once() {
     for outcome in futures_util::future::join_all(changed).await {
         outcome.expect("all nodes are up");
     }
-    // One after the other, while other nodes have yet to hear of the last change.
+    // Update buckets in quick succession, through nodes that have not yet seen the previous update.
     for i in 0..12 {
         let outcome = group(&world, 1 + i % 3, &format!("d{i}"), slash()).await;
         assert_eq!(outcome.expect("it only has to wait"), Some("/".into()));
@@ -239,7 +240,7 @@ async fn buckets_get_their_groups_though_several_are_declared_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn groups_need_a_finished_upgrade() {
+async fn key_groups_need_a_finished_upgrade() {
     let world = World::new(3)
         .configure(|settings| settings.upgrade_hold = Duration::from_secs(600))
         .running(Release::FIRST);
@@ -254,9 +255,9 @@ async fn groups_need_a_finished_upgrade() {
     assert_eq!(group_by(&world, 1, None).await.expect("nothing changes"), None);
 }
 
-/// The deleted keys come first in their partition, and are more than are read at once.
+/// The deleted keys come first in their partition, and fill more than one page.
 #[tokio::test(start_paused = true)]
-async fn a_value_behind_many_deleted_keys_keeps_a_bucket_from_changing_its_groups() {
+async fn a_value_after_many_deleted_keys_prevents_changing_group_by() {
     let world = World::new(1)
         .configure(|settings| settings.partitions = PartitionCount::new(1).expect("a power of two"))
         .started()

@@ -8,7 +8,7 @@ use crate::operation::{List, ListAnswer, ListError, Selection, Service};
 use starling_protocol::causality::{Shown, Version};
 use starling_types::{Bucket, KeyPath, Level, Order};
 
-/// All keys of a bucket, in pages of so many.
+/// A request for all keys of a bucket, in pages of `limit`.
 pub(super) fn all_of(bucket: &str, limit: usize) -> List {
     List {
         selection: Selection {
@@ -34,7 +34,7 @@ pub(super) async fn page(
     world.member(through).node.list(list).await
 }
 
-/// All keys of a list, page after page, each through another one of these nodes.
+/// Collects all pages of a list, sending each request through the next of `nodes`.
 pub(super) async fn listed(world: &World, nodes: &[usize], mut list: List) -> Vec<String> {
     let mut found = Vec::new();
     for through in nodes.iter().cycle() {
@@ -58,7 +58,7 @@ fn names(keys: &[KeyPath]) -> BTreeSet<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_key_with_a_value_is_listed_once_whatever_the_pages_are() {
+async fn each_live_key_is_listed_once_with_any_page_size() {
     let world = World::new(3).started().await;
     let keys = keys(120);
     write_all(&world, 1, &keys, "v").await;
@@ -75,7 +75,7 @@ async fn each_key_with_a_value_is_listed_once_whatever_the_pages_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn prefix_start_and_end_choose_keys_and_belong_to_the_cursor() {
+async fn prefix_start_and_end_select_keys_and_are_bound_to_the_cursor() {
     let world = World::new(3).started().await;
     write_all(&world, 1, &keys(30), "v").await;
     let choose = |prefix: &'static str, start: &'static str, end: Option<&'static str>| {
@@ -133,7 +133,7 @@ async fn a_list_shows_what_a_get_shows_though_a_replica_was_away() {
     for (at, key) in keys.iter().enumerate().filter(|(at, _)| !(20..40).contains(at)) {
         let value = if at < 20 { "new" } else { "old" };
         assert_eq!(found[&text(key.key.as_bytes())], value, "{key:?}");
-        // What was shown is on a majority, so no later read shows less.
+        // The listed value is on a majority, so no later quorum read returns an older one.
         let holders = (1..=3).filter(|i| {
             let stored = world.stored(*i, key).unwrap_or_default();
             let has = |v: &Version| v.value().is_some_and(|stored| text(&stored.body) == value);
@@ -169,7 +169,7 @@ async fn keys_that_stay_are_listed_while_the_ring_changes() {
     world.change(1, join(4)).await.expect("it fits");
     for _ in 0..100 {
         epochs.insert(world.state(1).epoch);
-        // A key that is not part of what is expected comes and goes.
+        // An unrelated key is written and deleted meanwhile.
         let passing = path("b", "passing");
         world.put(2, &passing, "v").ok().await;
         let mut found = BTreeSet::from_iter(listed(&world, &[1, 2, 3], all_of("b", 9)).await);

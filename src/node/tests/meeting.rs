@@ -1,5 +1,4 @@
-//! Plain and conditional writes meet at the key's first live replica, and a write that is sent again has no
-//! second effect.
+//! The key's first live replica orders plain and conditional writes, and a retried write has no second effect.
 
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ fn intent(key: u128) -> Option<Intent> {
     Some(Intent { key, request: 1 })
 }
 
-/// Where a write has to be held.
+/// The consistency requirement of a write.
 enum Sending {
     At(Level),
     Sloppily,
@@ -62,7 +61,7 @@ fn write(
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_plain_writes_at_the_same_moment_one_value_stands() {
+async fn concurrent_plain_writes_leave_one_value() {
     let world = World::new(5).started().await;
     for i in 0..40 {
         let key = path("b", &format!("key-{i}"));
@@ -140,7 +139,7 @@ async fn conditional_writes_go_on_while_the_disk_of_one_replica_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_is_claimed_once_and_a_counter_loses_no_step() {
+async fn a_job_is_claimed_once_and_a_counter_loses_no_increment() {
     let world = World::new(5).started().await;
     for i in 0..10 {
         let key = path("jobs", &format!("job-{i}"));
@@ -216,12 +215,12 @@ async fn a_write_that_is_sent_again_has_no_second_effect() {
     let again = claim(4, &key).await.expect("it was done");
     assert!(again.is_replay && again.version == first.version && again.set.is_none());
     assert_eq!(world.values(1, &key).await, ["later"], "and stays so");
-    // What the replay's context covers is older than what stands.
+    // The replay's context does not cover the current value.
     world.put(2, &key, "beside").context(&again.context).ok().await;
     assert_eq!(world.values(1, &key).await, ["beside", "later"]);
 }
 
-/// Has one of so many nodes mint a write that no other one takes.
+/// Makes `minter`, one of `size` nodes, mint a write that no other node stores.
 async fn mint_alone(
     world: &World,
     (minter, size): (usize, usize),
@@ -236,7 +235,7 @@ async fn mint_alone(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replay_is_answered_only_once_the_level_holds_the_write() {
+async fn a_replay_is_acknowledged_only_once_the_write_has_reached_its_level() {
     let mut world =
         World::new(3).configure(|settings| settings.hints.max_bytes = 0).started().await;
     world.settle().await;
@@ -256,7 +255,7 @@ async fn a_replay_at_all_counts_no_replica_that_refused_it() {
     world.settle().await;
     let key = path("b", "k");
     mint_alone(&world, (1, 3), &key, Sending::At(Level::All)).await;
-    // Node 3 itself is the first to know.
+    // Here the replica that refuses the write, node 3, is also the coordinator.
     world.member(3).store.fail_next_commit(CommitFault::NotApplied);
     let again = send_at(&world, 3, &key, ("v", intent(3)), Sending::At(Level::All)).await;
     let third = world.get_at(3, &key, Level::One).await.expect("it reads its own");
@@ -316,7 +315,7 @@ async fn a_sloppy_replay_counts_no_fallback_for_two_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_is_forgotten_after_a_day() {
+async fn an_idempotency_key_is_forgotten_after_a_day() {
     let world = World::new(3).started().await;
     let key = path("b", "k");
     let first = send(&world, 1, &key, ("v", intent(3)), Vec::new()).await.expect("all are up");

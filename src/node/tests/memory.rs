@@ -31,7 +31,7 @@ async fn world_for(values: usize) -> World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_keeps_its_memory_and_others_wait_for_it() {
+async fn a_response_holds_its_memory_and_other_requests_wait() {
     let world = world_for(2).await;
     let (key, small) = (path("b", "k"), path("b", "small"));
     world.put(1, &key, &large("x")).ok().await;
@@ -88,7 +88,7 @@ async fn large_writes_wait_for_one_another_and_none_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn siblings_that_are_too_large_together_are_refused_and_resolving_ones_are_not() {
+async fn a_write_beyond_the_sibling_size_limit_is_refused_and_a_resolving_one_is_not() {
     let world = World::new(3).configure(|s| s.max_value_bytes = 100).started().await;
     let key = path("b", "k");
     let value = |i: usize| format!("{i:0100}");
@@ -104,9 +104,9 @@ async fn siblings_that_are_too_large_together_are_refused_and_resolving_ones_are
     assert_eq!(world.values(3, &key).await, [value(9)]);
 }
 
-/// Replicas that were apart may together hold more than a PUT may leave.
+/// After a network partition, the merged siblings may exceed the limit that applies to a PUT.
 #[tokio::test(start_paused = true)]
-async fn merging_knows_no_limit_of_siblings() {
+async fn a_merge_ignores_the_sibling_limit() {
     let world = World::new(3).configure(|s| s.max_value_bytes = 100).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -143,7 +143,7 @@ async fn a_repeated_write_needs_memory_for_its_value_only_once() {
     }
 }
 
-/// The largest value just fits into what clients may hold.
+/// The largest value just fits into the clients' memory budget.
 #[tokio::test(start_paused = true)]
 async fn a_list_gets_past_any_value_that_a_get_can_read() {
     const MAX: usize = 4 << 20;

@@ -1,5 +1,5 @@
-//! Whole clusters of real nodes in one process: stores in memory, a network with faults to inject,
-//! paused time. What is tested here is behaviour across nodes; single parts have their own tests.
+//! Tests of behaviour across nodes. Clusters of real nodes run in one process, with in-memory stores, injectable
+//! network faults and paused time. Single parts have their own tests.
 
 mod aborts;
 mod access;

@@ -10,7 +10,7 @@ use starling_types::{Level, Release};
 
 const ALL: [usize; 3] = [1, 2, 3];
 
-/// Whether every node sends its requests to these places, and takes all nodes to be up.
+/// Whether every node sends its requests to these addresses, and considers all nodes up.
 fn are_at(world: &World, places: [usize; 3]) -> bool {
     ALL.iter().all(|i| {
         let layout = world.member(*i).node.layout.get().expect("it has one");
@@ -29,7 +29,7 @@ async fn assert_all_work(world: &World, value: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_takes_its_place_at_a_new_address_and_peers_remember_that() {
+async fn a_node_returns_at_a_new_address_and_peers_remember_it() {
     let mut world = World::new(3).started().await;
     world.stop(3).await;
     world.settle().await;
@@ -41,7 +41,7 @@ async fn a_node_takes_its_place_at_a_new_address_and_peers_remember_that() {
         let view = world.member(i).node.cluster().expect("it serves");
         assert_eq!(view.nodes[2].peer, address(13).to_string());
     }
-    // Node 3 can't tell its address again.
+    // Keep node 3 from announcing its address again.
     world.network.cut(&address(13), &address(1));
     world.crash(1);
     world.start(&[1]).await;

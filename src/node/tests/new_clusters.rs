@@ -108,12 +108,12 @@ async fn one_folder_with_its_old_settings_sends_nothing_to_the_running_cluster()
 }
 
 #[tokio::test(start_paused = true)]
-async fn folders_of_two_layouts_need_consent_and_push_what_belongs_elsewhere() {
+async fn folders_of_two_layouts_need_consent_and_push_misplaced_records() {
     let mut old = World::new(3).started().await;
     for key in keys(60) {
         old.put(1, &key, "v").level(Level::All).ok().await;
     }
-    // Only the older folder has these.
+    // Only the older folder has these keys.
     old.network.isolate(&address(1));
     let alone: Vec<_> = (0..40).map(|i| path("b", &format!("alone-{i}"))).collect();
     let before = old.member(1).store.crash();

@@ -1,4 +1,4 @@
-//! What a node says of its cluster: the sentence, and the facts behind it.
+//! A node's overview of its cluster: the summary sentence, and the facts behind it.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn sentence(world: &World, through: usize) -> String {
     look(world, through).await.verdict.expect("a node always says it").sentence
 }
 
-/// Waits until a node says this.
+/// Waits until a node's summary has the expected text.
 async fn says(world: &World, through: usize, expected: &str) {
     let mut said = String::new();
     for _ in 0..300 {
@@ -39,13 +39,13 @@ fn node(view: &ClusterView, i: usize) -> &NodeView {
     view.nodes.iter().rfind(|node| node.id == id(i)).expect("it is listed")
 }
 
-/// So many partitions have 0, 1, … live copies.
+/// `partitions[i]` is the number of partitions with `i` live copies.
 fn copies(partitions: &[u32]) -> Option<CopiesView> {
     Some(CopiesView { wanted: partitions.len() as u8 - 1, partitions: partitions.into() })
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_cluster_is_called_that_and_every_node_says_how_it_is() {
+async fn a_healthy_cluster_is_reported_as_healthy_with_the_status_of_every_node() {
     let world = World::new(3).started().await;
     world.settle().await;
     write_all(&world, 1, &keys(20), "v").await;
@@ -67,7 +67,7 @@ async fn a_healthy_cluster_is_called_that_and_every_node_says_how_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_go_down_are_named_with_what_to_do() {
+async fn nodes_that_go_down_are_reported_with_advice() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     assert_eq!(sentence(&world, 1).await, WELL);
@@ -130,7 +130,7 @@ async fn a_bucket_with_fewer_replicas_counts_too() {
     says(&world, 1, "Data is at risk. Start node-3 now.").await;
 }
 
-/// Whether a replica that node 1 explains may lack something.
+/// Whether node 1's `explain` reports the replica on node `i` as incomplete.
 async fn is_incomplete(world: &World, key: &KeyPath, i: usize) -> Option<bool> {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
     let node = &world.member(1).node;
@@ -139,7 +139,7 @@ async fn is_incomplete(world: &World, key: &KeyPath, i: usize) -> Option<bool> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_is_told_from_the_candidate_to_its_end() {
+async fn a_join_is_reported_from_the_candidate_to_the_end_of_the_transition() {
     let keys = keys(50);
     let world = three_and_a_candidate(&keys).await;
     says(&world, 1, "All data is safe. node-4 waits to be taken in.").await;
@@ -152,7 +152,7 @@ async fn a_change_is_told_from_the_candidate_to_its_end() {
     assert_eq!(next.layout_version, before.layout_version + 1);
     let holds = |replicas: &[starling_types::NodeId]| replicas.contains(&id(4));
     assert!(next.partitions.iter().any(|partition| holds(&partition.replicas)));
-    // Where a key comes to the new node, that may lack it until it has taken all in.
+    // For keys that move to the new node, that node is incomplete until it has received all data.
     let mut lacking = 0;
     for key in &keys {
         lacking += usize::from(is_incomplete(&world, key, 4).await == Some(true));
@@ -166,7 +166,7 @@ async fn a_change_is_told_from_the_candidate_to_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_that_waits_for_a_dead_joiner_says_so() {
+async fn a_transition_reports_that_it_waits_for_a_dead_joiner() {
     let mut world = three_and_a_candidate(&[]).await;
     world.change(1, join(4)).await.expect("it fits");
     world.crash(4);
@@ -193,7 +193,7 @@ async fn a_node_that_has_lost_its_disk_is_filled_while_no_other_may_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_replaced_node_said_is_not_told_of_its_successor() {
+async fn the_status_of_a_replaced_node_is_not_shown_for_its_successor() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     write_all(&world, 1, &keys(50), "v").await;
@@ -237,7 +237,7 @@ async fn a_key_whose_copies_are_all_damaged_is_never_called_safe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_of_the_first_release_say_nothing_of_themselves() {
+async fn nodes_of_the_first_release_report_no_status() {
     let hold = Duration::from_secs(600);
     let world = World::new(3).configure(|settings| settings.upgrade_hold = hold);
     let mut world = world.running(Release::FIRST).started().await.running(Release::THIS);
@@ -252,9 +252,9 @@ async fn nodes_of_the_first_release_say_nothing_of_themselves() {
     assert!(also.len() == 1 && also[0].contains("node-2 and node-3"), "{also:?}");
 }
 
-/// It has nothing to drop, and nothing tells whether it keeps hints. Until it has left, nothing is purged.
+/// The node has no vnodes to drop, but may have hints. Nothing is purged until it has left.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_sent_away_while_it_was_down_is_waited_for_and_named() {
+async fn a_node_removed_while_down_is_waited_for_and_named() {
     let mut world = World::new(4).configure(|settings| {
         settings.initial_nodes[3].weight = Weight::ZERO;
     });

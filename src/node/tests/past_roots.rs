@@ -1,4 +1,4 @@
-//! Transitions in which no node lists what it holds.
+//! Transitions in which equal roots make key lists unnecessary.
 
 use super::topology::{assert_converged, join, three_and_a_candidate, write_all};
 use super::world::{World, id, keys};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// If nothing differs, neither new nor former replicas list their records.
 #[tokio::test(start_paused = true)]
-async fn a_quiet_ring_changes_without_a_list_of_what_it_holds() {
+async fn a_transition_of_an_idle_cluster_lists_no_keys() {
     let keys = keys(200);
     let world = three_and_a_candidate(&keys).await;
     world.change(1, join(4)).await.expect("it fits");
@@ -30,9 +30,9 @@ fn sent_by(world: &World, i: usize, message: &str) -> usize {
     text.lines().filter(is_it).count()
 }
 
-/// Equal roots prove what a list would, unless one of the trees may be wrong.
+/// Equal roots prove as much as a key list, unless one of the trees is in doubt.
 #[tokio::test(start_paused = true)]
-async fn a_replica_with_the_same_root_lists_nothing_for_who_passes_over_it() {
+async fn a_replica_with_the_same_root_lists_no_keys_during_reconciliation() {
     let keys = keys(50);
     let world = World::new(1).started().await;
     write_all(&world, 1, &keys, "v").await;
@@ -58,7 +58,7 @@ async fn a_replica_with_the_same_root_lists_nothing_for_who_passes_over_it() {
     assert_eq!(node.replica.trees.known_root(vnode), None);
 }
 
-/// For which of these vnodes a node confirms the root.
+/// For each vnode, whether the node confirms the given root.
 async fn same_roots(node: &Arc<Node>, roots: &[(VnodeId, u64)]) -> Vec<bool> {
     match node.transfer.source.answer_receiver(Request::SameRoots(roots.to_vec())).await {
         Ok(Answer::SameRoots(same)) => same.iter().map(Option::is_some).collect(),
@@ -66,7 +66,7 @@ async fn same_roots(node: &Arc<Node>, roots: &[(VnodeId, u64)]) -> Vec<bool> {
     }
 }
 
-/// Later writes of clients do not change what a replica has had; data that it finds lost does.
+/// A past root stays valid after clients' writes, but not after the replica has found data missing.
 #[tokio::test(start_paused = true)]
 async fn a_replica_knows_the_root_that_a_former_holder_left_with() {
     let keys = keys(50);

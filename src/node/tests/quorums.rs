@@ -76,7 +76,7 @@ async fn two_writers_with_one_stale_context_leave_two_siblings_and_the_joined_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn interleaved_writers_from_two_stale_contexts_end_in_two() {
+async fn interleaved_writers_from_two_stale_contexts_leave_two_siblings() {
     let world = World::new(3).started().await;
     let key = path("b", "k");
     let base = world.put(1, &key, "base").ok().await.context;
@@ -91,7 +91,7 @@ async fn interleaved_writers_from_two_stale_contexts_end_in_two() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_context_of_nothing_adds_beside_what_is_there() {
+async fn a_write_with_an_empty_context_adds_a_sibling() {
     let world = World::new(3).started().await;
     let key = path("b", "k");
     world.put(1, &key, "a").ok().await;
@@ -128,7 +128,7 @@ async fn an_lww_bucket_shows_one_value_and_its_next_write_removes_the_losers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn conditions_are_checked_against_what_is_there() {
+async fn conditions_are_checked_against_the_stored_value() {
     let world = World::new(3).started().await;
     let key = path("b", "k");
     let first = world.put(1, &key, "a").only_if(Condition::NothingLive).ok().await;

@@ -1,4 +1,4 @@
-//! The one way to change a record: what holds for every edit.
+//! Guarantees that hold for every edit of a record.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn record_of(actor: u64, text: &'static str) -> Carried {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_batch_is_told_and_leaves_a_true_tree_whatever_the_edit() {
+async fn a_failed_batch_is_reported_and_leaves_a_correct_tree_for_any_edit() {
     let world = World::new(1).started().await;
     let (member, key) = (world.member(1), path("b", "k"));
     let node = &member.node;
@@ -56,7 +56,7 @@ async fn a_failed_batch_is_told_and_leaves_a_true_tree_whatever_the_edit() {
         told += 1;
         assert_eq!(member.metrics.alarms("failed-batch"), told);
         assert_eq!(node.wrong_trees().await, Vec::<String>::new());
-        // What belongs to no record.
+        // A write of vnode metadata.
         member.store.fail_next_commit(fault);
         assert!(node.replica.vnodes.retire_for_good(place.vnode).await.is_err());
         told += 1;
@@ -83,7 +83,7 @@ async fn edits_of_one_key_in_one_batch_build_on_one_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_look_puts_wrong_indexes_right() {
+async fn verifying_a_record_corrects_wrong_indexes() {
     let world = World::new(1).started().await;
     let (member, key) = (world.member(1), path("b", "k"));
     world.put(1, &key, "v").ok().await;

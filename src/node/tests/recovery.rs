@@ -33,7 +33,7 @@ async fn a_cluster_goes_on_without_a_majority_that_is_lost() {
     world.member(1).node.cluster.topology.recover(request).await.expect("a majority is gone");
     world.within(30, "both serve", |w| w.serves(1) && w.serves(2)).await;
     let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
-    world.change(2, drop_lost).await.expect("the lost are sent away");
+    world.change(2, drop_lost).await.expect("the lost nodes are removed");
     world.settled(60).await;
     assert_eq!(world.state(2).nodes.len(), 2);
     world.put(1, &keys[0], "after").ok().await;
@@ -245,7 +245,7 @@ async fn a_recovery_whose_other_survivor_is_lost_too_is_followed_by_another_one(
         world.within(30, "it goes on", |world| world.serves(1)).await;
         assert_eq!(world.state(1).voters().count(), 1);
         let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
-        world.change(1, drop_lost).await.expect("the lost are sent away");
+        world.change(1, drop_lost).await.expect("the lost nodes are removed");
         world.settled(60).await;
         assert_eq!(world.values(1, &key).await, ["v"]);
     }
@@ -386,7 +386,7 @@ async fn a_sole_survivor_that_lacks_data_goes_on_with_what_it_has() {
     let is_whole = |world: &World| !world.member(1).node.replica.vnodes.is_incomplete(vnode);
     world.within(30, "nothing more can come", is_whole).await;
     let drop_lost = ChangeRequest { accept_loss: true, ..ChangeRequest::default() };
-    world.change(1, drop_lost).await.expect("the lost are sent away");
+    world.change(1, drop_lost).await.expect("the lost nodes are removed");
     world.settled(60).await;
     assert_eq!(world.values(1, &key).await, ["v"]);
 }

@@ -1,6 +1,5 @@
-//! Anti-entropy, damaged and lost disks (correctness, sections 3, 5 and 8). Follows the tests of
-//! `riak_test` that matter: lost partition, lost tree, fewer than N writes, sibling explosion, and
-//! that a repair leaves nothing to repair.
+//! Anti-entropy, damaged and lost disks (correctness, sections 3, 5 and 8). Modelled on the relevant tests of
+//! `riak_test`: lost partition, lost tree, fewer than N writes, sibling explosion, and no work left after a repair.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +33,7 @@ fn repaired(world: &World) -> f64 {
 }
 
 async fn is_quiet(world: &World) {
-    // Waits for messages under way, and until the hints of those that were lost are delivered.
+    // Wait for messages in flight, and for the delivery of hints for lost messages.
     world.settle().await;
     let has_hints = |world: &World| (1..=3).any(|i| world.count(i, Space::Hints) > 0);
     world.within(10, "the hints are gone", |world| !has_hints(world)).await;
@@ -131,15 +130,15 @@ async fn a_lost_partition_is_brought_back() {
     is_quiet(&world).await;
 }
 
-/// A drop that failed may be on disk all the same. If the vnode is held here again before the drop
-/// is retried, what memory knows of it must not pass for what is on disk.
+/// A failed drop may still have reached the disk. If the node holds the vnode again before the drop is retried, it must
+/// not trust the vnode's in-memory state.
 #[tokio::test(start_paused = true)]
-async fn after_a_drop_of_unknown_outcome_nothing_in_memory_is_believed() {
+async fn after_a_drop_of_unknown_outcome_in_memory_state_is_not_trusted() {
     let world = without_hints().await;
     world.settle().await;
     let keys = keys(100);
     write_all(&world, &keys, "v").await;
-    // With a context, node 1 mints it itself.
+    // With a context, node 1 mints the write itself.
     let write_here = || async {
         let context = world.get(1, &keys[0]).await.context;
         world.put(1, &keys[0], "v").context(&context).level(Level::All).ok().await;
@@ -163,7 +162,7 @@ async fn after_a_drop_of_unknown_outcome_nothing_in_memory_is_believed() {
 
 /// A record that is being dropped leaves the disk before it leaves the tree in memory.
 #[tokio::test(start_paused = true)]
-async fn a_tree_is_not_made_anew_of_what_a_change_has_half_done() {
+async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
     let world = without_hints().await;
     world.settle().await;
     let key = path("b", "k");
@@ -192,9 +191,9 @@ async fn a_tree_is_not_made_anew_of_what_a_change_has_half_done() {
     assert_eq!(node.replica.trees.known_root(vnode), Some(0));
 }
 
-/// The vnode's digests were read before they were gone.
+/// The rebuild has read the vnode's digests before they were dropped.
 #[tokio::test(start_paused = true)]
-async fn a_tree_that_is_forgotten_while_it_is_made_anew_is_in_doubt() {
+async fn a_tree_that_is_dropped_during_its_rebuild_is_in_doubt() {
     let world = without_hints().await;
     let key = path("b", "k");
     world.put(1, &key, "v").level(Level::All).ok().await;
@@ -213,7 +212,7 @@ async fn a_tree_that_is_forgotten_while_it_is_made_anew_is_in_doubt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_and_damaged_digests_are_made_anew() {
+async fn lost_and_damaged_digests_are_rebuilt() {
     let mut world = World::new(3)
         .configure(|settings| settings.repair.scrub_interval = Duration::from_secs(32))
         .started()
@@ -234,7 +233,7 @@ async fn lost_and_damaged_digests_are_made_anew() {
     world.put_disk(3, disk);
     world.start(&[3]).await;
     world.assert_trees_are_right().await;
-    // Some digests are damaged while the node runs, behind its back.
+    // Damage some digests while the node runs.
     let store = &world.member(3).store;
     for (key, value) in store.entries(Space::Trees).into_iter().step_by(3) {
         let mut damaged = value.to_vec();
@@ -248,7 +247,7 @@ async fn lost_and_damaged_digests_are_made_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_fewer_than_n_replicas_took_comes_to_all() {
+async fn a_write_on_fewer_than_n_replicas_reaches_all() {
     let world = without_hints().await;
     world.settle().await;
     let keys = keys(50);
@@ -292,7 +291,7 @@ async fn a_hundred_writers_with_two_stale_contexts_end_in_exactly_two_siblings()
     is_quiet(&world).await;
 }
 
-/// Replaces a key's record with bytes that are no record.
+/// Replaces a key's record with undecodable bytes.
 fn corrupt(world: &World, i: usize, key: &KeyPath) {
     let member = world.member(i);
     let vnode = member.node.layout.get().expect("it serves").state.vnode_of(key);
@@ -380,7 +379,7 @@ async fn a_key_whose_only_copies_are_damaged_says_so_until_the_loss_is_accepted(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_is_accepted_though_what_was_written_since_is_damaged_too() {
+async fn a_loss_is_accepted_although_a_later_write_is_damaged_too() {
     let world = World::new(1).started().await;
     let key = path("b", "k");
     write_all(&world, std::slice::from_ref(&key), "v").await;
@@ -397,7 +396,7 @@ async fn a_loss_is_accepted_though_what_was_written_since_is_damaged_too() {
 
 /// The digests of both records are unchanged, so nothing else would notice.
 #[tokio::test(start_paused = true)]
-async fn what_a_damaged_file_took_along_or_brought_back_is_replaced() {
+async fn records_lost_or_reverted_by_a_damaged_file_are_replaced() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let (lost, old) = (path("b", "lost"), path("b", "old"));
@@ -427,7 +426,7 @@ async fn what_a_damaged_file_took_along_or_brought_back_is_replaced() {
     world.within(30, "both are as elsewhere", are_back).await;
 }
 
-/// Bringing everything to a node that has lost it may take hours.
+/// Refilling a node that has lost all its data may take hours.
 #[tokio::test(start_paused = true)]
 async fn a_long_repair_does_not_keep_other_replicas_from_being_compared() {
     let mut world = World::new(3).configure(|settings| {
@@ -455,9 +454,9 @@ async fn a_long_repair_does_not_keep_other_replicas_from_being_compared() {
     assert!(longest < 300.0, "compared {longest} s ago");
 }
 
-/// What one replica holds is fetched once, however long another one is away.
+/// A replica's data is fetched only once, however long another replica is down.
 #[tokio::test(start_paused = true)]
-async fn mending_waits_for_a_replica_without_fetching_the_others_again() {
+async fn a_repair_waits_for_a_replica_without_fetching_from_the_others_again() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -470,13 +469,13 @@ async fn mending_waits_for_a_replica_without_fetching_the_others_again() {
         node.replica.mark_incomplete(vnode).await.expect("it is kept");
         node.runtime.due.mend();
         tokio::time::sleep(Duration::from_secs(5)).await;
-        // What the other one has was merged by now. It would be merged again with every further try.
+        // The live replica's data has been merged by now. Delete a record: a second fetch would bring it back.
         let mut batch = Batch::default();
         batch.delete(Space::Records, Place::new(vnode, key.clone()).key().clone());
         world.member(1).store.commit(batch, Syncing::Always).await.expect("it takes writes");
         tokio::time::sleep(Duration::from_secs(20)).await;
         assert!(world.stored(1, &key).is_none());
-        // In another cluster state, replicas may be others.
+        // A new cluster state causes another fetch, because the replicas may have changed.
         let bucket = Bucket::new(if away == 2 { "one" } else { "two" }).expect("valid");
         let change = BucketChange { r: Some(Level::One), ..BucketChange::default() };
         node.change_bucket(bucket, Some(change)).await.expect("a majority is up");

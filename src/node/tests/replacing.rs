@@ -1,4 +1,4 @@
-//! Nodes that are gone, or have lost their disks, get others in their places or fill up again.
+//! Replacing lost nodes, and refilling nodes that have lost their disks.
 
 use super::topology::{
     assert_converged, assert_read_everywhere, join, three_and_a_candidate, write_all,
@@ -35,7 +35,7 @@ async fn a_lost_node_is_replaced_by_another_and_a_wiped_one_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_applies_for_itself_leaves_the_place_of_a_dead_one_to_be_given_away() {
+async fn a_node_that_joins_automatically_leaves_a_dead_node_replaceable() {
     let keys = keys(60);
     let mut world = World::new(3).started().await;
     world.settle().await;
@@ -86,7 +86,7 @@ async fn two_nodes_that_have_lost_their_disks_are_filled_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_founder_that_comes_back_empty_to_a_ring_that_has_grown_takes_its_place_again() {
+async fn a_wiped_founder_rejoins_a_ring_that_has_grown() {
     let keys = keys(60);
     let mut world = three_and_a_candidate(&keys).await;
     world.change(1, join(4)).await.expect("it fits");
@@ -94,7 +94,7 @@ async fn a_founder_that_comes_back_empty_to_a_ring_that_has_grown_takes_its_plac
     world.crash(3);
     world.settle().await;
     write_all(&world, 1, &keys, "w").await;
-    // It knows the founders from its settings, but the cluster has other nodes by now.
+    // The node knows the founders from its settings, but the cluster has other nodes by now.
     let durability = world.durability();
     world.put_disk(3, MemoryStore::new(durability));
     world.start_candidate(3, false).await;

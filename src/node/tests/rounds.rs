@@ -1,4 +1,4 @@
-//! Writes that wait for one key share a round, and each ends as if it had been alone.
+//! Writes that wait for the same key share a round. Each has the same outcome as if it had run alone.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use starling_types::{KeyPath, Level};
 
 const HOP: Duration = Duration::from_millis(2);
 
-/// Nodes whose messages take time, so that writes have to wait for one another.
+/// Starts nodes with network latency, so that writes have to wait for one another.
 async fn started(world: World, size: usize) -> World {
     let world = world.started().await;
     world.settle().await;
@@ -95,7 +95,7 @@ async fn each_write_of_a_round_has_its_receipt_and_is_done_once() {
     let (key, replicas) = hot_key(&world);
     let before = commits(&world, replicas[0]);
     let send = |name: u128| world.member(replicas[0]).node.write(named_write(&key, name));
-    // Name 7 comes twice in one round, and name 0 while its first attempt is under way.
+    // Idempotency key 7 occurs twice in one round, and key 0 is retried while its first attempt is in flight.
     let written = join_all((0..40).chain([7, 0]).map(send)).await;
     let written: Vec<WriteAnswer> = written.into_iter().map(|it| it.expect("all are up")).collect();
     assert!(commits(&world, replicas[0]) - before <= 6);

@@ -164,7 +164,8 @@ async fn a_session_that_has_read_two_siblings_is_not_shown_one() {
     .await;
 }
 
-/// Node 1 sees a value expired, and node 3 has a slower clock. Returns whether node 3 keeps the value from the session.
+/// A value has expired on node 1, and node 3 has a slower clock. Returns whether node 3 hides the value from the
+/// session.
 async fn expired_value_stays_gone(world: World) -> bool {
     let mut put = world.put(1, &key(), "x");
     put.write.lifespan = "15300ms".parse().unwrap();
@@ -240,7 +241,7 @@ async fn sessions_and_bounds_wait_for_the_end_of_an_upgrade() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_session_is_not_called_ahead_if_an_expiry_needs_the_leader() {
+async fn a_new_session_is_not_reported_as_ahead_if_an_expiry_needs_the_leader() {
     let world = started(World::new(3), json!({"exact": true})).await;
     let mut put = world.put(1, &key(), "x");
     put.write.lifespan = "12s".parse().unwrap();

@@ -1,4 +1,5 @@
-//! Shared buckets beside the other features (correctness, section 19). The simulator checks the rules of pulls and purges.
+//! The interaction of shared buckets with other features (correctness, section 19). The simulator checks the rules of
+//! pulls and purges.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -268,7 +269,7 @@ async fn both_sites_need_feature_level_3() {
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
-/// A running node does not count a jump of its clock.
+/// Sets the clock during a restart, because a running node does not count a clock jump as elapsed time.
 async fn restart_with_clock(world: &mut World, ahead_ms: i64) {
     world.stop(1).await;
     world.clock(1).set_ahead(ahead_ms);
@@ -320,7 +321,7 @@ async fn a_clock_that_is_set_back_during_a_restart_hides_no_lag() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_puller_that_alone_has_no_link_hands_over() {
+async fn a_puller_hands_over_if_only_its_own_link_is_down() {
     let (_internet, fra, mut nyc) = two_sites(3).await;
     share(&fra, &nyc).await;
     let puller = (1..=3).find(|i| id(*i) == pull(&nyc).node).unwrap();

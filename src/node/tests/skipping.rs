@@ -11,7 +11,7 @@ use starling_peer::loopback::Happening;
 use starling_protocol::causality::Liveness;
 use starling_types::{KeyPath, Level, Order};
 
-/// So many deleted keys of a group, all on all replicas, and one behind them with a value.
+/// Creates a key group with `count` keys that are deleted on all replicas, followed by one live key.
 async fn with_deleted(count: usize) -> (World, Vec<KeyPath>) {
     let world = grouped(3).await;
     let keys: Vec<KeyPath> = (0..count).map(|i| path("log", &format!("ada/{i:04}"))).collect();
@@ -69,7 +69,7 @@ async fn a_key_that_was_written_again_is_listed_by_all_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_list_leaves_out_is_deleted_on_a_majority() {
+async fn keys_that_a_list_skips_are_deleted_on_a_majority() {
     let (world, keys) = with_deleted(600).await;
     let again = &keys[300];
     world.put(1, again, "v").level(Level::All).ok().await;

@@ -1,4 +1,4 @@
-//! Data directories that are put back from copies: one, some, or all of them.
+//! Restoring one, some or all data directories from copies.
 
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ async fn a_copy_that_lacks_a_start_does_not_bring_a_purged_key_back() {
 async fn after_a_crash_a_read_shows_what_an_uncompared_replica_has() {
     let mut world = World::new(3).configure(|s| s.hints.max_bytes = 0).started().await;
     let key = path("b", "k");
-    // As if node 1 had acknowledged the write, and were then put back to the moment before.
+    // Imitate node 1 acknowledging the write, and then being rolled back to just before it.
     world.crash(1);
     world.put(2, &key, "w").seen_nothing().ok().await;
     world.start(&[1]).await;
@@ -163,7 +163,7 @@ async fn no_node_serves_while_two_of_three_are_older_copies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_went_back_in_time_ends_and_its_directory_needs_a_rebuild() {
+async fn a_rolled_back_process_exits_and_its_directory_needs_a_rebuild() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let copy = snapshot(&world, 1);

@@ -1,4 +1,4 @@
-//! Who may ask a node what, where connections prove who sends a request.
+//! Authorization of peer requests on authenticated connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use starling_types::{
 
 const VERSION: u8 = Release::THIS.messages.newest();
 
-/// What nodes of release 0.1.0 sent one another.
+/// Recorded messages between nodes of release 0.1.0.
 const SENT: &str = include_str!("../../../tests/fixtures/0.1.0/messages.txt");
 
 fn bytes_of(digits: &str) -> Vec<u8> {
@@ -28,10 +28,10 @@ fn bytes_of(digits: &str) -> Vec<u8> {
     digits.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }
 
-/// How many kinds of requests there are, by what they are called.
+/// The number of distinct request names.
 const KINDS: usize = 38;
 
-/// One request of each kind, by what it is called.
+/// One request of each kind, by name.
 fn requests(state: ClusterState) -> BTreeMap<&'static str, Request> {
     let sent = SENT.lines().filter_map(|line| line.strip_prefix("request "));
     let sent = sent.map(|digits| {
@@ -99,7 +99,7 @@ async fn ask(node: &Arc<Node>, caller: &NodeId, from: &NodeId, request: Request)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_no_member_can_only_greet_and_ask_to_join() {
+async fn a_non_member_can_only_greet_and_ask_to_join() {
     let world = World::new(1).started().await;
     let node = &world.member(1).node;
     let stranger = NodeId::new("stranger").expect("valid");
@@ -109,7 +109,7 @@ async fn a_node_that_is_no_member_can_only_greet_and_ask_to_join() {
         let asker = request.asker();
         let reply = ask(node, &stranger, &stranger, request).await;
         match asker {
-            // A change that brings in somebody else is none of its business.
+            // A non-member may not request that a different node joins.
             Asker::AnyNode if name == "apply" => {
                 assert!(matches!(reply, Err(Refusal::Stranger)), "{name}: {reply:?}");
             }
@@ -123,7 +123,7 @@ async fn a_node_that_is_no_member_can_only_greet_and_ask_to_join() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_certificate_speaks_for_another_node() {
+async fn a_certificate_cannot_impersonate_another_node() {
     let world = World::new(2).started().await;
     let node = &world.member(1).node;
     for (name, request) in requests(world.state(1)) {

@@ -1,4 +1,4 @@
-//! A ring that changes: joining, leaving, replacing, buckets of their own n, lost majorities.
+//! Ring transitions: joining, leaving, replacing, buckets with their own n, lost majorities.
 
 use std::time::Duration;
 
@@ -66,12 +66,12 @@ pub(super) fn assert_converged(world: &World, keys: &[KeyPath], n: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_taken_in_is_fsynced_before_a_merge_that_it_left_nothing_to_do_for_is_acknowledged()
+async fn a_received_record_is_fsynced_before_a_no_op_merge_is_acknowledged()
  {
     let record = written(&keys(1)[0]).await;
     let world = three_and_a_candidate(&[]).await;
     world.change(1, join(4)).await.expect("it fits");
-    // After that it has nothing of its own to fsync until the next phase.
+    // Once node 4 has prepared, it has no other reason to fsync until the next phase.
     let has_prepared = |world: &World| {
         let taken: Vec<_> = world.member(4).node.transfer.incoming.all().collect();
         world.serves(4) && !taken.is_empty() && taken.iter().all(|(_, taken)| taken.has_bulk)
@@ -102,7 +102,7 @@ async fn what_was_taken_in_is_fsynced_before_a_merge_that_it_left_nothing_to_do_
     assert!(after_a_power_cut());
 }
 
-/// The stored record of a key, written in another cluster: this one knows nothing of it.
+/// A stored record of the key from a separate cluster, so that the tested cluster has never seen it.
 async fn written(key: &KeyPath) -> Bytes {
     let other = World::new(1).started().await;
     other.put(1, key, "v").ok().await;
@@ -116,9 +116,9 @@ fn next_after(present: &ClusterState) -> ClusterState {
     change.begin(present).expect("it fits")
 }
 
-/// This lets all nodes adopt a state at almost the same time, and none go back.
+/// Storing the state first lets all nodes adopt it at almost the same time, and keeps them from reverting.
 #[tokio::test(start_paused = true)]
-async fn a_decided_state_is_kept_before_it_is_worked_with() {
+async fn a_decided_state_is_stored_before_it_is_adopted() {
     let mut world = World::new(3).started().await;
     let present = world.state(1);
     let decided = next_after(&present);
@@ -133,9 +133,9 @@ async fn a_decided_state_is_kept_before_it_is_worked_with() {
     world.settled(60).await;
 }
 
-/// A state that was decided before the majority was lost, and told late, must not undo the recovery.
+/// A state that was decided before the majority was lost, and arrives late, must not undo the recovery.
 #[tokio::test(start_paused = true)]
-async fn a_kept_recovery_is_not_undone_by_a_state_from_before_it() {
+async fn a_stored_recovery_is_not_undone_by_an_earlier_state() {
     let mut world = World::new(3).started().await;
     let present = world.state(1);
     let late = next_after(&present);
@@ -156,7 +156,7 @@ async fn a_kept_recovery_is_not_undone_by_a_state_from_before_it() {
 
 /// The vnode may have been read before it was dropped.
 #[tokio::test(start_paused = true)]
-async fn a_vnode_that_is_dropped_while_the_trees_are_made_has_no_root_that_is_known() {
+async fn a_vnode_dropped_while_the_trees_load_has_no_known_root() {
     let world = World::new(1).started().await;
     let node = &world.member(1).node;
     let (vnode, _) = node.place_of(&path("b", "key")).expect("it serves");
@@ -168,9 +168,9 @@ async fn a_vnode_that_is_dropped_while_the_trees_are_made_has_no_root_that_is_kn
     assert_eq!(trees.known_root(vnode), Some(0), "nothing is there now");
 }
 
-/// Deleted keys are counted by vnode: a dropped vnode leaves the count without a look at the rest.
+/// Deleted keys are counted per vnode, so dropping a vnode needs no recount of the others.
 #[tokio::test(start_paused = true)]
-async fn deleted_keys_are_counted_where_they_are_after_a_change() {
+async fn counts_of_deleted_keys_follow_their_vnodes_in_a_transition() {
     let keys = keys(60);
     let world = three_and_a_candidate(&keys).await;
     for key in &keys[..40] {
@@ -225,7 +225,7 @@ async fn a_fourth_node_joins_under_load_and_leaves_again() {
     assert_read_everywhere(&world, &[1, 2, 3, 4], &keys, "after").await;
     assert_converged(&world, &keys, 3);
     let held: usize = (1..5).map(|i| world.count(i, Space::Records)).sum();
-    assert_eq!(held, 600, "what was held before is dropped");
+    assert_eq!(held, 600, "handed-over vnodes are dropped");
     let leave = ChangeRequest { leave: [id(1)].into(), ..ChangeRequest::default() };
     world.change(4, leave).await.expect("it fits");
     world.settled(60).await;
@@ -241,7 +241,7 @@ async fn a_fourth_node_joins_under_load_and_leaves_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_node_grows_to_three_that_apply_for_themselves() {
+async fn one_node_grows_to_three_by_automatic_joins() {
     let mut world = World::new(1).started().await;
     let keys = keys(50);
     write_all(&world, 1, &keys, "v").await;
@@ -254,7 +254,7 @@ async fn one_node_grows_to_three_that_apply_for_themselves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_changes_at_once_one_is_decided_and_its_asker_is_told_so() {
+async fn one_of_two_concurrent_transitions_is_decided_and_its_caller_is_told() {
     let world = World::new(5).started().await;
     world.settle().await;
     let weigh = |i: usize| ChangeRequest {
@@ -282,7 +282,7 @@ async fn of_two_changes_at_once_one_is_decided_and_its_asker_is_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_that_repairs_waits_for_a_replica_that_has_just_been_taken_in() {
+async fn a_read_repair_waits_for_a_replica_that_has_just_joined() {
     let mut world = World::new(3).configure(|s| s.hints.max_bytes = 0).started().await;
     world.settle().await;
     let key = path("b", "key");
@@ -369,12 +369,12 @@ async fn a_write_that_no_replica_took_outlives_an_abort() {
         world.member(1).node.cluster.topology.abort().await.expect("it has not ended");
     }
     world.settled(60).await;
-    world.within(60, "it is brought", |world| world.count(2, Space::Hints) == 0).await;
+    world.within(60, "the hint is delivered", |world| world.count(2, Space::Hints) == 0).await;
     assert_eq!(world.values(1, &key).await, ["kept"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_former_holder_keeps_what_it_can_not_read_until_it_can() {
+async fn a_former_holder_keeps_an_unreadable_record_until_it_can_be_read() {
     let keys = keys(200);
     let mut world = three_and_a_candidate(&keys).await;
     let holder = 3;
@@ -425,7 +425,7 @@ async fn a_former_holder_keeps_what_it_can_not_read_until_it_can() {
     assert_converged(&world, &keys, 3);
 }
 
-/// Neither could be filled without the other, so a transition for one of them would never end.
+/// Neither node could be filled without the other, so a transition for one of them would never end.
 #[tokio::test(start_paused = true)]
 async fn two_nodes_that_lose_their_disks_together_begin_no_transition() {
     let mut world = World::new(5).started().await;

@@ -40,7 +40,7 @@ async fn a_new_cluster_has_the_level_of_its_release_from_the_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_bucket_becomes_exact_while_a_node_can_go_back() {
+async fn no_bucket_becomes_exact_while_a_downgrade_is_possible() {
     let world = old(3).await;
     let patch = BucketPatch { exact: Some(Some(true)), ..BucketPatch::default() };
     let refused = world.member(1).node.patch_bucket(path("b", "k").bucket, patch).await;
@@ -48,7 +48,7 @@ async fn no_bucket_becomes_exact_while_a_node_can_go_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn buckets_are_not_counted_while_a_node_can_go_back() {
+async fn buckets_are_not_counted_while_a_downgrade_is_possible() {
     let world = old(3).await;
     let refused = world.member(1).node.census().await;
     assert!(matches!(refused, Err(OperationError::LevelTooLow(_))), "{refused:?}");

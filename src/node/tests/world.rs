@@ -47,19 +47,19 @@ pub(super) struct World {
     size: usize,
     starts: u64,
     begun: Instant,
-    /// The clocks of all machines that were ever asked for.
+    /// The clocks of the machines, created on first use.
     clocks: Mutex<BTreeMap<usize, Arc<TestClock>>>,
     /// Nodes whose next start fills them from the others.
     to_rebuild: BTreeSet<usize>,
-    /// What nodes run that start from now on.
+    /// The release of nodes that start from now on.
     release: Release,
-    /// Where a node's store has replaced damaged files.
+    /// For each node, the ranges in which its store has replaced damaged files.
     pub(super) doubts: BTreeMap<usize, Vec<starling_storage::Doubtful>>,
-    /// Nodes that are no founders, and whether they apply for themselves.
+    /// Nodes that are not founders, and whether each joins automatically.
     joiners: BTreeMap<usize, bool>,
     /// The bug of nodes that start from now on.
     pub(super) bug: Option<PlantedBug>,
-    /// Nodes that start at the address of another number.
+    /// Maps a node to the index of its address, if that differs from the node's number.
     pub(super) places: BTreeMap<usize, usize>,
     pub(super) sites: Option<Arc<dyn SiteTransport>>,
 }
@@ -77,7 +77,7 @@ pub(super) fn path(bucket: &str, key: &str) -> KeyPath {
     KeyPath { bucket, key: Key::new(key.as_bytes().to_vec()).expect("valid") }
 }
 
-/// So many keys of one bucket.
+/// `count` keys of one bucket.
 pub(super) fn keys(count: usize) -> Vec<KeyPath> {
     (0..count).map(|i| path("b", &format!("key-{i}"))).collect()
 }
@@ -121,13 +121,13 @@ impl World {
         self
     }
 
-    /// Has nodes run this release that start from now on.
+    /// Sets the release of nodes that start from now on.
     pub(super) fn running(mut self, release: Release) -> Self {
         self.release = release;
         self
     }
 
-    /// Makes this one of several clusters. Each number draws other ids and actors.
+    /// Makes this cluster one of several sites. Each `number` yields different ids and actors.
     pub(super) fn into_site(self, number: u64, transport: Arc<dyn SiteTransport>) -> Self {
         Self { starts: 1_000 * number, sites: Some(transport), ..self }
     }
@@ -143,7 +143,7 @@ impl World {
         self
     }
 
-    /// Starts nodes at once; they must come to serve.
+    /// Starts nodes concurrently, and expects them to serve.
     pub(super) async fn start(&mut self, which: &[usize]) {
         let mut behind = Vec::new();
         for (i, outcome) in which.iter().zip(self.try_start(which).await) {
@@ -152,14 +152,14 @@ impl World {
                 outcome => outcome.expect("it starts"),
             }
         }
-        // As the server does.
+        // Restart the nodes that found themselves behind, as the server does.
         behind.iter().for_each(|i| self.crash(*i));
         for outcome in self.try_start(&behind).await {
             outcome.expect("it starts again");
         }
     }
 
-    /// Starts a node that need not come to serve.
+    /// Starts a node without waiting for it to serve.
     pub(super) async fn launch(&mut self, i: usize) {
         let member = self.open(i).await.expect("it opens");
         let node = Arc::clone(&member.node);
@@ -178,8 +178,7 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// Starts a node that joins later, or that waits to be applied for another reason. It need not
-    /// come to serve.
+    /// Starts a node that waits for a transition to admit it, such as a join. Does not wait for it to serve.
     pub(super) async fn start_candidate(&mut self, i: usize, applies: bool) {
         if i > self.size || applies {
             self.joiners.insert(i, applies);
@@ -187,7 +186,6 @@ impl World {
         self.launch(i).await;
     }
 
-    /// Whether a node serves.
     pub(super) fn serves(&self, i: usize) -> bool {
         *self.members[&i].node.phase().borrow() == super::super::Phase::Serving
     }
@@ -197,7 +195,7 @@ impl World {
         self.members[&i].node.layout.get().expect("it has one").state.clone()
     }
 
-    /// Begins a change through a node.
+    /// Begins a transition through a node.
     pub(super) async fn change(
         &self,
         through: usize,
@@ -206,7 +204,7 @@ impl World {
         self.members[&through].node.apply(request).await
     }
 
-    /// Waits until nothing of a transition is left, and every serving node knows that.
+    /// Waits until every serving node knows that the transition and its cleanup have finished.
     pub(super) async fn settled(&self, seconds: u64) {
         let is_settled = |world: &Self| {
             let serving = world.members.keys().filter(|i| world.serves(**i));
@@ -220,7 +218,7 @@ impl World {
         self.within(seconds, "the transition ends", is_settled).await;
     }
 
-    /// Starts nodes at once.
+    /// Starts nodes concurrently.
     pub(super) async fn try_start(&mut self, which: &[usize]) -> Vec<Result<(), StartError>> {
         let mut opened = Vec::new();
         for i in which {
@@ -350,7 +348,7 @@ impl World {
         self.to_rebuild.insert(i);
     }
 
-    /// Waits until a condition holds, for at most so many seconds.
+    /// Waits until a condition holds, for at most `seconds`.
     pub(super) async fn within(&self, seconds: u64, what: &str, is_so: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(seconds);
         while !is_so(self) {
@@ -443,13 +441,12 @@ impl World {
         self.read(through, reading(key, level)).await
     }
 
-    /// Reads at a level what a HEAD shows.
+    /// Reads without bodies, as a HEAD does.
     pub(super) async fn head_at(&self, through: usize, key: &KeyPath, level: Level) -> GetAnswer {
         let get = Get { with_bodies: false, ..reading(key, level) };
         self.read(through, get).await.expect("the read succeeds")
     }
 
-    /// Performs a read.
     pub(super) async fn read(&self, through: usize, get: Get) -> Result<GetAnswer, OperationError> {
         self.members[&through].node.get(get).await
     }
@@ -474,7 +471,7 @@ pub(super) async fn needs_rule(bug: PlantedBug, holds: impl AsyncFn(World) -> bo
     }
 }
 
-/// The values that an answer shows, sorted; `-` for a tombstone beside a value.
+/// The sorted values of a response; `-` stands for a tombstone sibling.
 pub(super) fn values_of(answer: &GetAnswer) -> Vec<String> {
     let versions = match &answer.shown {
         Shown::Nothing { .. } => Vec::new(),
@@ -521,7 +518,7 @@ impl Request<'_> {
         self
     }
 
-    /// With the context that an answer brought.
+    /// Sets the context token from an earlier response.
     pub(super) fn context(mut self, token: &str) -> Self {
         let node = &self.world.members[&self.through].node;
         let context = node.open_context(token, &self.write.mutation.path).expect("our own token");

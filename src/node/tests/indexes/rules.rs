@@ -1,4 +1,5 @@
-//! The interleavings behind the rules of indexes (correctness, section 16). Each holds, and fails with its planted bug.
+//! The races behind the rules of indexes (correctness, section 16). Each scenario passes, and fails with its planted
+//! bug.
 
 use super::*;
 use crate::PlantedBug;
@@ -52,7 +53,7 @@ async fn change_record_behind(world: &World, begin_work: impl FnOnce(), record: 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_quorum_read_decides_whether_and_where_a_key_comes() {
+async fn the_quorum_read_decides_whether_and_where_a_key_appears() {
     let world = started(World::new(3)).await;
     declare(&world, false).await;
     let (_, stale) = write_twice(&world).await;
