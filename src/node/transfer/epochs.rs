@@ -1,4 +1,4 @@
-//! Work that has something to do in each epoch, and is tried again soon while some of it is left.
+//! Runs work once in each epoch, and retries it until it is finished.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use starling_protocol::cluster::StateStamp;
 /// How soon work that could not be finished is tried again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// What is done in each epoch.
+/// Work that runs in each epoch.
 pub(super) trait EpochWork: Send + Sync + 'static {
-    /// What people know it by.
+    /// The name that operators see.
     const NAME: &'static str;
 
-    /// Does what can be done now; returns what the rest waits for.
+    /// Does as much as possible now. If work is left, returns what it waits for.
     fn work(self: &Arc<Self>, report: &Report) -> impl Future<Output = Option<String>> + Send;
 }
 
-/// Has such work done in the background.
+/// Runs an `EpochWork` as a recurring background task.
 pub(super) struct EpochRounds<W> {
     work: Arc<W>,
     present: Watched<Option<StateStamp>>,
@@ -52,7 +52,7 @@ impl<W: EpochWork> Recurring for EpochRounds<W> {
     }
 
     async fn round(&mut self, report: &Report) -> Stand {
-        // Stays so if the work panics: then it is tried again.
+        // Set first, so that the work is retried after a panic.
         self.is_unfinished = true;
         let left = self.work.work(report).await;
         self.is_unfinished = left.is_some();

@@ -1,8 +1,7 @@
-//! Drops what this node held in an earlier layout (correctness, section 7, rules 15 and 16).
+//! Hands over and drops the data that this node held in an earlier layout (correctness, section 7, rules 15 and 16).
 //!
-//! A former holder takes no writes. It sends each present replica the records that the replica lacks, then
-//! drops the vnode, actor and data in one batch, and reports that when it is asked. Until then nothing of the
-//! partition is purged.
+//! A former holder accepts no writes. It sends each current replica the records that the replica lacks. Then it drops
+//! the vnode's actor and data in one batch, and reports the drop on request. Until then, the partition is not purged.
 //!
 //! If all present replicas have the same root of a vnode as this node, or had it when this epoch began
 //! (`past_roots`), they lack nothing. That stays true for the rest of the epoch, as nothing changes here. The
@@ -53,12 +52,12 @@ impl EpochWork for Handover {
 }
 
 impl Handover {
-    /// Drops what this node held before, until the node stops.
+    /// Starts the handover task, which runs until the node stops.
     pub fn start(self: &Arc<Self>) {
         self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 
-    /// Drops what it can. Returns what it waits for, if something is left.
+    /// Hands over and drops as much as possible. If data is left, returns what the handover waits for.
     async fn release_all(self: &Arc<Self>, report: &Report) -> Option<String> {
         let next = || "the next cluster state, or the disk".to_string();
         let layout = self.layout.get().expect("only a serving node drops vnodes");
@@ -114,27 +113,27 @@ impl Handover {
         // This fails if another epoch has come, or if the disk fails, which is reported elsewhere.
         dropped
             .inspect_err(|error| {
-                tracing::warn!(%error, "what was held before is not dropped for good yet");
+                tracing::warn!(%error, "could not drop handed-over data yet");
             })
             .is_ok()
     }
 
-    /// Drops vnodes whose records all present replicas have. Fsyncs, as what is reported as dropped must not
-    /// come back with a crash.
+    /// Drops vnodes whose records all current replicas have. Fsyncs, because data that is reported as dropped must not
+    /// reappear after a crash.
     async fn drop_for_good(&self, at: &StateStamp, vnodes: &[VnodeId]) -> anyhow::Result<()> {
         if !vnodes.is_empty() {
             let _removal = self.replica.holds.removal().context(HELD)?;
             let _gate = self.replica.locks.close_gate().await;
             self.layout.refuse_stale(at)?;
             self.disposal.drop_vnodes(vnodes).await?;
-            tracing::info!(vnodes = vnodes.len(), "dropped what was held before");
+            tracing::info!(vnodes = vnodes.len(), "dropped handed-over vnodes");
         }
         let synced = self.disk.store.sync().await;
         Ok(synced.inspect_err(|_| self.disk.look())?)
     }
 
-    /// Whether a simulation delays the release: former holders send what new replicas lack, which would hide
-    /// some planted bugs if it came soon after the transition.
+    /// Whether a simulation delays the handover. A prompt handover would fill the gaps in new replicas, and so hide
+    /// some planted bugs.
     fn is_slow_to_release(&self) -> bool {
         let is_hidden = self.runtime.instruments.has(PlantedBug::FinishWithoutAllPasses)
             || self.runtime.instruments.has(PlantedBug::ShrinkWithoutTakeIn);
@@ -148,8 +147,7 @@ impl Handover {
         layout: &Arc<Layout>,
         former: &[(VnodeId, Option<Bucket>)],
     ) -> Vec<VnodeId> {
-        // If a bucket's n has changed, its records have to be sent to another vnode, so the roots don't
-        // compare.
+        // If a bucket's n has changed, its records go to another vnode, so the roots are not comparable.
         if layout.state.former.iter().any(|former| former.bucket.is_some()) {
             return Vec::new();
         }
@@ -181,8 +179,8 @@ impl Handover {
         everywhere.into_iter().collect()
     }
 
-    /// Sends the present replicas what they lack of a vnode. Returns the vnode if it is to be dropped, or
-    /// `None` if nothing of it is left here.
+    /// Sends the current replicas their missing records of a vnode. Returns the vnode if it has to be dropped, or
+    /// `None` if it is gone already.
     async fn bring_vnode(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -195,7 +193,7 @@ impl Handover {
         Ok(Some(vnode))
     }
 
-    /// Sends the present replicas what they lack of a bucket in a vnode, and drops the bucket here.
+    /// Sends the current replicas their missing records of a bucket in a vnode, and drops the bucket here.
     async fn release_bucket(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -227,8 +225,7 @@ impl Handover {
         }
     }
 
-    /// Drops the keys of damaged records: the records are gone, but their keys still stand in quarantine,
-    /// from which no replica's record could release them any more.
+    /// Removes a handed-over bucket's keys from quarantine. No replica's record will arrive to release them.
     async fn drop_quarantined(
         &self,
         layout: &Arc<Layout>,
@@ -265,9 +262,10 @@ impl Handover {
             let mut bytes = 0;
             for (to, entries) in by_vnode {
                 let holders = layout.present_holders(to);
-                // What is here may be the last copy.
+                // This node may have the last copy.
                 anyhow::ensure!(!holders.is_empty(), "no node holds {to} now");
-                // All of them have to have it, and what was sent before one fails is sent again at the next try.
+                // Fail early: all replicas need the records, and a retry would repeat everything sent before the
+                // failure.
                 if let Some(down) = holders.iter().find(|peer| !peer.is_up()) {
                     anyhow::bail!("{} is down", down.id);
                 }
@@ -323,7 +321,7 @@ impl Handover {
         peer: &Arc<Peer>,
     ) -> anyhow::Result<()> {
         if is_elsewhere {
-            // Each vnode has its own purge number. The replica's refusal tells the number of its vnode.
+            // Each vnode has its own purge number. The replica's refusal will carry the right number for its vnode.
             records.iter_mut().for_each(|(_, carried)| carried.purge = PurgeNumber::default());
         }
         // Nothing is purged while this node holds the vnode.
@@ -332,7 +330,7 @@ impl Handover {
         Ok(())
     }
 
-    /// Whether this node has dropped all that it held before.
+    /// Whether this node has dropped all data of earlier layouts.
     pub(super) fn has_released(&self, layout: &Layout) -> bool {
         former_of_this(layout).is_empty() || self.is_noted(&layout.stamp)
     }

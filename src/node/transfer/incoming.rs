@@ -1,5 +1,5 @@
-//! The progress of receiving vnodes in a transition: on disk, so that a crash does not start it over, and in
-//! memory with the figures that operators see (correctness, section 7, rules 12 and 17).
+//! The progress of receiving vnodes in a transition (correctness, section 7, rules 12 and 17). It is stored on disk, so
+//! that a crash does not restart the transfer. The statistics for operators are only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ const FORMAT: u8 = 2;
 /// The format without the number of the recovery: a vnode with such an entry is received from the start.
 const FORMAT_WITHOUT_RECOVERY: u8 = 1;
 
-/// The rate is that of this time, or of up to twice as long: it changes with the load of clients.
+/// The rate is averaged over one to two of these periods only, because it varies with client load.
 const RATE_OF: Duration = Duration::from_secs(15);
 
 /// The persisted progress of a vnode.
@@ -29,13 +29,13 @@ const RATE_OF: Duration = Duration::from_secs(15);
 pub struct TakenIn {
     /// The transition in which the vnode is received.
     pub by: TransitionId,
-    /// The bulk has been received.
+    /// The bulk copy has been received.
     pub has_bulk: bool,
     /// The old replicas with which the vnode has been reconciled.
     pub passed: BTreeSet<Passed>,
 }
 
-/// An old replica: of which table, on which node and disk.
+/// Identifies an old replica by its table, node and data directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Passed {
     pub table: ReplicationFactor,
@@ -62,7 +62,6 @@ pub fn put(batch: &mut Batch, vnode: VnodeId, taken: &TakenIn) {
     batch.put(Space::Meta, MetaKey::TakeIn(vnode), frame::encode(FORMAT, taken));
 }
 
-/// See the module's head.
 #[derive(Debug, Default)]
 pub struct Incoming {
     vnodes: Mutex<BTreeMap<VnodeId, TakenIn>>,
@@ -76,12 +75,11 @@ pub struct Incoming {
     /// How many nodes receive vnodes, this one included.
     pub receivers: AtomicU32,
     bytes: AtomicU64,
-    /// Two earlier moments, with the bytes by then. The rate counts from the first.
+    /// Two earlier times, with the bytes received by then. The rate is measured from the first.
     marks: Mutex<Option<[(Instant, u64); 2]>>,
 }
 
 impl Incoming {
-    /// Reads what is persisted.
     pub async fn load(store: &dyn Store) -> Result<Self, DirectoryError> {
         let incoming = Self::default();
         let mut range: KeyRange = MetaKey::incoming();
@@ -126,7 +124,7 @@ impl Incoming {
         }
     }
 
-    /// Notes a vnode that is to be received and of which nothing is here yet.
+    /// Registers a vnode that will be received and is still empty here.
     pub fn begin_empty(&self, vnode: VnodeId, taken: TakenIn) {
         self.set(vnode, taken);
         self.untouched().insert(vnode);
@@ -168,7 +166,7 @@ impl Incoming {
         marks.get_or_insert([(Instant::now(), before); 2]);
     }
 
-    /// The bytes that have come in a second, lately. The driver of a transition asks every second.
+    /// The recent transfer rate, in bytes per second. The driver of a transition calls this every second.
     pub fn rate(&self) -> u64 {
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         let (Some([first, second]), bytes) = (&mut *marks, self.bytes()) else { return 0 };
@@ -179,7 +177,7 @@ impl Incoming {
         if seconds < 0.1 { 0 } else { (bytes.saturating_sub(first.1) as f64 / seconds) as u64 }
     }
 
-    /// How many bytes the running transition has brought.
+    /// The bytes received in the current transition.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -216,10 +214,10 @@ mod tests {
         }
     }
 
-    /// After a forced recovery from a node that was behind, a second transition can begin in the same epoch.
-    /// What was received in the first one lacks the writes between the two.
+    /// After a forced recovery from a node that was behind, a second transition can begin in the same epoch. The data
+    /// received in the first one lacks the writes between the two.
     #[tokio::test]
-    async fn what_another_recovery_took_in_counts_no_more() {
+    async fn progress_from_another_recovery_is_discarded() {
         let vnode = VnodeId {
             table: ReplicationFactor::new(3).expect("valid"),
             partition: PartitionId::new(1),

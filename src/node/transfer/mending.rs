@@ -1,9 +1,7 @@
-//! Repairs incomplete vnodes by fetching all that the other replicas hold (correctness, section 3,
-//! incomplete vnodes).
+//! Repairs incomplete vnodes by fetching all records of the other replicas (correctness, section 3, incomplete vnodes).
 //!
-//! Every other replica of the set is read from beginning to end. Afterwards this vnode holds all
-//! that survives on any of them, even if they are incomplete themselves, and counts towards R
-//! again. Writes meanwhile arrive as usual. Records are merged, never overwritten.
+//! Every other replica is read from beginning to end, even if it is incomplete itself. Afterwards this vnode has all
+//! surviving data, and counts towards R again. Writes arrive as usual meanwhile. Records are merged, never overwritten.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError};
@@ -22,7 +20,7 @@ use starling_protocol::cluster::{Role, StateStamp};
 use starling_storage::Syncing;
 use starling_types::{DataIncarnation, KeyPath, NodeId, VnodeId};
 
-/// How long to wait before trying again what could not be mended.
+/// The delay before a failed repair is retried.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
 /// How long to wait if only damaged keys are left, whose other copies may be damaged too.
@@ -34,11 +32,12 @@ pub const MERGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of one page.
 const PAGE_BYTES: u32 = 1 << 20;
 
-/// The replicas from which incomplete vnodes were read. While another one is down, they are not read again.
+/// The replicas from which incomplete vnodes were already read. They are not read again while the repair waits for a
+/// replica that is down.
 #[derive(Debug, Default)]
 struct ReadFrom {
-    /// How often data had been found missing by then, and the cluster state: in another one, a replica may just be
-    /// taking its data in.
+    /// The count of findings and the cluster state for which `vnodes` is valid. In another state, a replica may still
+    /// be receiving its data.
     since: Option<(u64, StateStamp)>,
     vnodes: BTreeMap<VnodeId, Vec<(NodeId, DataIncarnation)>>,
 }
@@ -61,9 +60,9 @@ impl ReadFrom {
 struct MendingRounds {
     mending: Arc<Mending>,
     read: ReadFrom,
-    /// What the log says of why vnodes can't be mended.
+    /// The last logged reason why vnodes can't be repaired.
     told: Option<String>,
-    /// How many vnodes and how many keys the last round has left; `None`: there was none yet.
+    /// The numbers of vnodes and keys left after the last round; `None` until a round has finished.
     left: Option<(usize, usize)>,
 }
 
@@ -79,16 +78,16 @@ impl Recurring for MendingRounds {
             Some((0, _)) => drop(tokio::time::timeout(RETRY_KEYS_EVERY, found).await),
             Some(_) => tokio::time::sleep(RETRY_EVERY).await,
         }
-        // A round before the node serves would do nothing, and leave the notification unused.
+        // A round before the node serves would do nothing, and waste the notification.
         self.mending.runtime.phase.wait_for(|phase| *phase == Phase::Serving).await;
     }
 
     async fn round(&mut self, report: &Report) -> Stand {
-        // Stays so if the round panics: then it is tried again.
+        // Reset first, so that the round is retried after a panic.
         self.left = None;
         let (vnodes, why) = self.mending.mend_all(&mut self.read, report).await;
         if let Some(why) = why.as_ref().filter(|why| self.told.as_ref() != Some(*why)) {
-            tracing::warn!(vnodes, why, "vnodes can't be mended yet");
+            tracing::warn!(vnodes, why, "vnodes can't be repaired yet");
         }
         self.told = why;
         let keys = self.mending.mend_quarantined().await;
@@ -110,7 +109,7 @@ impl Mending {
         self.runtime.run(MendingRounds { mending: Arc::clone(self), read, told: None, left: None });
     }
 
-    /// Tries to repair every incomplete vnode; returns how many are left, and why one of them is.
+    /// Tries to repair every incomplete vnode. Returns how many are left, and the reason for one of them.
     async fn mend_all(
         self: &Arc<Self>,
         read: &mut ReadFrom,
@@ -133,7 +132,7 @@ impl Mending {
             match self.mend_vnode(vnode, read).await {
                 Ok(records) => tracing::info!(%vnode, records, "the vnode is complete again"),
                 Err(why) => {
-                    tracing::debug!(%vnode, %why, "the vnode can't be mended yet");
+                    tracing::debug!(%vnode, %why, "the vnode can't be repaired yet");
                     left = Some(why.to_string());
                 }
             }
@@ -145,7 +144,7 @@ impl Mending {
 
     /// Whether the folders of a new cluster still hold records that no replica has (correctness, section 11, rule 7).
     fn waits_for_folders(&self) -> bool {
-        let layout = self.layout.get().expect("only a serving node mends");
+        let layout = self.layout.get().expect("only a serving node repairs");
         let is_first = layout.state.layout_version.get() == 1;
         self.runtime.opened.copied_folder().is_some() && is_first && !layout.state.former.is_empty()
     }
@@ -156,14 +155,14 @@ impl Mending {
         read: &mut ReadFrom,
     ) -> anyhow::Result<usize> {
         let findings = self.replica.vnodes.findings();
-        let layout = self.layout.get().expect("only a serving node mends");
+        let layout = self.layout.get().expect("only a serving node repairs");
         let set = layout.replicas_of(vnode);
         let mut records = 0;
         let others = set.indices().filter(|replica| !set.is_here(*replica));
         let others = others.map(|replica| set.peer(replica));
         let (gone, others): (Vec<&Arc<Peer>>, Vec<_>) = others.partition(|peer| peer.is_gone());
-        // A sole replica has all that there is, and so has one whose others were lost in a forced recovery. Those that
-        // are only called dead in a change come back if it is aborted.
+        // A sole replica has all remaining data. So does a replica whose peers were lost in a forced recovery. Peers
+        // that a transition only declares dead don't count as lost, because an abort brings them back.
         let is_lost = |peer: &&Arc<Peer>| {
             layout.state.node(&peer.id).is_some_and(|node| node.role == Role::Lost)
         };
@@ -188,11 +187,11 @@ impl Mending {
             return Err(why);
         }
         let is_complete = self.replica.vnodes.mark_complete(vnode, findings).await?;
-        anyhow::ensure!(is_complete, "more was found missing meanwhile");
+        anyhow::ensure!(is_complete, "more data was found missing during the repair");
         Ok(records)
     }
 
-    /// Fetches and merges all that one peer holds of a vnode; returns the number of records.
+    /// Fetches and merges one peer's whole vnode; returns the number of records.
     async fn receive_whole(
         self: &Arc<Self>,
         layout: &Layout,
@@ -221,7 +220,7 @@ impl Mending {
                 match merged {
                     // A record that can't be decoded holds nothing to merge: skip it.
                     Err(Refusal::Malformed) => self.runtime.metrics.alarm("malformed-record"),
-                    // A change of the key's bucket has left it there; the key is elsewhere now.
+                    // The record is a leftover from a transition of its bucket. The key is in another vnode now.
                     Err(Refusal::NoReplica) if layout.has_role(vnode) => {}
                     merged => drop(merged?),
                 }
@@ -238,7 +237,7 @@ impl Mending {
     async fn mend_quarantined(self: &Arc<Self>) -> usize {
         let mut left = Vec::new();
         let before = self.unmended();
-        // There may be as many as a data file holds: the log names each once.
+        // Log each key only once: a whole data file's keys may be damaged.
         let told: HashMap<&Bytes, bool> =
             before.iter().map(|unmended| (unmended.place.key(), unmended.is_lost)).collect();
         for place in self.replica.quarantine.places() {
@@ -268,14 +267,14 @@ impl Mending {
     /// The damaged records that could not be replaced at the last try.
     pub fn unmended(&self) -> Vec<Unmended> {
         let mut left = self.unmended.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        // Some may have been written anew since, or given up.
+        // Skip keys that have left quarantine since, by a new write or an accepted loss.
         left.retain(|unmended| self.replica.quarantine.has(&unmended.place));
         left
     }
 
     /// Merges every other replica's record of a key; returns whether there was any.
     async fn mend_key(self: &Arc<Self>, place: &Place) -> anyhow::Result<bool> {
-        let layout = self.layout.get().expect("only a serving node mends");
+        let layout = self.layout.get().expect("only a serving node repairs");
         let set = layout.replicas_of(place.vnode);
         let mut found = false;
         let others = set.indices().filter(|replica| !set.is_here(*replica));

@@ -1,7 +1,7 @@
-//! Moves data between nodes when the ring changes, and fetches what a node has lost.
+//! Moves data between nodes in a transition, and restores data that a node has lost.
 //!
-//! `source` sends what this node holds, `receive` and `reconcile` fetch what it is to hold, `handover` drops
-//! what it held before, `mending` fetches what is missing.
+//! `source` sends this node's records, `receive` and `reconcile` fetch its new vnodes, `handover` drops its former
+//! vnodes, and `mending` fetches missing data.
 
 mod epochs;
 mod handover;
@@ -26,7 +26,7 @@ use starling_protocol::cluster::StateStamp;
 
 use self::incoming::Incoming;
 
-/// Sends what this node holds.
+/// Sends this node's records to peers.
 pub struct Source {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -34,7 +34,7 @@ pub struct Source {
     replica: Arc<Replica>,
 }
 
-/// Fetches what incomplete vnodes lack, and replaces damaged records.
+/// Refills incomplete vnodes, and replaces damaged records.
 pub struct Mending {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -48,11 +48,11 @@ pub struct Mending {
 #[derive(Clone, Debug)]
 pub struct Unmended {
     pub place: Place,
-    /// All replicas were asked, and none has an undamaged one.
+    /// All replicas were asked, and none has an intact record.
     pub is_lost: bool,
 }
 
-/// Drops what this node held in an earlier layout, once the present replicas have it.
+/// Drops this node's data of an earlier layout, once the current replicas have it.
 pub struct Handover {
     runtime: Arc<Runtime>,
     layout: Arc<CurrentLayout>,
@@ -61,7 +61,7 @@ pub struct Handover {
     disposal: Disposal,
     source: Arc<Source>,
     reach: Reach,
-    /// The cluster state in which this node has dropped, durably, all that it held before.
+    /// The cluster state in which this node has durably dropped all its former data.
     released: Mutex<Option<StateStamp>>,
 }
 
@@ -124,7 +124,7 @@ impl Transfer {
 }
 
 impl Handover {
-    /// Notes that this node has dropped all that a state says it held before.
+    /// Records that this node has dropped all data of which it is a former holder in the state `at`.
     fn note_released(&self, at: StateStamp) {
         *self.released.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
     }

@@ -1,14 +1,14 @@
 //! Receives the vnodes that a transition brings to this node (correctness, section 7, rules 10 to 12 and 17).
 //!
 //! ```text
-//! prepare   the bulk: all records of one old replica, page by page
-//! switch    what differs from every old replica (`reconcile`)
+//! prepare   the bulk copy: all records of one old replica, page by page
+//! switch    the records that differ, from every old replica (`reconcile`)
 //! ```
 //!
-//! A vnode is received from the nodes that hold its keys now: from their replicas of the same vnode and, if
-//! buckets come from another table, from the vnodes of that table. Each vnode's progress is on disk and
-//! belongs to one transition. After a crash the bulk is fetched by `reconcile`, which moves only what is not
-//! here yet. Records are merged, never overwritten.
+//! A vnode is received from the nodes that hold its keys now: from their replicas of the same vnode and, if buckets
+//! come from another table, from the vnodes of that table. Each vnode's progress is on disk and belongs to one
+//! transition. After a crash, `reconcile` finishes the bulk copy by fetching only the missing records. Records are
+//! merged, never overwritten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -38,17 +38,17 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many vnodes are received at once; while clients are being served, one.
 const VNODES_TOGETHER: usize = 4;
 
-/// At full strain, a pause lasts this many times as long as the work before it; longer if
-/// several nodes receive. This is more than usual, as a transition sends each write to more nodes.
+/// The ratio of pause to work at full strain; higher if several nodes receive. It exceeds the default, because a
+/// transition already sends each write to more nodes.
 const RESTS: u32 = 8;
 
-/// The records of one page, in bytes.
+/// The size limit of a page of records.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// The same limit while clients are being served.
 const PAGE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 64 << 10..=256 << 10;
 
-/// How many bytes of a page are merged at once while clients are being served, as they wait for it.
+/// How many bytes of a page are merged at once while clients are being served. Clients may wait for each merge.
 const PIECE_BYTES_BESIDE_CLIENTS: RangeInclusive<usize> = 16 << 10..=64 << 10;
 
 /// A vnode that is to be received.
@@ -57,8 +57,8 @@ pub struct Job {
     pub vnode: VnodeId,
     /// The tables from whose vnodes data is fetched.
     pub from: Vec<ReplicationFactor>,
-    /// This node holds the vnode already, so it needs no bulk from that table. It reconciles with the other
-    /// replicas if the set shrinks.
+    /// This node already holds the vnode, so it needs no bulk copy from the vnode's own table. It reconciles with the
+    /// other replicas if the set shrinks.
     is_retained: bool,
 }
 
@@ -71,14 +71,14 @@ impl EpochWork for Transfer {
 }
 
 impl Transfer {
-    /// Receives what transitions bring here, until the node stops.
+    /// Starts the task that receives vnodes, which runs until the node stops.
     pub fn start_receiving(self: &Arc<Self>) {
         self.runtime.run(EpochRounds::new(self, &self.layout));
     }
 
-    /// Receives what it can. Returns what it waits for, if there is more to do in this epoch.
+    /// Receives as much as possible. If work is left in this epoch, returns what it waits for.
     async fn receive_all(self: &Arc<Self>, report: &Report) -> Option<String> {
-        let layout = self.layout.get().expect("only a serving node takes in");
+        let layout = self.layout.get().expect("only a serving node receives vnodes");
         let jobs = self.jobs(&layout);
         let (mut open, mut done) = (None, 0);
         let mut left = jobs.as_slice();
@@ -102,7 +102,7 @@ impl Transfer {
             let taken = together.iter().map(|job| self.receive(&layout, job));
             for (job, taken) in together.iter().zip(futures_util::future::join_all(taken).await) {
                 if let Err(why) = &taken {
-                    tracing::debug!(vnode = %job.vnode, %why, "a vnode can't be taken in yet");
+                    tracing::debug!(vnode = %job.vnode, %why, "a vnode can't be received yet");
                 }
                 let why = taken.err().map(|why| format!("{why:#}"));
                 failure = failure.or_else(|| why.clone());
@@ -111,7 +111,7 @@ impl Transfer {
                     .failed(job.vnode, why.filter(|_| !self.layout.is_past(&layout.stamp)));
             }
             self.incoming.beside_clients.store(pace.are_clients_served(), Ordering::Relaxed);
-            // Each received piece was followed by a pause; an immediate failure was not.
+            // Pause after a failure too. Otherwise only received pieces are followed by a pause.
             if failure.is_some() {
                 pace.rest(0).await;
             }
@@ -153,7 +153,7 @@ impl Transfer {
         layout: &Arc<Layout>,
         job: &Job,
     ) -> anyhow::Result<()> {
-        let transition = layout.state.transition.as_ref().expect("jobs are of a transition");
+        let transition = layout.state.transition.as_ref().expect("jobs exist only during a transition");
         let by = layout.state.transition_id().expect("there is one");
         match transition.phase {
             TransitionPhase::Prepare => self.take_bulk(layout, job, by).await,
@@ -161,7 +161,7 @@ impl Transfer {
         }
     }
 
-    /// Fetches the bulk: one old replica's records from each source table.
+    /// Makes the bulk copy: one old replica's records from each source table.
     async fn take_bulk(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -174,7 +174,7 @@ impl Transfer {
         let is_first_try =
             self.incoming.touch(job.vnode) || !self.disposal.holds_records(job.vnode).await?;
         for table in &job.from {
-            // A vnode that this node holds already has its bulk.
+            // A vnode that this node already holds needs no bulk copy.
             if *table == job.vnode.table && job.is_retained {
                 continue;
             }
@@ -203,8 +203,8 @@ impl Transfer {
         holders.sort_by_key(|peer| !Arc::ptr_eq(peer, layout.this()));
         let mut failure = None;
         for peer in holders.iter().filter(|peer| peer.is_up()) {
-            // At first this node has hardly more than what clients have written since. To compare digests
-            // would cost more than to fetch those records again.
+            // On the first try, this node has only clients' recent writes. Fetching those again is cheaper than
+            // comparing digests.
             let taken = match is_first_try && failure.is_none() {
                 true => self.take_pages(layout, job.vnode, table, peer).await,
                 false => self.reconcile(layout, job.vnode, table, peer).await,
@@ -214,7 +214,7 @@ impl Transfer {
                 Err(why) => failure = Some(why.context(peer.id.to_string())),
             }
         }
-        // The same words for all vnodes that wait for the same nodes.
+        // Sort the names, so that all vnodes that wait for the same nodes report the same text.
         let down = || {
             let names: BTreeSet<&str> = holders.iter().map(|peer| peer.id.as_str()).collect();
             anyhow::anyhow!("{}", Vec::from_iter(names).join(" or "))
@@ -234,7 +234,7 @@ impl Transfer {
         self.layout.refuse_stale(&layout.stamp)?;
         let mut batch = Batch::default();
         incoming.iter().for_each(|(vnode, taken)| incoming::put(&mut batch, *vnode, taken));
-        // This also fsyncs the received records, as it does all that was committed before.
+        // This fsync covers all earlier commits, including the received records.
         self.disk.commit(batch, Syncing::Always).await?;
         incoming.into_iter().for_each(|(vnode, taken)| self.incoming.set(vnode, taken));
         Ok(())
@@ -345,7 +345,7 @@ impl Transfer {
         Ok(bytes)
     }
 
-    /// Whether a vnode that the running transition brings has all that the old replicas have.
+    /// Whether an incoming vnode has all data of its old replicas.
     pub fn has_received(&self, layout: &Layout, vnode: VnodeId) -> bool {
         let Some(transition) = &layout.state.transition else { return true };
         let Some(job) = self.jobs(layout).into_iter().find(|job| job.vnode == vnode) else {
@@ -356,7 +356,7 @@ impl Transfer {
             && self.open_passes(layout, &job, &self.incoming.get(vnode, by)).is_empty()
     }
 
-    /// This node's progress with what the present cluster state asks of it.
+    /// This node's progress on its work in the current cluster state.
     pub async fn progress(self: &Arc<Self>) -> Progress {
         let layout = self.layout.get().expect("only a serving node is asked");
         let jobs = self.jobs(&layout);
@@ -366,7 +366,7 @@ impl Transfer {
         let mut done = 0;
         let mut all = true;
         for job in &jobs {
-            let taken = self.incoming.get(job.vnode, by.expect("jobs are of a transition"));
+            let taken = self.incoming.get(job.vnode, by.expect("jobs exist only during a transition"));
             let is_done = match phase {
                 Some(TransitionPhase::Switch) => {
                     let open = self.open_passes(&layout, job, &taken);
@@ -394,7 +394,7 @@ impl Transfer {
     }
 }
 
-/// How many records, from the first on, reach this many bytes; at least one, if there is any.
+/// The number of leading records needed to reach `bytes`; at least one, unless `records` is empty.
 fn end_of_piece(records: &[(KeyPath, Carried)], bytes: usize) -> usize {
     let mut before = 0;
     let is_within = |(_, carried): &&(KeyPath, Carried)| {

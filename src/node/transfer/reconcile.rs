@@ -1,5 +1,5 @@
-//! Reconciles vnodes with old replicas, so that a vnode lacks nothing that one of them has (correctness,
-//! section 7, rule 12).
+//! Reconciles vnodes with their old replicas, so that a vnode has the data of every one of them (correctness, section
+//! 7, rule 12).
 //!
 //! ```text
 //! roots     of many vnodes in one message: if equal, nothing is missing
@@ -31,7 +31,7 @@ const COMPARISONS: u32 = 4;
 const BETWEEN_COMPARISONS: Duration = Duration::from_millis(25);
 
 impl Transfer {
-    /// Marks the vnodes whose roots are equal on both sides as reconciled: nearly all, once the bulk is here.
+    /// Marks the vnodes whose roots are equal on both sides as reconciled. After the bulk copy, nearly all are equal.
     /// The others are reconciled one by one afterwards.
     pub(super) async fn reconcile_equal(self: &Arc<Self>, layout: &Arc<Layout>, jobs: &[Job]) {
         let Some(transition) = &layout.state.transition else { return };
@@ -109,7 +109,7 @@ impl Transfer {
         self.keep_taken(layout, incoming).await
     }
 
-    /// Reconciles a vnode with each old replica with which that has not been done yet.
+    /// Reconciles a vnode with each of its remaining old replicas.
     pub(super) async fn reconcile_all(
         self: &Arc<Self>,
         layout: &Arc<Layout>,
@@ -129,7 +129,7 @@ impl Transfer {
                 Err(why) => failure = Some(why.context(peer.id.to_string())),
             }
         }
-        // One fsync for all of them.
+        // One fsync for all replicas.
         if taken.passed.len() > passed_before {
             self.keep_taken(layout, [(job.vnode, taken)].into()).await?;
         }
@@ -166,9 +166,9 @@ impl Transfer {
         holders
     }
 
-    /// Fetches all records that an old replica has and this node lacks or has in another form. The old
-    /// replica answers only after all changes that it admitted in earlier epochs have ended and are in its
-    /// hash tree. So if the roots are equal, only husks are left to fetch.
+    /// Fetches an old replica's records that are missing or different here. The old replica responds only after its
+    /// hash tree includes all changes that it admitted in earlier epochs. So if the roots are equal, only husks are
+    /// left to fetch.
     pub(super) async fn reconcile(
         self: &Arc<Self>,
         layout: &Arc<Layout>,

@@ -24,9 +24,8 @@ pub enum RolesError {
 }
 
 impl Transfer {
-    /// Makes the data on disk fit this node's roles in a layout: drops the vnodes that need not be kept, and
-    /// clears what is to be received, unless that has begun before. The gate has to be closed, or the node
-    /// not serving yet.
+    /// Makes the data on disk fit this node's roles in a layout. Drops unneeded vnodes, and clears the destinations of
+    /// transfers that have not begun yet. The gate has to be closed, or the node must not be serving yet.
     ///
     /// This does not scan the disk for vnodes to drop. The candidates are the vnodes of the layout `before`,
     /// those that are known in memory and, until the trees are loaded, those `found` by
@@ -74,8 +73,8 @@ impl Transfer {
         }
         let begun: Vec<VnodeId> = fresh.iter().map(|(vnode, _)| *vnode).collect();
         self.replica.feeds.adopt(&mut batch, layout, &begun);
-        // The progress of vnodes needs no fsync of its own: the first durable record of a vnode makes it
-        // durable too, and without records it is written anew.
+        // Progress entries need no fsync of their own. A vnode's first durable record makes its entry durable too, and
+        // the entry of a vnode without records is simply written again.
         let syncing = match dropped.is_empty() && emptied.is_empty() {
             true => Syncing::Later,
             false => Syncing::Always,
@@ -97,7 +96,7 @@ impl Transfer {
         Ok(())
     }
 
-    /// The vnodes that are to be received, or into which buckets move, and for which that has not begun.
+    /// The vnodes that have to receive data, as a whole or for moving buckets, and have not begun yet.
     fn to_begin(&self, layout: &Layout, comes: &[Bucket]) -> Vec<(VnodeId, TakenIn)> {
         let Some(transition) = layout.state.transition_id() else { return Vec::new() };
         let own: BTreeSet<VnodeId> = layout.own_vnodes().into_iter().collect();
@@ -196,7 +195,7 @@ mod tests {
             (vnode(3, 1), vnode(3, 2)),
             (vnode(3, 5), vnode(3, 5)),
             (vnode(5, 3), vnode(5, 3)),
-            // Not in it.
+            // Vnodes outside the set.
             (vnode(1, 4), vnode(1, 4)),
             (vnode(3, 4), vnode(3, 4)),
             (vnode(5, 7), vnode(5, 7)),

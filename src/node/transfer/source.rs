@@ -27,7 +27,7 @@ const PAGE: ScanLimit = ScanLimit { entries: 4_096, bytes: 1 << 20 };
 /// How many deleted records are searched for a husk.
 const FEW: ScanLimit = ScanLimit { entries: 16, bytes: 16 << 10 };
 
-/// The records of one message, in bytes; a single larger one goes alone.
+/// The size limit of the records in one message. A larger record is sent alone.
 pub const RECORD_BYTES: usize = 1 << 20;
 
 /// The largest page that is sent.
@@ -94,8 +94,8 @@ impl Source {
         }
     }
 
-    /// Whether a key that is found in a vnode belongs there, and goes to the table `to`. What an earlier
-    /// transition has left there, yet to be released, belongs elsewhere.
+    /// Whether a key that is stored in a vnode belongs there, and moves to the table `to`. False for leftovers of an
+    /// earlier transition that await their handover.
     pub fn goes_to(
         &self,
         layout: &Layout,
@@ -108,8 +108,8 @@ impl Source {
         is_at_home && layout.state.next_factor_of(&path.bucket) == to
     }
 
-    /// A page of the digests that go to a table. It is empty if the receiver's `root` equals that of this
-    /// vnode, as both then hold the same.
+    /// A page of the digests of the keys that move to the table `to`. Empty if the receiver's `root` equals this
+    /// vnode's root, because both then have the same records.
     async fn digests(
         &self,
         vnode: VnodeId,
@@ -225,8 +225,8 @@ impl Source {
     }
 }
 
-/// Whether a deleted record is a husk; true also if its index entry is damaged, as one record too many does
-/// no harm.
+/// Whether a deleted record is a husk. Also true if its index entry is damaged, because sending an extra record is
+/// harmless.
 fn may_be_husk(value: &[u8]) -> bool {
     Deleted::decode(value).map_or(true, |deleted| deleted.kind == DeletedKind::Husk)
 }
@@ -297,7 +297,7 @@ impl Source {
                 // The record is intact, but this release can't read it. If it were left out, the vnode would
                 // count as received without it.
                 Err(error @ DecodeError::NewerFormat { .. }) => {
-                    tracing::error!(key = ?path, %vnode, %error, "a record can't be given out");
+                    tracing::error!(key = ?path, %vnode, %error, "could not send a record");
                     return Err(Refusal::StoreFailed);
                 }
                 // Leave the damaged record out: the receiver gets the key from the other replicas.
