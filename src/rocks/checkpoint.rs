@@ -174,7 +174,7 @@ impl Snapshot for CheckpointReader {
     }
 }
 
-/// A store that takes no commits. Its calls block, and return futures that are ready.
+/// A read-only store. Its methods block, and return futures that are already ready.
 impl Store for CheckpointReader {
     fn get_cached(&self, _: Space, _: &[u8]) -> Result<Cached, ReadError> {
         Ok(Cached::Miss)

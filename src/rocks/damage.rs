@@ -1,7 +1,7 @@
-//! Says when opening the store anew will help: it refuses writes, or reads have met a damaged data file.
+//! Detects when reopening the store will help: it refuses writes, or a read has hit a damaged data file.
 //!
-//! RocksDB itself may take weeks to find such a file, as it only looks at what it compacts. Until then every list and
-//! every repair that crosses the damage would fail.
+//! RocksDB itself may take weeks to find such a file, because it checks files only when it compacts them. Until then,
+//! every list and every repair that crosses the damage would fail.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::monitor::{NO_ROOM, ROOM_TO_OPEN, free_bytes};
 use super::{RocksStore, salvage, statistics};
 use starling_storage::Broken;
 
-/// How often to look whether a damaged file can be replaced.
+/// How often to check whether a damaged file can be replaced.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl RocksStore {
@@ -30,17 +30,17 @@ impl RocksStore {
         self.inner.monitor.is_broken()
     }
 
-    /// Which damaged data file a write or a read has met. Opening the store anew replaces it.
+    /// The damaged data file that a write or a read has hit, if any. Reopening the store replaces it.
     pub fn is_damaged(&self) -> Option<Broken> {
         self.inner.monitor.is_damaged().or_else(|| self.met())
     }
 
-    /// The damaged data file that reads have met.
+    /// The damaged data file that a read has hit.
     fn met(&self) -> Option<Broken> {
         self.inner.damaged.load_full().map(|broken| Broken::clone(&broken))
     }
 
-    /// Resolves once reads have met a damaged data file, and the disk has room for what is saved of its range.
+    /// Resolves once a read has hit a damaged data file, and the disk has room to salvage the file's key range.
     async fn has_met_damage(&self) -> Broken {
         let mut is_told = false;
         loop {
@@ -61,7 +61,7 @@ impl RocksStore {
                         tracing::error!(needed_bytes, free_bytes, "{NO_ROOM}");
                     }
                 }
-                // It is gone, or nothing could replace it.
+                // The file is gone, or can't be replaced.
                 Ok(None) => self.inner.damaged.store(None),
                 Err(_) => {}
             }

@@ -1,9 +1,9 @@
-//! The store that nodes run on: RocksDB, written by one thread that commits in groups.
+//! The production store: RocksDB, with one writer thread that does group commits.
 //!
-//! With [`Durability::Sync`](starling_storage::Durability::Sync) RocksDB lets readers see a group only after the fsync
-//! of its log, so reads report only durable state. The exception is a group in which every batch asked for
-//! [`Syncing::Later`]. Point reads first look in memory, on the caller's thread; those that need the disk
-//! run on a bounded number of blocking threads.
+//! With [`Durability::Sync`](starling_storage::Durability::Sync), a group commit becomes visible only after the fsync
+//! of the log, so reads return only durable state. The exception is a commit in which every batch uses
+//! [`Syncing::Later`]. Point reads first check memory, on the caller's thread. Reads that need the disk run on a
+//! bounded number of blocking threads.
 //!
 //! This crate is the only one that calls RocksDB, except for tests. It must never contain knowledge of what a record means, or of other
 //! nodes.
@@ -66,8 +66,8 @@ use statistics::ReadCounters;
 use tidy::Tidying;
 use writer::{WriteCounters, WriterThreads};
 
-/// A store in one directory of the file system. Dropping it without [`Store::close`] still writes what is
-/// queued, but flushes nothing: the next start replays the log.
+/// A store in one directory. Dropping it without [`Store::close`] still writes the queued batches, but flushes nothing:
+/// the next start replays the log.
 pub struct RocksStore {
     inner: Arc<Inner>,
     recovery: Recovery,
@@ -79,13 +79,13 @@ struct Inner {
     /// `None` once closed.
     database: ArcSwapOption<Database>,
     queue: Arc<Queue>,
-    /// The runtime in which the store was opened, and which most commits come from. `None`: it was opened
-    /// outside any.
+    /// The tokio runtime in which the store was opened, and from which most commits come. `None` if the store was
+    /// opened outside a runtime.
     home: Option<Handle>,
     /// `None` once closed. Held locked while closing, so that a second closer waits.
     threads: Mutex<Option<(WriterThreads, Tidying)>>,
     monitor: Arc<Monitor>,
-    /// Which damaged data file reads have met.
+    /// The damaged data file that a read has hit.
     damaged: Arc<ArcSwapOption<Broken>>,
     memory_only: ReadOptions,
     records: Arc<RecordCache>,
@@ -99,8 +99,7 @@ struct Inner {
 }
 
 impl RocksStore {
-    /// Opens the directory, creating it where it is missing, and replays its log. Blocks on the
-    /// disk.
+    /// Opens the directory, creating it if necessary, and replays its log. Blocks on the disk.
     ///
     /// # Errors
     /// [`OpenError`], which says what to do.
@@ -108,8 +107,8 @@ impl RocksStore {
         Self::open_without(dir, options, None)
     }
 
-    /// Like [`RocksStore::open`], but first replaces the data file with the number `damaged` by what can be
-    /// read of it. See [`RocksStore::doubts`].
+    /// Like [`RocksStore::open`], but first replaces the data file with the number `damaged` by its readable contents.
+    /// See [`RocksStore::doubts`].
     ///
     /// # Errors
     /// [`OpenError`], which says what to do.
@@ -170,7 +169,7 @@ impl RocksStore {
     /// Deletes a store's files in a directory, damaged or not, and no others. Blocks on the disk.
     ///
     /// # Errors
-    /// Whatever the system answers.
+    /// An I/O error.
     pub fn destroy(dir: &Path) -> io::Result<()> {
         open::destroy(dir)
     }
@@ -181,17 +180,17 @@ impl RocksStore {
         &self.recovery
     }
 
-    /// Stops later starts from reporting the cut. Call it once it is durably noted elsewhere that the
-    /// vnodes are incomplete. Blocks on the disk.
+    /// Stops later starts from reporting the truncated log. Call this once the vnodes are durably marked as incomplete.
+    /// Blocks on the disk.
     ///
     /// # Errors
-    /// Whatever the system answers; later starts may still report it then.
+    /// An I/O error. Later starts may then still report the truncation.
     pub fn forget_cut(&self) -> io::Result<()> {
         open::forget(&self.inner.dir, open::CUT_SHORT_FILE)
     }
 
-    /// Ranges in which damaged data files were replaced, at this start or an earlier one. The caller has to
-    /// find out what is wrong in them, then call [`RocksStore::forget_doubts`].
+    /// The ranges in which damaged data files were replaced, at this start or an earlier one. The caller has to check
+    /// their data, and then call [`RocksStore::forget_doubts`].
     pub fn doubts(&self) -> &[Doubtful] {
         &self.doubts
     }
@@ -199,7 +198,7 @@ impl RocksStore {
     /// Stops later starts from reporting the doubtful ranges. Blocks on the disk.
     ///
     /// # Errors
-    /// Whatever the system answers; later starts may still report them then.
+    /// An I/O error. Later starts may then still report the ranges.
     pub fn forget_doubts(&self) -> io::Result<()> {
         open::forget(&self.inner.dir, salvage::DOUBTS_FILE)
     }
@@ -220,8 +219,8 @@ impl RocksStore {
 }
 
 impl Inner {
-    /// Drains the queue, moves the memtables to files so that the next start replays nothing, and
-    /// lets go of the database. Blocks. Returns the database for the last reads to finish with.
+    /// Drains the queue, flushes the memtables so that the next start replays nothing, and detaches the database.
+    /// Blocks. Returns the database, which running reads may still use.
     fn shut_down(&self) -> (Option<Arc<Database>>, Result<(), CommitError>) {
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         self.queue.close();
@@ -233,9 +232,9 @@ impl Inner {
         (self.database.swap(None), flushed)
     }
 
-    /// Wakes the writer after the other tasks that are ready have run, so that their commits form one
-    /// group; there is no delay to gather more. A caller on another runtime wakes it at once: clients'
-    /// commits must not wait for threads of a low priority.
+    /// Wakes the writer after the other ready tasks have run, so that their batches share one group commit. There is no
+    /// further delay. A caller on another runtime wakes the writer at once: clients' commits must not wait for
+    /// low-priority threads.
     fn ring_once_others_ran(&self) {
         let doorbell = Doorbell(Arc::clone(&self.queue));
         match self.at_home() {
@@ -253,7 +252,7 @@ impl Inner {
         self.home.as_ref().is_some_and(|home| home.id() == here.id()).then_some(here)
     }
 
-    /// Runs a shift on a blocking thread, once there is a slot for it.
+    /// Starts a reader on a blocking thread, once a slot is free.
     fn call_reader(self: &Arc<Self>, runtime: &Handle, shift: Shift) {
         let (inner, runtime_of_others) = (Arc::clone(self), runtime.clone());
         let slots = Arc::clone(&self.slots);
@@ -263,7 +262,7 @@ impl Inner {
         })));
     }
 
-    /// Serves the reads that wait, and gives its slot up if others need one. Blocks.
+    /// Serves queued reads, and gives up the slot if other readers need one. Blocks.
     fn read_waiting(self: &Arc<Self>, runtime: &Handle, mut shift: Shift) {
         while let Some(Wanted { space, key, done }) = shift.next() {
             let begun = Instant::now();
@@ -279,13 +278,13 @@ impl Inner {
                 self.call_reader(runtime, more);
             }
             if self.slots.available_permits() == 0 {
-                // The shift queues again, behind scans and background reads.
+                // Wait for a slot again, behind scans and background reads.
                 return self.call_reader(runtime, shift);
             }
         }
     }
 
-    /// Looks a key up, and caches what was found if it is a record. Blocks.
+    /// Looks a key up, and caches the result if the key is in `Space::Records`. Blocks.
     fn read_one(&self, database: &Database, space: Space, key: &Bytes) -> ValueRead {
         let known = (space == Space::Records).then(|| self.records.get(key));
         let since = match known {
@@ -303,7 +302,7 @@ impl Inner {
     async fn close(self: Arc<Self>) -> Result<(), CommitError> {
         let inner = Arc::clone(&self);
         let (database, flushed) = blocking(move || inner.shut_down()).await?;
-        // Reads that began before now end first; later ones find the store closed.
+        // Wait for running reads. Later reads find the store closed.
         let all = self.slots.acquire_many(self.concurrent_reads).await;
         drop(all);
         blocking(move || drop(database)).await?;
@@ -311,7 +310,7 @@ impl Inner {
     }
 }
 
-/// Wakes the writer when it is dropped, even by a runtime that ends.
+/// Wakes the writer when dropped, so the wake-up happens even if the runtime shuts down.
 struct Doorbell(Arc<Queue>);
 
 impl Drop for Doorbell {
@@ -329,8 +328,8 @@ impl Store for RocksStore {
             Space::Records => match self.inner.records.get(key) {
                 Known::Value(value) => Cached::Hit(value),
                 Known::Nothing(since) => {
-                    // Background reads are mostly of cold records. Counted, they would distort the hit rate
-                    // of clients' reads.
+                    // Don't count background reads: they are mostly cold, and would distort the hit rate of clients'
+                    // reads.
                     let rate = self.inner.at_home().map(|_| &self.inner.hit_rate);
                     if rate.is_some_and(|rate| !rate.is_worth_a_look()) {
                         Cached::Miss
@@ -359,8 +358,8 @@ impl Store for RocksStore {
     }
 
     fn get_uncached(&self, space: Space, key: Bytes) -> BoxFuture<'_, ValueRead> {
-        // Other runtimes read on threads of their own: clients' reads must not wait for threads of a low
-        // priority, nor background reads for those of a high one.
+        // Other runtimes read on their own threads, so that client reads and background reads never wait for threads of
+        // the other priority.
         let Some(runtime) = self.inner.at_home() else {
             let inner = Arc::clone(&self.inner);
             return self.read(move |database| inner.read_one(database, space, &key));
@@ -373,7 +372,7 @@ impl Store for RocksStore {
             let found = match timeout(readers::PATIENCE, &mut found).await {
                 Ok(found) => found,
                 Err(_) => {
-                    // The read ahead of this one may hang: one more thread gets past it.
+                    // The read ahead of this one may hang, so add a reader thread.
                     if let Some(shift) = self.inner.readers.hurry() {
                         self.inner.call_reader(&runtime, shift);
                     }

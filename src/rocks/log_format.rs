@@ -65,7 +65,7 @@ fn next_piece(block: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 
 /// The intact part of a log.
 pub(super) struct Sound {
-    /// Its records, in order. A damaged one is left out, with the rest of its block.
+    /// The intact records, in order. A damaged record is left out, with the rest of its block.
     records: Vec<Vec<u8>>,
     /// Where the last record ends.
     pub(super) end: usize,
@@ -92,8 +92,8 @@ pub(super) fn sound_part(log: &[u8]) -> Option<Sound> {
                 sound.end = block_end - block.len();
             }
         }
-        // An intact block ends with fewer zeros than a header takes. Anything else is damage, which cuts
-        // off a record.
+        // An intact block ends with zero padding shorter than a header. Anything else is damage, which cuts off a
+        // record.
         if block.len() >= HEAD_BYTES || block.iter().any(|byte| *byte != 0) {
             open = None;
         }
@@ -101,12 +101,12 @@ pub(super) fn sound_part(log: &[u8]) -> Option<Sound> {
     Some(sound)
 }
 
-/// Rewrites the damaged logs of a directory without their damaged records. RocksDB can skip those itself,
-/// but if the next record is in several pieces, it takes that one for damaged, too, and gives up.
+/// Rewrites the damaged logs of a directory without their damaged records. RocksDB can skip damaged records itself, but
+/// gives up if the next record has several pieces, because it treats that record as damaged too.
 pub(super) fn mend_logs(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        // Others may have put logs of their own beside the store's.
+        // The directory may also contain log files of other programs.
         let is_own = path.file_name().and_then(OsStr::to_str).is_some_and(is_data);
         if !is_own || path.extension().is_none_or(|extension| extension != "log") {
             continue;
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_whole_wherever_blocks_end() {
+    fn records_survive_any_block_boundary() {
         let record = [5; 20];
         for gap in 0..40 {
             let mut log = Vec::new();
@@ -147,18 +147,18 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_takes_along_what_follows_in_its_block_alone() {
+    fn damage_loses_only_the_record_and_the_rest_of_its_block() {
         let long: Vec<Vec<u8>> = (0..4).map(|i| vec![i; 3 * BLOCK_BYTES]).collect();
         let mut log = Vec::new();
         long.iter().for_each(|record| append(&mut log, record));
-        // In the middle of the second one.
+        // Damage the middle of the second record.
         log[4 * BLOCK_BYTES + 100] ^= 1;
         let found = sound_part(&log).expect("known types");
         assert_eq!(found.records, [long[0].clone(), long[2].clone(), long[3].clone()]);
     }
 
     #[test]
-    fn logs_of_others_are_not_mended() {
+    fn foreign_log_files_are_not_rewritten() {
         let dir = tempfile::tempdir().expect("a folder");
         let [own, other] = ["000004.log", "node.log"].map(|name| dir.path().join(name));
         [&own, &other].into_iter().for_each(|path| fs::write(path, "a text").expect("written"));

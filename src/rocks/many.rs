@@ -1,4 +1,4 @@
-//! Reads of many keys, which wait for the disk together.
+//! Multi-key reads, which share one trip to the disk.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl RocksStore {
         });
         Box::pin(async move {
             let read = reading.await.unwrap_or_else(|error| vec![Err(error)]);
-            // The first one that was not read any more ends the answer.
+            // The result ends at the first key that was not read.
             let end = places.get(read.len()).copied().unwrap_or(found.len());
             for (place, value) in places.into_iter().zip(read) {
                 found[place] = value;
@@ -70,7 +70,7 @@ impl RocksStore {
         }
         let inner = Arc::clone(&self.inner);
         let warmed = self.read(move |database| {
-            // In the order in which they stand on disk.
+            // Read in disk order.
             keys.sort_unstable();
             for key in &keys {
                 inner.read_one(database, space, key)?;

@@ -1,7 +1,7 @@
 //! Empty column families that keep older releases out of a directory.
 //!
-//! RocksDB opens a directory only with all of its column families. A release refuses one that it does not
-//! know, and shows its name, which says what is needed.
+//! RocksDB opens a directory only with all of its column families. So a release refuses a directory with an unknown
+//! family, and prints the family's name, which names the required release.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ pub(super) fn highest(database: &Database) -> FeatureLevel {
     Release::claimed().level.up_to().filter(is_marked).max().unwrap_or_default()
 }
 
-/// Keeps releases out that do not support this level, and then creates the level's spaces.
+/// Locks out releases that do not support this level, and then creates the level's spaces.
 pub(super) async fn put(store: &RocksStore, level: FeatureLevel) -> Result<(), CommitError> {
     let shared = store.inner.shared.clone();
     let made = store.read(move |database| {

@@ -1,11 +1,11 @@
-//! Watches over the disk: its free space, how long writes take, and whether it takes any.
+//! Monitors the disk: its free space, its write latency, and whether it accepts writes.
 //!
-//! RocksDB recovers by itself from few failures, and the monitor tests whether it has. Otherwise the
-//! database has to be reopened: the `rocksdb` crate offers no other way. The monitor says when that will
-//! help: at once if a data file is damaged and the disk has room, since opening replaces it; else once the disk
-//! has taken other writes for a while.
+//! RocksDB recovers by itself from only a few failures, and the monitor tests whether it has. Otherwise the database
+//! has to be reopened: the `rocksdb` crate offers no other way. The monitor signals when reopening will help. For a
+//! damaged data file, that is as soon as the disk has room to replace the file. For other failures, it is once probe
+//! writes have succeeded for a while.
 //!
-//! Everything that may hang runs on a thread of its own, so that callers get an answer at once.
+//! All calls that may hang run on the monitor's own thread, so callers never block.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -28,10 +28,10 @@ use super::queue::{Queue, Waiting};
 use super::recent_syncs::RecentSyncs;
 use super::{salvage, statistics};
 
-/// How often the free space is looked at.
+/// How often the free space is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How often a small file is written to see whether the disk takes it.
+/// How often a small probe file is written to test the disk.
 const TRY_EVERY: Duration = Duration::from_secs(4);
 
 /// The same interval while something is wrong.
@@ -40,25 +40,23 @@ const TRY_AGAIN_EVERY: Duration = Duration::from_secs(1);
 /// A write that takes longer counts as hanging.
 const HANGS_AFTER: Duration = Duration::from_secs(4);
 
-/// How long RocksDB has to recover by itself, once the disk takes other writes, before the store is reopened. It looks
-/// for room every 5 s.
+/// How long RocksDB gets to recover by itself after probes succeed again, before the store is reopened. RocksDB checks
+/// for free space every 5 s.
 const PATIENCE: Duration = Duration::from_secs(7);
 
-/// How many small files in a row must be written before the store is reopened.
+/// How many probes in a row must succeed before the store is reopened.
 const SOUND_TRIES: u32 = 2;
 
-/// The free space that opening needs besides that for the data it moves from the log into data files, in
-/// bytes.
+/// The free bytes that opening needs, in addition to the space for flushing the log into data files.
 pub(super) const ROOM_TO_OPEN: u64 = 16 << 20;
 
 /// Logged while a damaged data file can't be replaced for lack of space.
 pub(super) const NO_ROOM: &str =
-    "a data file is damaged; it is replaced once the disk has room for what is saved of its range";
+    "a data file is damaged; it is replaced once the disk has room to salvage its key range";
 
-/// The name of the small file.
+/// The name of the probe file.
 pub(super) const TRIAL_FILE: &str = "TRIAL";
 
-/// See the module's head.
 pub(super) struct Monitor {
     dir: PathBuf,
     opened: Instant,
@@ -70,7 +68,7 @@ pub(super) struct Monitor {
     state: Mutex<MonitorState>,
     stopped: Condvar,
     broken: watch::Sender<Option<Broken>>,
-    /// Includes those of the small file, so that an idle disk is measured too.
+    /// Includes the fsyncs of probes, so that an idle disk is measured too.
     pub(super) recent_syncs: RecentSyncs,
 }
 
@@ -80,24 +78,23 @@ struct MonitorState {
     refusal: Option<Outage>,
     /// The store may refuse writes: something failed in the background.
     is_suspect: bool,
-    /// Whether the last small file could be written.
+    /// The result of the last probe.
     trial: Health,
-    /// How many in a row could be written.
+    /// The number of successful probes in a row.
     sound_trials: u32,
 }
 
 struct Outage {
-    /// The earliest time from which the disk has accepted other writes.
+    /// The time since which probes have been succeeding.
     since: Instant,
     broken: Broken,
-    /// What opening writes into new data files: what is only in the log, and all that lies in the range of a
-    /// damaged file. The log itself may be many times longer, since it keeps what one space has flushed until
-    /// all spaces have flushed theirs.
+    /// The bytes that reopening writes into new data files: unflushed data, and all data in the range of a damaged
+    /// file. The log may be many times larger, because it keeps flushed data until all spaces have flushed.
     new_bytes: u64,
 }
 
 impl Monitor {
-    /// Looks at the disk for the first time.
+    /// Creates the monitor, and reads the initial free space.
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
         let state = MonitorState {
             is_stopped: false,
@@ -135,7 +132,7 @@ impl Monitor {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Runs a write of the store, and notes how it went.
+    /// Runs a write of the store, and records its outcome.
     pub(super) fn write(
         &self,
         database: &Database,
@@ -148,8 +145,8 @@ impl Monitor {
         written
     }
 
-    /// Fsyncs the log, and notes how it went. After a failed write it only returns that error until a write
-    /// succeeds: an fsync in between would make RocksDB treat a passing failure as a lasting one.
+    /// Fsyncs the log, and records the outcome. After a failed write, it just returns that error until a write
+    /// succeeds: an fsync in between would make RocksDB treat a transient failure as permanent.
     pub(super) fn sync(&self, database: &Database) -> Result<(), EngineError> {
         match self.state_of_refusal(|_| true) {
             Some(broken) => Err(broken.cause),
@@ -315,7 +312,7 @@ impl Monitor {
     }
 }
 
-/// The data file that an error of RocksDB names as the one that can't be read.
+/// The number of the unreadable data file that a RocksDB error names.
 pub(super) fn damaged_file(error: &rocksdb::Error) -> Option<u64> {
     let text: &str = error.as_ref();
     if error.kind() != rocksdb::ErrorKind::Corruption && !is_unreadable(text) {
@@ -326,7 +323,7 @@ pub(super) fn damaged_file(error: &rocksdb::Error) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// Whether RocksDB reports a bad sector: a disk has an error of its own for it, before any checksum is looked at.
+/// Whether RocksDB reports a bad sector, which appears as an I/O error and not as a checksum mismatch.
 pub(super) fn is_unreadable(text: &str) -> bool {
     text.contains("Input/output error")
         && ["pread", "While read"].iter().any(|at| text.contains(at))
@@ -338,8 +335,7 @@ pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
     Ok(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// Writes a small file, fsyncs and removes it: takes a block and an inode, as the next file of the store
-/// will.
+/// Writes, fsyncs and removes the probe file. This needs a block and an inode, as the store's next file will.
 fn try_disk(dir: &Path) -> io::Result<()> {
     let path = dir.join(TRIAL_FILE);
     let written = File::create(&path).and_then(|mut file| {

@@ -1,4 +1,4 @@
-//! Opening a data directory: created durably, locked, recovered, and its errors told apart.
+//! Opens a data directory: creates it durably, locks it, recovers its log, and classifies errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -28,11 +28,10 @@ use super::salvage::{self, DOUBTS_FILE};
 /// How much of the log a start could replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recovery {
-    /// All of it. At most a commit that was cut off in the middle, hence never acknowledged, is
-    /// gone.
+    /// The whole log. Only a torn last commit may be lost, and that was never acknowledged.
     Whole,
-    /// Only up to damage in the log, at this start or at an earlier one that was not yet dealt with. Later
-    /// commits are lost, perhaps acknowledged ones among them: the vnodes of this directory are incomplete.
+    /// The log was replayed only up to a damaged record, at this start or at an earlier one that has not been handled
+    /// yet. Later commits are lost, even acknowledged ones, so the vnodes of this directory are incomplete.
     CutShort(EngineError),
 }
 
@@ -45,17 +44,17 @@ pub(super) struct Families<'a> {
     /// The handles, in the order of [`Space::ALL`]. A space gets its column family with its feature level, because
     /// older releases refuse a directory that has one.
     handles: [OnceLock<Arc<BoundColumnFamily<'a>>>; Space::ALL.len()],
-    /// Holds nothing, and is read in place of a column family that is not there yet.
+    /// An empty family that is read in place of one that does not exist yet.
     empty: Arc<BoundColumnFamily<'a>>,
     /// The snapshots that are held, by their numbers.
     snapshots: Mutex<BTreeMap<u64, Arc<Snapshot<'a>>>>,
-    /// How many entries of unsorted memtables reads have sorted since they last had one flushed.
+    /// The number of memtable entries that reads have sorted since a read last triggered a flush.
     sorted: AtomicU64,
-    /// RocksDB was told to start no compactions by itself.
+    /// Automatic compactions are disabled.
     is_held: AtomicBool,
     /// How many ranges were deleted since the database was opened.
     deleted_ranges: AtomicU64,
-    /// The last data file that a read has found to be damaged. Others turn up when that one is replaced.
+    /// The last data file that a read found damaged. Further damaged files are found while that one is replaced.
     damaged: Arc<ArcSwapOption<Broken>>,
 }
 
@@ -153,8 +152,8 @@ impl Database {
     }
 }
 
-/// Opens the directory, creating it where it is missing. Data files that are known to be damaged, or that
-/// keep it from being opened, are replaced first: see [`salvage`].
+/// Opens the directory, creating it if necessary. First replaces data files that are known to be damaged or that
+/// prevent opening: see [`salvage`].
 pub(super) fn open(
     dir: &Path,
     options: &RocksOptions,
@@ -194,13 +193,15 @@ enum Merging {
 
 /// Opens the database with as much of its log as can be recovered.
 ///
-/// Tries three recovery modes in turn, each for what the one before refuses. `TolerateCorruptedTailRecords`
-/// drops an incomplete last record, which a crash in the middle of a write leaves and which was never
-/// acknowledged, and refuses any other damage. Alone, it would keep a node down after a power cut that
-/// garbled unsynced pages. `PointInTime` drops every commit after the damage, acknowledged or not, and
-/// refuses if data files hold some of these already. `SkipAnyCorruptedRecord` goes on after the damage. The
-/// cut is noted before the second mode is tried. No mode can tell a damaged length within the log's last 32
-/// KiB from a torn write.
+/// Tries three recovery modes in turn, each if the previous one fails:
+///
+/// 1. `TolerateCorruptedTailRecords` drops a torn last record, which was never acknowledged, and fails on any other
+///    damage. Alone, it would keep a node down after a power cut that garbled unsynced pages.
+/// 2. `PointInTime` drops every commit after the damage, acknowledged or not. It fails if data files already have some
+///    of those commits. The truncation is recorded before this mode is tried.
+/// 3. `SkipAnyCorruptedRecord` continues after the damage.
+///
+/// No mode can distinguish a damaged length within the log's last 32 KiB from a torn write.
 fn open_with_log(
     dir: &Path,
     options: &RocksOptions,
@@ -244,7 +245,7 @@ fn noted_cut(dir: &Path) -> io::Result<Recovery> {
     }
 }
 
-/// Removes a note for later starts, if it is there.
+/// Durably removes the marker file `note`, if it exists.
 pub(super) fn forget(dir: &Path, note: &str) -> io::Result<()> {
     match fs::remove_file(dir.join(note)) {
         Ok(()) => sync_dir(dir),
@@ -276,7 +277,8 @@ pub(super) fn destroy(dir: &Path) -> io::Result<()> {
     sync_dir(dir)
 }
 
-/// Whether a store would have named a file so. Others may have put files beside its own, the node's log for one.
+/// Whether this is the name of one of the store's files. The directory may have other files too, such as the node's
+/// log.
 fn is_of_a_store(name: &str) -> bool {
     let own = ["CURRENT", "IDENTITY", "LOG", CUT_SHORT_FILE, DOUBTS_FILE, TRIAL_FILE];
     let numbered = ["MANIFEST-", "OPTIONS-", "LOG.old."];
@@ -285,7 +287,7 @@ fn is_of_a_store(name: &str) -> bool {
     own.contains(&name) || is_data(name) || rest.is_some_and(is_number)
 }
 
-/// Whether a store would have named a file with data so.
+/// Whether this is the name of a store file that contains data.
 pub(super) fn is_data(name: &str) -> bool {
     let ends = [".sst", ".log", ".dbtmp", ".blob"];
     ends.iter().find_map(|end| name.strip_suffix(end)).is_some_and(is_number)
@@ -307,7 +309,7 @@ fn open_with(
         family.set_disable_auto_compactions(merging == Merging::Held);
         ColumnFamilyDescriptor::new(space.name(), family)
     });
-    // RocksDB demands this one.
+    // RocksDB requires the default family.
     let unused = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options::unused());
     let families = families.chain([unused]).chain(markers);
     let database = options::database(options, shared, recovery);
@@ -331,7 +333,8 @@ pub(super) fn is_in(dir: &Path) -> bool {
     dir.join("CURRENT").exists()
 }
 
-/// RocksDB takes a directory without `CURRENT` for an empty one and starts afresh beside the data.
+/// Rejects a directory that has data but no `CURRENT` file. RocksDB would treat it as empty, and create a new database
+/// beside the data.
 fn refuse_headless(dir: &Path) -> Result<(), OpenError> {
     if is_in(dir) {
         return Ok(());
@@ -346,12 +349,12 @@ fn refuse_headless(dir: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// RocksDB reports causes only as text; tests hold the texts matched here.
+/// Classifies an error by its text, because RocksDB reports causes only as text. Tests pin the matched texts.
 fn open_error(dir: &Path, error: &rocksdb::Error) -> OpenError {
     let (dir, cause) = (PathBuf::from(dir), EngineError::new(error));
     let text: &str = error.as_ref();
     match error.kind() {
-        // The file system, mostly one over a network, has no locks.
+        // The file system, usually a network one, does not support locks.
         ErrorKind::IOError
             if text.contains("While lock file")
                 && (text.contains("No locks available") || text.contains("not supported")) =>
@@ -378,8 +381,7 @@ pub(super) fn io_error(dir: &Path, error: &io::Error) -> OpenError {
     OpenError::Io { dir: dir.into(), cause: EngineError::new(error) }
 }
 
-/// Creates the directory and what is missing above it. A new folder's name is durable only once
-/// the folder above it is fsynced.
+/// Creates the directory and its missing parents. A new directory is durable only once its parent is fsynced.
 fn create_durably(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|path| is_missing(path)).collect();
     fs::create_dir_all(dir)?;

@@ -14,9 +14,9 @@ use rocksdb::{
 use starling_storage::schema::VNODE_PREFIX_BYTES;
 use starling_storage::{Durability, Space, priority};
 
-/// By level: that of flushed files, the one they are compacted into, and the lower ones, which hold nearly
-/// all of a store above 256 MiB and are seldom compacted. Zstandard makes JSON documents a third smaller
-/// than LZ4 does, for five times the work: too much for data that is compacted again and again.
+/// The compression of flushed files, of the level that they are compacted into, and of all lower levels. The lower
+/// levels hold nearly all of a store above 256 MiB, and are seldom compacted. Zstandard makes JSON documents a third
+/// smaller than LZ4 does, for five times the work: too much for data that is compacted repeatedly.
 const COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::Lz4, DBCompressionType::Lz4, DBCompressionType::Zstd];
 
@@ -26,10 +26,10 @@ const MIB: usize = 1 << 20;
 /// The largest data file that a compaction writes, unless a single value is larger.
 const LARGEST_FILE: usize = 64 * MIB;
 
-/// The most that flushes and compactions write. RocksDB lowers the rate to a twentieth of this when there
-/// is little to do, and raises it by 5 % a second, so the lowest rate has to keep up with a burst of writes
-/// after a quiet time. With half of this value such writes wait for seconds; with twice, fsyncs wait for
-/// the first flush after a quiet time.
+/// The maximum write rate of flushes and compactions. RocksDB lowers the rate to a twentieth of this when there is
+/// little to do, and raises it by only 5 % a second. So the lowest rate has to keep up with a burst of writes after an
+/// idle period. At half this value, such writes stall for seconds. At twice this value, fsyncs wait for the first flush
+/// after an idle period.
 const BACKGROUND_BYTES_PER_SECOND: i64 = 1 << 30;
 
 /// Settings of a [`RocksStore`](super::RocksStore).
@@ -40,16 +40,16 @@ pub struct RocksOptions {
     /// Memory for blocks of data, indexes and filters, in bytes, shared by all spaces. An eighth of it
     /// caches the records that were read or written last.
     pub block_cache_bytes: usize,
-    /// Memory for what is not yet in a data file, in bytes, shared by all spaces.
+    /// Memory for memtables, in bytes, shared by all spaces.
     pub memtable_bytes: usize,
-    /// The most data files held open.
+    /// The maximum number of open data files.
     pub max_open_files: i32,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
-    /// With less free space, in bytes, the disk counts as full: the space of deleted data is freed before anything else
-    /// is compacted.
+    /// Below this free space, the disk counts as full. Reclaiming deleted data then takes priority over other
+    /// compactions.
     pub min_free_bytes: u64,
-    /// Reads that may wait for the disk at once.
+    /// The maximum number of concurrent disk reads.
     pub concurrent_reads: u32,
 }
 
@@ -75,14 +75,14 @@ impl RocksOptions {
     }
 }
 
-/// What all column families share.
+/// The caches and limits that all column families share.
 #[derive(Clone)]
 pub(super) struct SharedOptions {
     pub(super) block_cache: Cache,
     memtables: WriteBufferManager,
-    /// At which size a memtable becomes a file.
+    /// The size at which a memtable is flushed.
     memtable_bytes: usize,
-    /// At which size a compaction begins another file.
+    /// The target size of the files that a compaction writes.
     file_bytes: u64,
 }
 
@@ -101,8 +101,8 @@ impl SharedOptions {
     }
 }
 
-/// Up to a quarter less or more. Replicas take the same writes: with memtables of one size all of them
-/// would write a file at the same moment, and a quorum would wait for their disks.
+/// Varies `bytes` randomly by up to 25 %. Replicas get the same writes, so with equal memtable sizes they would all
+/// flush at the same moment, and a quorum would wait for their disks.
 fn drawn_around(bytes: usize) -> usize {
     let drawn = SysRng.try_next_u32().map_or(bytes / 4, |drawn| drawn as usize % (bytes / 2 + 1));
     bytes - bytes / 4 + drawn
@@ -125,14 +125,14 @@ pub(super) fn database(
     db.set_max_total_wal_size(128 * MIB as u64);
     db.set_bytes_per_sync(MIB as u64);
     start_background_threads(options.background_jobs);
-    // The limit spreads their writes over time, so that fsyncs of commits do not wait for them. It tunes
-    // itself between a twentieth of this and all of it, by how much there is to do.
+    // The limit spreads background writes over time, so that the fsyncs of commits do not wait for them. RocksDB tunes
+    // it between 5 % and 100 % of this value, depending on the load.
     db.set_auto_tuned_ratelimiter(BACKGROUND_BYTES_PER_SECOND, 10_000, 10);
     // Iterators are dropped on runtime threads, which must not delete files.
     db.set_avoid_unnecessary_blocking_io(true);
-    // Only one thread writes, and vector memtables allow no more.
+    // Only one thread writes, and vector memtables don't support concurrent writes.
     db.set_allow_concurrent_memtable_write(false);
-    // Visibility after the fsync rests on these two staying off.
+    // Both must stay off, so that a commit becomes visible only after its fsync.
     db.set_enable_pipelined_write(false);
     db.set_unordered_write(false);
     db.set_log_level(LogLevel::Warn);
@@ -143,17 +143,18 @@ pub(super) fn database(
     db
 }
 
-/// Starts the threads for flushes and compactions, which RocksDB would start itself, at the priority of
-/// repair and streams: at full priority a compaction holds requests up for tens of milliseconds where there
-/// are few cores. At the least priority, the only lower one that RocksDB offers, a flush takes many seconds
-/// while requests leave no processor free, and writes stand still once three memtables are full.
+/// Starts RocksDB's flush and compaction threads at the priority of repair and streams.
+///
+/// RocksDB itself offers only full and lowest priority. At full priority, a compaction delays requests by tens of
+/// milliseconds on machines with few cores. At the lowest, a flush takes many seconds while requests use all
+/// processors, and writes stall once three memtables are full.
 fn start_background_threads(jobs: i32) {
     let priority = priority::below_this_thread();
     let start = move || {
-        // Threads inherit it.
+        // New threads inherit this thread's priority.
         priority::take(priority, "flushes and compactions");
         let Ok(mut env) = Env::new() else { return };
-        // As many as it would start (`DBImpl::GetBGJobLimits`).
+        // The same numbers of threads that RocksDB would start (`DBImpl::GetBGJobLimits`).
         let flushes = (jobs / 4).max(1);
         env.set_high_priority_background_threads(flushes);
         env.set_low_priority_background_threads((jobs - flushes).max(1));
@@ -164,16 +165,16 @@ fn start_background_threads(jobs: i32) {
     }
 }
 
-/// Whether a space is written often and read seldom. That holds for digests: they are written with each
-/// record, and read only to compare replicas. Its memtable is unsorted, so each read sorts a copy; the
-/// memtable is flushed before that has cost too much: see [`MOST_SORTED`].
+/// Whether a space is written often and read seldom. Digests are: they are written with each record, and read only to
+/// compare replicas. Such a space has an unsorted memtable, so each read sorts a copy. [`MOST_SORTED`] bounds that
+/// cost.
 pub(super) const fn is_seldom_read(space: Space) -> bool {
     matches!(space, Space::Trees)
 }
 
-/// How many memtable entries reads may sort in all, at about 0.2 microseconds each, before the memtable is
-/// flushed. A flush costs some fsyncs, which clients' writes wait for: too much for the few reads of a ring
-/// that changes, and little for a repair.
+/// The total number of memtable entries that reads may sort, at about 0.2 microseconds each, before the memtable is
+/// flushed. A flush costs some fsyncs, which delay clients' writes. That pays off for a repair, but not for the few
+/// reads of a transition.
 pub(super) const MOST_SORTED: u64 = 1 << 17;
 
 /// Options of one space's column family.
@@ -194,18 +195,18 @@ pub(super) fn family(space: Space, shared: &SharedOptions) -> Options {
     if space == Space::Records {
         let has_bucket = |key: &[u8]| begin_with_bucket(key).is_some();
         let transform = |key| begin_with_bucket(key).unwrap_or(key);
-        // The name is stored in each data file: one with another name is read as if its filter knew no buckets.
+        // Each data file stores this name. The prefix filter of a file with a different name is ignored.
         let buckets = SliceTransform::create("starling.bucket", transform, Some(has_bucket));
         family.set_prefix_extractor(buckets);
     }
     family.set_level_compaction_dynamic_level_bytes(true);
     family.set_compression_per_level(&COMPRESSION);
-    // A compaction needs free space for its result before it frees any. Small ones still fit into what is free when a
-    // node refuses writes (`storage.min_free_bytes`).
+    // A compaction needs space for its output before it frees any. Small compactions still fit into the space that is
+    // left when a node refuses writes (`storage.min_free_bytes`).
     family.set_target_file_size_base(shared.file_bytes);
     family.set_max_bytes_for_level_base(2 * shared.file_bytes);
     family.set_max_compaction_bytes(2 * shared.file_bytes);
-    // A data file in which at least half of the entries are deletions is compacted by itself: see `tidy`.
+    // A data file in which at least half of the entries are deletions is compacted automatically: see `tidy`.
     family.add_compact_on_deletion_collector_factory(0, 0, 0.5);
     family
 }
@@ -218,7 +219,7 @@ pub(super) fn unused() -> Options {
     family
 }
 
-/// What the key of a record begins with, up to the end of its bucket.
+/// The prefix of a record key, up to and including the bucket.
 pub(super) fn begin_with_bucket(key: &[u8]) -> Option<&[u8]> {
     let bucket = key.get(VNODE_PREFIX_BYTES..)?.iter().position(|byte| *byte == 0)?;
     Some(&key[..=VNODE_PREFIX_BYTES + bucket])
@@ -227,14 +228,14 @@ pub(super) fn begin_with_bucket(key: &[u8]) -> Option<&[u8]> {
 fn table(shared: &SharedOptions) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&shared.block_cache);
-    // That of release 0.1.0, which takes a newer one for damage.
+    // The format of release 0.1.0, which treats newer formats as corruption.
     table.set_format_version(7);
     table.set_block_size(4 * KIB);
     table.set_bloom_filter(10.0, false);
     table.set_whole_key_filtering(true);
     table.set_optimize_filters_for_memory(true);
-    // Indexes and filters in partitions, in the cache: memory stays bounded however many keys
-    // there are. Only their small top levels, and those of fresh files, are pinned.
+    // Partition indexes and filters, and keep them in the block cache, so that memory stays bounded for any number of
+    // keys. Only their small top levels, and the indexes and filters of fresh files, are pinned.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_metadata_block_size(4 * KIB);

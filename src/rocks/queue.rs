@@ -7,12 +7,12 @@ use tokio::sync::oneshot;
 
 use starling_storage::{Batch, CommitError, NotAppliedCause, Syncing};
 
-/// The most that may wait. Beyond it commits are refused: they would only wait longer than their deadline. It is more than
-/// what clients may have under way on a few nodes, so that one large value does not keep all others out.
+/// The capacity of the queue. Further commits are refused, because they would miss their deadlines anyway. It exceeds
+/// the data that clients may have in flight on a few nodes, so one large value does not block all others.
 const QUEUE_BATCHES: usize = 65_536;
 const QUEUE_BYTES: usize = 256 << 20;
 
-/// The most that is written, and fsynced, at once. A single larger batch is written alone.
+/// The limits of one group commit. A single larger batch is written alone.
 const COMMIT_BATCHES: usize = 1_024;
 const COMMIT_BYTES: usize = 4 << 20;
 
@@ -23,7 +23,7 @@ pub(super) struct Waiting {
     pub(super) done: oneshot::Sender<Written>,
 }
 
-/// What became of a batch.
+/// The outcome of a batch.
 pub(super) struct Written {
     pub(super) outcome: Result<(), CommitError>,
     /// Sent back so that the committing thread frees it: freeing memory on another thread is expensive.
@@ -46,7 +46,7 @@ struct QueueState {
     refused: u64,
 }
 
-/// How much waits now, and how much was ever refused.
+/// The current size of the queue, and the total number of refused batches.
 pub(super) struct Fill {
     pub(super) batches: u64,
     pub(super) bytes: u64,
@@ -62,7 +62,7 @@ impl Queue {
             return Err(NotAppliedCause::Closed);
         }
         let bytes = waiting.batch.bytes();
-        // A batch beyond the bound is taken by an empty queue: else it could never be written.
+        // An empty queue accepts an oversized batch, which could otherwise never be written.
         let full = state.waiting.len() >= QUEUE_BATCHES || state.bytes + bytes > QUEUE_BYTES;
         if full && !state.waiting.is_empty() {
             state.refused += 1;
@@ -78,8 +78,8 @@ impl Queue {
         self.changed.notify_one();
     }
 
-    /// Moves all that waits, up to the bounds of a group, into `commit`. Waits until there is
-    /// something; `false`: the queue is closed and drained.
+    /// Moves queued batches into `commit`, up to the limits of a group commit. Blocks while the queue is empty. Returns
+    /// `false` once the queue is closed and drained.
     pub(super) fn pop_commit(&self, commit: &mut Vec<Waiting>) -> bool {
         let mut state = self.lock();
         while state.waiting.is_empty() {
@@ -104,13 +104,13 @@ impl Queue {
         true
     }
 
-    /// Refuses everything from now on; what waits is still written.
+    /// Refuses new batches. Queued batches are still written.
     pub(super) fn close(&self) {
         self.lock().closed = true;
         self.changed.notify_all();
     }
 
-    /// Closes the queue and drops what waits: the writer is gone. The dropped senders tell the callers.
+    /// Closes the queue and drops its batches, because the writer is gone. Callers see their channels close.
     pub(super) fn abandon(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -127,7 +127,7 @@ impl Queue {
         }
     }
 
-    /// Nothing panics under the lock half way through a change.
+    /// Ignores poisoning: no code under this lock panics in the middle of an update.
     fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -20,8 +20,8 @@ use super::monitor::damaged_file;
 use super::open::Database;
 use super::options::{self, begin_with_bucket};
 
-/// Every block read from the disk is held against its checksum. No data file is left out for what its filter says of
-/// buckets: see [`walk`].
+/// Options that verify the checksum of every block read from disk. They skip no data file by its bucket prefix filter:
+/// see [`walk`].
 pub(super) fn checked() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);
@@ -29,15 +29,15 @@ pub(super) fn checked() -> ReadOptions {
     options
 }
 
-/// Options that never lead to the disk.
+/// Options for reads that never touch the disk.
 pub(super) fn memory_only() -> ReadOptions {
     let mut options = checked();
     options.set_read_tier(ReadTier::BlockCache);
     options
 }
 
-/// Flushes the memtable of a seldom read space once reads have sorted much of it: a memtable that is being
-/// flushed is sorted once, not for each read. If the flush can't be started, reads are only slower.
+/// Flushes the memtable of a seldom-read space once reads have sorted too many of its entries. A memtable that is being
+/// flushed is sorted only once, not for each read. If the flush can't be started, reads are merely slower.
 fn prepare(database: &Database, space: Space) {
     if !options::is_seldom_read(space) {
         return;
@@ -53,7 +53,7 @@ fn prepare(database: &Database, space: Space) {
     let mut options = FlushOptions::default();
     options.set_wait(false);
     if let Err(error) = database.db().flush_cf_opt(family, &options) {
-        tracing::warn!(%error, space = space.name(), "a memtable could not be sent to a file");
+        tracing::warn!(%error, space = space.name(), "could not start the flush of a memtable");
     }
 }
 
@@ -108,8 +108,8 @@ pub(super) fn get(
 
 /// Reads one page over several ranges; may wait for the disk.
 ///
-/// The records beside a range may be large. So a range of one bucket touches no data file that has nothing of it, by what
-/// the filters say, and no range touches what stands behind its end, but for what shares a block with its last record.
+/// Neighbouring records may be large, so the scan avoids them. For a range within one bucket, prefix filters skip the
+/// data files without that bucket. No scan reads past the block with the range's last record.
 pub(super) fn walk(
     database: &Database,
     space: Space,
@@ -142,7 +142,7 @@ pub(super) fn walk_at(
         let mut entries = database.db().raw_iterator_cf_opt(database.family(space), options);
         match order {
             Order::Ascending => entries.seek(&range.start),
-            // Below the upper bound.
+            // The last key below the upper bound.
             Order::Descending => entries.seek_to_last(),
         }
         while let Some((key, value)) = entries.item() {
@@ -154,7 +154,7 @@ pub(super) fn walk_at(
                 Order::Descending => entries.prev(),
             }
         }
-        // The end of the range and a failure look alike to the loop.
+        // The loop also ends on an error.
         entries.status().map_err(|error| read_error(database, space, &error))?;
     }
     Ok(page.finish())
@@ -177,7 +177,7 @@ pub(super) fn scan_each(
 ) -> Result<Vec<Entries>, ReadError> {
     prepare(database, space);
     options.fill_cache(false);
-    // One iterator for all: making one costs more than a short range.
+    // Share one iterator: creating one costs more than reading a short range.
     let mut iterator = database.db().raw_iterator_cf_opt(database.family(space), options);
     let (mut read, mut count) = (Vec::new(), 0);
     for range in ranges {

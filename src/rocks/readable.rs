@@ -1,8 +1,7 @@
-//! Finds what can be read of a range in which something is damaged.
+//! Finds the readable parts of a damaged key range.
 //!
-//! An iterator ends at the first damaged block, in either direction, and doesn't say where the next sound
-//! one begins. So the range is read from both ends. The gap that is left is tried from its middle, and so
-//! are the gaps that are left then.
+//! An iterator stops at the first damaged block, in either direction, and doesn't say where the next intact block
+//! begins. So the range is read from both ends, and the remaining gap is bisected repeatedly.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,11 +18,10 @@ type Key = Vec<u8>;
 /// A first and a last key.
 type Part = (Key, Key);
 
-/// How many middles are tried for a range. Data between two damaged blocks is found unless it is a very
-/// small part of the gap around it.
+/// The maximum number of bisections for a range. Data between two damaged blocks is found unless it is a very small
+/// part of the gap around it.
 const TRIES: u32 = 1_024;
 
-/// See the module's head.
 pub(super) struct Readable<'a> {
     database: &'a Database,
     space: Space,
@@ -32,7 +30,7 @@ pub(super) struct Readable<'a> {
     damaged: BTreeSet<u64>,
 }
 
-/// The keys that were read from one key on, up or down.
+/// A run of keys that were read in one direction.
 struct Run {
     /// The first key that was read, and the last one.
     read: Option<(Key, Key)>,
@@ -50,7 +48,7 @@ impl<'a> Readable<'a> {
         self.damaged
     }
 
-    /// The parts of a range that can be read, in order. Both bounds belong to the range.
+    /// The readable parts of `first..=last`, in order.
     pub(super) fn parts_of(&mut self, first: &[u8], last: &[u8]) -> Vec<Part> {
         let mut parts = Vec::new();
         let mut gaps: VecDeque<Part> = self.read_from_ends(first, last, &mut parts).into();
@@ -89,13 +87,13 @@ impl<'a> Readable<'a> {
         if upper.is_whole { Vec::new() } else { vec![(below, above)] }
     }
 
-    /// Reads up from a key for as long as keys belong to what is wanted.
+    /// Reads upwards from a key while `belongs` is true.
     fn read_up(&mut self, from: &[u8], belongs: impl Fn(&[u8]) -> bool) -> Run {
         self.iterator.seek(from);
         self.run(belongs, DBRawIteratorWithThreadMode::next)
     }
 
-    /// Reads down from a key to another one, which is left out.
+    /// Reads downwards from `from` to `to`, excluding `to`.
     fn read_down(&mut self, from: &[u8], to: &[u8]) -> Run {
         self.iterator.seek_for_prev(from);
         self.run(|key| key > to, DBRawIteratorWithThreadMode::prev)
@@ -120,7 +118,7 @@ impl<'a> Readable<'a> {
         Run { read, is_whole: self.is_sound() }
     }
 
-    /// Hands out what is stored from one key to another, both included, in order and as far as it can be read.
+    /// Calls `found` for each readable entry in `first..=last`, in order.
     pub(super) fn walk(&mut self, first: &[u8], last: &[u8], mut found: impl FnMut(&[u8], &[u8])) {
         let mut highest: Option<Key> = None;
         self.iterator.seek(first);
@@ -135,7 +133,7 @@ impl<'a> Readable<'a> {
         if self.is_sound() {
             return;
         }
-        // Reading up, a damaged block hides the keys of other files that stand just before it.
+        // Read backwards too: in a forward scan, a damaged block hides other files' keys just before it.
         let is_new = |key: &[u8]| highest.as_deref().map_or(key >= first, |highest| key > highest);
         let mut rest = Vec::new();
         self.iterator.seek_for_prev(last);
@@ -147,7 +145,7 @@ impl<'a> Readable<'a> {
         rest.iter().rev().for_each(|(key, value)| found(key, value));
     }
 
-    /// Whether the iterator ended without an error. A failed one is of no more use, and is replaced.
+    /// Whether the iterator ended without an error. A failed iterator is unusable, and is replaced.
     fn is_sound(&mut self) -> bool {
         match self.iterator.status() {
             Ok(()) => true,
@@ -166,12 +164,12 @@ fn iterator_over(database: &Database, space: Space) -> DBRawIteratorWithThreadMo
     database.db().raw_iterator_cf_opt(database.family(space), options)
 }
 
-/// A key about half way between two others; `None`: there is nothing between them worth looking for.
+/// A key about halfway between two others; `None` if they are too close.
 fn middle(below: &[u8], above: &[u8]) -> Option<Key> {
     const LONGEST: usize = 64;
     let length = (below.len().max(above.len()) + 1).min(LONGEST);
     let digit = |key: &[u8], at: usize| u16::from(key.get(at).copied().unwrap_or_default());
-    // Both are read as fractions, added and halved.
+    // Treat both keys as base-256 fractions, and average them.
     let mut carry = 0;
     let mut sum: Vec<u16> = vec![0; length + 1];
     for at in (0..length).rev() {

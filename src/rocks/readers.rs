@@ -1,8 +1,8 @@
-//! Reads of single keys that the cache could not answer.
+//! Schedules single-key reads that missed the cache.
 //!
-//! Mostly the system still has the blocks in memory, and a read takes less time than waking a thread for
-//! it. So one thread serves all waiting reads in turn. Others join it once reads wait for the disk itself,
-//! or when too many wait.
+//! The blocks are usually in the page cache, so a read takes less time than waking a thread. One thread therefore
+//! serves all queued reads in turn. More threads join once reads have to wait for the disk, or when the queue grows
+//! long.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,10 +25,10 @@ const QUICK_READS: usize = 16;
 const LOOKS: u32 = 64;
 /// Below this hit rate, lookups in memory cost more than they save.
 const WORTHWHILE: u32 = u32::MAX / 4;
-/// However low the rate is, one of this many reads looks in memory: the rate may change.
+/// However low the hit rate is, one in this many reads checks memory, so that a rise is noticed.
 const LOOKS_AT_LEAST: u32 = 16;
 
-/// How often a lookup in the blocks in memory has found a record lately.
+/// The recent hit rate of memory-only lookups of records.
 ///
 /// A miss costs a walk through filters and indexes, which the read from disk then repeats.
 #[derive(Default)]
@@ -52,10 +52,10 @@ impl HitRate {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 pub(super) type ValueRead = Result<Option<Bytes>, ReadError>;
 
-/// A key that somebody waits for.
+/// A queued read.
 pub(super) struct Wanted {
     pub(super) space: Space,
     pub(super) key: Bytes,
@@ -71,16 +71,16 @@ pub(super) struct Readers {
 #[derive(Default)]
 struct ReadersState {
     waiting: VecDeque<Wanted>,
-    /// Threads that were called and have not ended.
+    /// The number of threads that were requested and have not finished.
     called: usize,
-    /// Those of them that are reading.
+    /// How many of the requested threads are in a read now.
     reading: usize,
     /// Whether the last read has waited for the disk.
     is_slow: bool,
 }
 
 impl ReadersState {
-    /// Whether one more thread is worth waking. If so, it counts as called.
+    /// Whether another thread is worth waking. If so, adds it to `called`.
     fn calls(&mut self) -> bool {
         let coming = self.called - self.reading;
         let waiting = self.waiting.len();
@@ -108,13 +108,13 @@ impl Readers {
         calls.then(|| Shift::new(self))
     }
 
-    /// Nothing panics under the lock half way through a change.
+    /// Ignores poisoning: no code under this lock panics in the middle of an update.
     fn lock(&self) -> MutexGuard<'_, ReadersState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The work of one thread, until no read waits. If the last shift is dropped early, the reads that wait
+/// One thread's run of reads, which lasts until the queue is empty. If the last shift is dropped early, queued reads
 /// fail instead of hanging.
 pub(super) struct Shift {
     readers: Arc<Readers>,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn few_look_where_nothing_is_found_until_something_is() {
+    fn memory_lookups_become_rare_until_they_hit_again() {
         let rate = HitRate::default();
         let looks = |found| {
             let looks = |_: &u32| rate.is_worth_a_look().then(|| rate.count(found)).is_some();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn one_thread_takes_all_quick_reads_and_is_called_again_after_them() {
+    fn one_thread_serves_all_quick_reads_and_is_restarted_for_later_ones() {
         let readers = Arc::<Readers>::default();
         let (mut shifts, _waiting) = push(&readers, QUICK_READS - 1);
         assert_eq!(shifts.len(), 1);
@@ -214,13 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn others_join_when_too_many_wait() {
+    fn threads_are_added_when_the_queue_is_long() {
         let readers = Arc::<Readers>::default();
         assert_eq!(push(&readers, 3 * QUICK_READS).0.len(), 3);
     }
 
     #[test]
-    fn each_read_has_a_thread_while_they_wait_for_the_disk() {
+    fn each_read_gets_a_thread_while_reads_are_slow() {
         let readers = Arc::<Readers>::default();
         let (mut first, _waiting) = push(&readers, 3);
         first[0].next();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn one_more_is_called_past_a_read_that_hangs() {
+    fn a_thread_is_added_when_a_read_hangs() {
         let readers = Arc::<Readers>::default();
         let (mut hanging, _waiting) = push(&readers, 2);
         assert!(readers.hurry().is_none(), "a thread is on its way");
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_waits_for_is_not_read() {
+    fn cancelled_reads_are_skipped() {
         let readers = Arc::<Readers>::default();
         let (mut shifts, waiting) = push(&readers, 3);
         drop(waiting);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_thread_that_never_came() {
+    fn queued_reads_fail_if_their_thread_never_starts() {
         let readers = Arc::<Readers>::default();
         let (wanted, mut found) = wanted();
         drop(readers.push(wanted).expect("the first one"));

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The last five, the newest first. Their median ignores one or two outliers.
+/// The durations of the last five fsyncs, the newest first. Their median ignores one or two outliers.
 #[derive(Debug, Default)]
 pub(super) struct RecentSyncs(Mutex<[Duration; 5]>);
 

@@ -1,11 +1,11 @@
-//! The records that were read or written last, in memory.
+//! An in-memory cache of recently read or written records.
 //!
 //! To find a key RocksDB walks a skip list or the blocks of files, which costs ten times as much as this
 //! cache; and a write reads its key's record more than once on each replica.
 //!
-//! The cache never differs from what a read of the database shows. While a write of a key is under way, the
-//! key's whole set answers nothing, because only the database knows when the write is visible. What a
-//! reader found in the database is cached only if no write to the set has begun since before it looked.
+//! The cache always agrees with the database. While a key is being written, its whole set reports misses, because only
+//! the database knows when the write becomes visible. The result of a database read is cached only if no write to the
+//! set has begun since the cache miss.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -14,16 +14,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use starling_storage::{Batch, BatchEntry, Space};
 
-/// The most that one set holds. Its keys are searched one by one, so a larger set is slower.
+/// The capacity of one set. Its keys are searched linearly, so a larger set is slower.
 const SET_BYTES: usize = 8 << 10;
-/// The most that one entry takes. A few large ones would leave no room for others, and the lookup is a
-/// small part of their cost.
+/// The size limit of an entry. A few large records would evict all others, and the lookup is only a small part of the
+/// cost of reading them.
 const MOST_BYTES: usize = SET_BYTES / 2;
-/// What an entry takes beside its key and value, about.
+/// The approximate overhead of an entry, beyond its key and value.
 const ENTRY_BYTES: usize = 128;
 
-/// A bounded number of records, in sets by the hashes of their keys; each set forgets what was used
-/// longest ago.
+/// A bounded, set-associative cache. A key's hash selects its set, and each set evicts its least recently used entries.
 pub(super) struct RecordCache {
     sets: Box<[Mutex<Set>]>,
 }
@@ -42,19 +41,19 @@ struct Set {
 struct Entry {
     hash: u64,
     key: Bytes,
-    /// `None`: the database has none.
+    /// `None` if the key is not in the database.
     value: Option<Bytes>,
 }
 
-/// What the cache knows of a key.
+/// The result of a cache lookup.
 pub(super) enum Known {
-    /// What the database holds.
+    /// A hit: the database's value, or `None` if the key is absent.
     Value(Option<Bytes>),
-    /// Only the database knows.
+    /// A miss: the caller has to read the database.
     Nothing(Moment),
 }
 
-/// When a read of the database began, as the set's count of changes; `None` during a change.
+/// The set's `begun` counter at the time of a miss; `None` during a change.
 pub(super) struct Moment(Option<u64>);
 
 impl Entry {
@@ -69,7 +68,6 @@ impl RecordCache {
         Self { sets: (0..(bytes / SET_BYTES).max(1)).map(|_| Mutex::default()).collect() }
     }
 
-    /// What the cache knows of a key now.
     pub(super) fn get(&self, key: &[u8]) -> Known {
         let hash = xxh3_64(key);
         let mut set = self.set(hash);
@@ -82,7 +80,7 @@ impl RecordCache {
         }
     }
 
-    /// Caches what a read of the database found, for a key that was not cached.
+    /// Caches the result of a database read, unless the set has changed since the miss.
     pub(super) fn keep(&self, since: &Moment, key: &[u8], value: Option<&Bytes>) {
         let hash = xxh3_64(key);
         let mut set = self.set(hash);
@@ -91,8 +89,7 @@ impl RecordCache {
         }
     }
 
-    /// Drops a key, or all of them, and keeps reads under way from caching what they found: the disk may be
-    /// damaged.
+    /// Evicts a key, or all keys, because the disk may be damaged. Also keeps running reads from caching their results.
     pub(super) fn forget(&self, key: Option<&[u8]>) {
         match key {
             Some(key) => {
@@ -120,7 +117,7 @@ impl RecordCache {
         if changes()
             .any(|change| matches!(change, BatchEntry::DeleteRange { space: Space::Records, .. }))
         {
-            // This drops whole vnodes, often many at once: clearing all sets is cheaper than searching for
+            // Range deletions drop whole vnodes, often many at once. Clearing all sets is cheaper than searching for
             // their keys.
             self.sets.iter().for_each(|set| lock(set).begin());
             let written = write();
@@ -158,7 +155,7 @@ impl RecordCache {
     }
 }
 
-/// Nothing panics under the lock half way through a change.
+/// Ignores poisoning: no code under this lock panics in the middle of an update.
 fn lock(set: &Mutex<Set>) -> MutexGuard<'_, Set> {
     set.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -240,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_known_once_it_is_visible() {
+    fn a_write_is_cached_once_it_is_visible() {
         let cache = RecordCache::new(0);
         let (first, second) = (put("k", "1"), put("k", "2"));
         change(&cache, &first);
@@ -254,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_failed_write_nothing_is_known() {
+    fn a_failed_write_evicts_its_key() {
         let cache = RecordCache::new(0);
         change(&cache, &put("k", "1"));
         assert_eq!(cache.change([&put("k", "2")].into_iter(), || FAILED), FAILED);
@@ -262,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_was_overtaken_by_a_write_leaves_nothing() {
+    fn a_read_that_was_overtaken_by_a_write_is_not_cached() {
         let cache = RecordCache::new(0);
         let found = Bytes::from_static(b"old");
         let Known::Nothing(before) = cache.get(b"k") else { panic!("nothing is known yet") };
@@ -302,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_damaged_is_forgotten() {
+    fn possibly_damaged_records_are_evicted() {
         let cache = RecordCache::new(1 << 20);
         for key in ["a", "b", "c"] {
             change(&cache, &put(key, "1"));
@@ -321,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn other_spaces_are_not_in_it() {
+    fn other_spaces_are_not_cached() {
         let cache = RecordCache::new(0);
         let mut batch = Batch::new();
         batch.put(Space::Trees, "k", "1");
@@ -330,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_bounded_and_forgets_what_was_used_longest_ago() {
+    fn a_set_is_bounded_and_evicts_the_least_recently_used_entry() {
         let cache = RecordCache::new(0);
         let keys = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
         for key in keys {

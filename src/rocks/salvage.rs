@@ -1,4 +1,4 @@
-//! Replaces damaged data files by what can be read of them, before a store is opened.
+//! Replaces damaged data files by their readable contents, before a store is opened.
 //!
 //! Removing a file loses more than its own values: older values that it had overwritten or deleted become
 //! visible again. So there are three steps, each safe to repeat after a crash:
@@ -28,7 +28,7 @@ use super::open::{Database, io_error, sync_dir};
 use super::options::{self, SharedOptions};
 use super::readable::Readable;
 
-/// Holds the ranges that are doubtful.
+/// The file that lists the doubtful ranges.
 pub(super) const DOUBTS_FILE: &str = "DOUBTS";
 
 const DOUBTS_FORMAT: u8 = 1;
@@ -36,7 +36,7 @@ const DOUBTS_FORMAT: u8 = 1;
 /// Name prefix of new files until the database has imported them.
 const NEW_FILE: &str = "salvaged";
 
-/// A [`Doubtful`] range as it is kept.
+/// The stored form of a [`Doubtful`] range.
 #[derive(Serialize, Deserialize)]
 struct KeptDoubt {
     space: String,
@@ -56,14 +56,14 @@ pub(super) fn replace(
     let live = database.db().live_files().map_err(|error| engine_error(dir, &error))?;
     let (mut open, mut replaced) = (damaged, BTreeMap::new());
     while let Some(number) = open.pop_first() {
-        // It may be gone: compacted after all, or replaced before a crash.
+        // The file may be gone: it was compacted after all, or replaced before a crash.
         let Some(file) = live.iter().find(|file| number_of(file) == Some(number)) else { continue };
         let doubt = doubt_of(dir, file)?;
         check_room(dir, &database, number)?;
         tracing::warn!(
             file = number,
             space = doubt.space.name(),
-            "a data file is damaged; what can be read of it is saved"
+            "a data file is damaged; salvaging its readable parts"
         );
         let saved = save(dir, &database, shared, &doubt);
         // Delete the partial files: they use the space that the next attempt needs.
@@ -88,7 +88,7 @@ pub(super) fn clear(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Fails where the disk would be full before all is saved.
+/// Fails if the disk lacks the space to salvage the file.
 fn check_room(dir: &Path, database: &Database, number: u64) -> Result<(), OpenError> {
     let needed = bytes_beside(database, number);
     let free = monitor::free_bytes(dir).map_err(|error| io_error(dir, &error))?;
@@ -96,11 +96,11 @@ fn check_room(dir: &Path, database: &Database, number: u64) -> Result<(), OpenEr
         return Ok(());
     }
     let what =
-        format!("a data file is damaged; to replace it takes {needed} bytes, and {free} are free");
+        format!("a data file is damaged; replacing it takes {needed} bytes, and {free} are free");
     Err(OpenError::Io { dir: dir.into(), cause: EngineError::new(&what) })
 }
 
-/// How many bytes of data files lie in a file's range, itself included: [`replace`] copies at most so much.
+/// The total size of the data files that overlap a file, including itself. [`replace`] copies at most this much.
 pub(super) fn bytes_beside(database: &Database, number: u64) -> u64 {
     let live = database.db().live_files().unwrap_or_default();
     let Some(file) = live.iter().find(|file| number_of(file) == Some(number)) else { return 0 };
@@ -112,8 +112,8 @@ pub(super) fn bytes_beside(database: &Database, number: u64) -> u64 {
     live.iter().filter(is_beside).map(|other| other.size as u64).sum()
 }
 
-/// How many bytes it takes to replace a damaged file. `None`: it is gone, or holds the node's own metadata, which no other
-/// data can replace: until a restart the node goes on by what it has in memory.
+/// The space needed to replace a damaged file. `None` if the file is gone, or holds the node's own metadata. That can't
+/// be replaced, and the node uses its in-memory copy until it restarts.
 pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
     let live = database.db().live_files().unwrap_or_default();
     let file = live.iter().find(|file| number_of(file) == Some(number))?;
@@ -121,7 +121,7 @@ pub(super) fn room_to_replace(database: &Database, number: u64) -> Option<u64> {
     (!is_own).then(|| bytes_beside(database, number))
 }
 
-/// Removes a file that keeps the database from being opened at all: nothing of it can be read.
+/// Removes a completely unreadable file that keeps the database from being opened.
 pub(super) fn give_up(dir: &Path, shared: &SharedOptions, number: u64) -> Result<(), OpenError> {
     let mut lenient = Options::default();
     lenient.set_paranoid_checks(false);
@@ -132,7 +132,7 @@ pub(super) fn give_up(dir: &Path, shared: &SharedOptions, number: u64) -> Result
         .and_then(|database| database.live_files())
         .map_err(|error| engine_error(dir, &error))?;
     let file = live.iter().find(|file| number_of(file) == Some(number));
-    tracing::warn!(file = number, "a data file can't be opened, and is given up");
+    tracing::warn!(file = number, "a data file can't be opened, and is removed");
     take_out(dir, file)
 }
 
@@ -175,7 +175,7 @@ fn number_of(file: &LiveFile) -> Option<u64> {
     file.name.trim_start_matches('/').strip_suffix(".sst")?.parse().ok()
 }
 
-/// Writes what can be read of a range into new files of the database. Returns which files could not be read.
+/// Copies the readable entries of a range into new files of the database. Returns the files that could not be read.
 fn save(
     dir: &Path,
     database: &Database,
@@ -197,7 +197,7 @@ fn save(
             is_empty = false;
         });
         if is_empty {
-            // The part could be read a moment ago. RocksDB takes no file without entries.
+            // The part has just become unreadable, and RocksDB rejects an empty file.
             continue;
         }
         copied.and_then(|()| writer.finish()).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Snapshots of the database. The database keeps them itself, so that one which is still held does not keep it open.
+//! Snapshots of the database. The database owns them, so that a leftover handle does not keep it open.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::{Inner, read};
 use starling_storage::{BoxFuture, KeyRange, Page, ReadError, ScanLimit, Snapshot, Space};
 use starling_types::Order;
 
-/// Names a snapshot that the database keeps, and releases it when it is dropped.
+/// A handle on a snapshot that the database owns. Dropping the handle releases the snapshot.
 pub(super) struct RocksSnapshot {
     inner: Arc<Inner>,
     number: u64,

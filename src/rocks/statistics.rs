@@ -1,4 +1,4 @@
-//! Where the figures of [`StoreStatistics`] come from.
+//! Collects the figures of [`StoreStatistics`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -56,12 +56,12 @@ pub(super) fn of_engine(database: &Database, cache: &Cache, statistics: &mut Sto
     statistics.pending_compaction_bytes = sum(ESTIMATE_PENDING_COMPACTION_BYTES);
     statistics.estimated_keys = sum(ESTIMATE_NUM_KEYS);
     statistics.block_cache_bytes = cache.get_usage() as u64;
-    // These two are of the database, whichever family is asked.
+    // These two properties apply to the whole database, so any family will do.
     statistics.delayed_write_rate = property(database, Space::Records, ACTUAL_DELAYED_WRITE_RATE);
     statistics.writes_stopped = property(database, Space::Records, IS_WRITE_STOPPED) != 0;
 }
 
-/// The size of the data that is in no data file yet.
+/// The size of the unflushed data.
 pub(super) fn memtable_bytes(database: &Database) -> u64 {
     sum(database, CUR_SIZE_ALL_MEM_TABLES)
 }

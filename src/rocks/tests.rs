@@ -1,4 +1,4 @@
-//! What holds of every store, run against each implementation, and what a restart finds.
+//! Tests of the `Store` contract, run against each implementation, and of recovery after a restart.
 
 mod crash;
 mod damage;

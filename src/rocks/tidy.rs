@@ -1,12 +1,12 @@
-//! Looks after the data files: frees the space of deleted data and of replaced files without waiting for new
-//! writes, and notices a failed compaction before a client's write does.
+//! Maintains the data files: frees the space of deleted data and of replaced files without waiting for new writes, and
+//! notices a failed compaction before a client's write does.
 //!
-//! RocksDB frees deleted data when it compacts the file with the deletion into those with the data. Files
-//! of mostly deletions are compacted by themselves (see `options::family`), but a memtable is flushed only
-//! when it is full. So a memtable with many deletions is flushed once no more of them come.
+//! RocksDB frees deleted data when it compacts a deletion together with that data. Files of mostly deletions are
+//! compacted automatically (see `options::family`), but a memtable is flushed only when it is full. So this module
+//! flushes a memtable with many deletions once the deletions stop.
 //!
-//! A file that was still being read when a compaction had replaced it is deleted by the next flush or
-//! compaction. While a full disk refuses writes there is none, and such files could be what fills it.
+//! If a file is still being read when a compaction replaces it, only the next flush or compaction deletes it. Neither
+//! runs while a full disk refuses writes, although such files may be the reason why the disk is full.
 //!
 //! Dropped vnodes and full disks need more than that: see [`dropped`] and [`cramped`].
 
@@ -28,17 +28,17 @@ use super::monitor::Monitor;
 use super::open::Database;
 use cramped::Cramped;
 
-/// How often it looks.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// A memtable is flushed early if it has at least one deletion for this many keys. Fewer hold less space
-/// than overwritten values take anyway.
+/// A memtable is flushed early if it has at least one deletion per this many keys. Fewer deletions would free less
+/// space than overwritten values waste anyway.
 const KEYS_FOR_EACH_DELETION: u64 = 20;
 
 /// The property with the size of the data files that wait to be deleted (`DB::Properties::kObsoleteSstFilesSize`).
 const REPLACED_BYTES: &str = "rocksdb.obsolete-sst-files-size";
 
-/// The thread that looks; ends when it is stopped.
+/// The handle of the maintenance thread.
 pub(super) struct Tidying {
     database: Arc<Database>,
     stop: Arc<Stop>,
@@ -98,12 +98,12 @@ impl Tidying {
         self.stop.changed.notify_all();
         // The thread may be waiting for a compaction that takes minutes.
         self.database.db().cancel_all_background_work(false);
-        // A panic was printed by its thread.
+        // If the thread panicked, it has already printed the panic.
         let _ = self.thread.join();
     }
 }
 
-/// What the thread remembers from look to look.
+/// The state that the thread keeps between checks.
 struct Looks {
     database: Arc<Database>,
     monitor: Arc<Monitor>,
@@ -116,7 +116,8 @@ struct Looks {
     failures: u64,
     /// How many ranges were deleted since the start.
     ranges: u64,
-    /// How many of them are cleared away. `None`: not even those from before the start.
+    /// The value of `ranges` at the last cleanup. `None` until the first, which also covers ranges from before the
+    /// start.
     cleared_ranges: Option<u64>,
     cramped: Cramped,
 }
@@ -133,7 +134,7 @@ impl Looks {
         self.cramped.look(&self.database, &self.monitor, &self.stop);
     }
 
-    /// Clears deleted ranges away once no more of them come.
+    /// Frees the space of deleted ranges once the range deletions have stopped.
     fn clear_ranges(&mut self) {
         let ranges = self.database.deleted_ranges().load(Ordering::Relaxed);
         let are_more = std::mem::replace(&mut self.ranges, ranges) != ranges;
@@ -151,8 +152,8 @@ impl Looks {
     }
 }
 
-/// Counts the deletions of records in the memtable. If they are many, and still as many as `before`, all
-/// memtables are flushed, so that the log can go, too.
+/// Counts the record deletions in the memtable. If there are many and the count still equals `before`, flushes all
+/// memtables, so that the log can be deleted too.
 fn give_back(database: &Database, before: u64) -> u64 {
     let records = database.family(Space::Records);
     let count = |property| database.db().property_int_value_cf(records, property);
@@ -174,19 +175,19 @@ fn flush_all(database: &Database, waits: bool) {
     options.set_wait(waits);
     let families = database.families();
     if let Err(error) = database.db().flush_cfs_opt(&families, &options) {
-        tracing::warn!(%error, "the space of deleted data can't be given back yet");
+        tracing::warn!(%error, "the space of deleted data can't be freed yet");
     }
 }
 
-/// Deletes the files that compactions have replaced, if as many bytes of them were there `before`. Returns how
-/// many are there.
+/// Deletes the files that compactions have replaced, if their total size still equals `before`. Returns the remaining
+/// size.
 fn delete_replaced(database: &Database, before: u64) -> u64 {
     let found = database.db().property_int_value(REPLACED_BYTES);
     let bytes = found.ok().flatten().unwrap_or_default();
     if bytes == 0 || bytes != before {
         return bytes;
     }
-    // Deletions were never disabled, but this call alone looks for such files.
+    // File deletions were never disabled, but only this call makes RocksDB search for obsolete files.
     if let Err(error) = database.db().enable_file_deletions() {
         tracing::warn!(%error, "replaced data files can't be deleted yet");
     }
@@ -201,7 +202,7 @@ mod tests {
     use super::super::options::{RocksOptions, SharedOptions};
     use super::*;
 
-    /// A read that ends at the wrong moment keeps the files as well.
+    /// Disabling file deletions imitates a read that keeps replaced files alive.
     #[test]
     fn replaced_files_are_deleted_without_another_write() {
         let (dir, options) = (tempfile::tempdir().expect("room"), RocksOptions::default());

@@ -1,5 +1,5 @@
-//! The only thread that writes: it takes all batches that wait, writes them as one group, fsyncs once, and
-//! answers each. Batches that come meanwhile form the next group; the thread never sleeps to gather more.
+//! The only thread that writes. It takes all queued batches, writes them as one group commit, fsyncs once, and notifies
+//! each caller. Batches that arrive meanwhile form the next commit; the thread never sleeps to gather more.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -104,7 +104,7 @@ impl WriterThreads {
 
     /// Waits until the closed queue is drained and both threads are gone.
     pub(super) fn join(self) {
-        // A panic was printed by its thread; the senders it dropped told every caller.
+        // A thread that panicked has printed the panic, and its dropped senders have notified every caller.
         let _ = self.writer.join();
         self.dirty.stop();
         if let Some(syncer) = self.syncer {
@@ -113,8 +113,8 @@ impl WriterThreads {
     }
 }
 
-/// A group and its outcome. Dropping it answers all callers. If there are several, a task of their runtime
-/// drops it: waking each of them from this thread costs more.
+/// A group commit and its outcome. Dropping it notifies all callers. If there are several, a task of their runtime
+/// drops it, which is cheaper than waking each from this thread.
 struct Done {
     commit: Vec<Waiting>,
     outcome: Result<(), CommitError>,
@@ -141,7 +141,7 @@ struct Writer {
     dirty: Arc<Dirty>,
 }
 
-/// However the thread ends, no caller waits for it in vain.
+/// Fails all queued commits when the thread ends for any reason, so that no caller hangs.
 impl Drop for Writer {
     fn drop(&mut self) {
         self.queue.abandon();
@@ -174,8 +174,8 @@ impl Writer {
         // Counted before the write: afterwards, the number could include an unsynced write of another thread.
         let sequence = self.database.db().latest_sequence_number() + writes.len() as u64;
         let started = Instant::now();
-        // RocksDB appends a batch to the log, fsyncs the log (that of earlier, unsynced batches
-        // with it), and only then lets readers see the batch.
+        // RocksDB appends a batch to the log, fsyncs the log (including earlier, unsynced batches), and only then lets
+        // readers see the batch.
         let written = if writes.is_empty() {
             if sync { self.monitor.sync(&self.database) } else { Ok(()) }
         } else {
@@ -197,18 +197,18 @@ impl Writer {
         if deleted_ranges > 0 && written.is_ok() {
             self.database.deleted_ranges().fetch_add(deleted_ranges, Ordering::Relaxed);
         }
-        // RocksDB may refuse all further ones now: see [`Monitor`].
+        // After a failure, RocksDB may refuse all further writes: see [`Monitor`].
         written.map_err(|cause| CommitError::Unknown { cause })
     }
 }
 
-/// About how much a group takes in RocksDB's form.
+/// The approximate size of a group commit in RocksDB's encoding.
 fn encoded_bytes(commit: &[Waiting]) -> usize {
     const HEAD_BYTES: usize = 12;
     commit.iter().fold(HEAD_BYTES, |bytes, waiting| bytes + waiting.batch.bytes())
 }
 
-/// Adds a batch to a group. Returns how many ranges it deletes.
+/// Adds a batch to a group commit. Returns how many ranges it deletes.
 fn append(writes: &mut WriteBatch, batch: &Batch, database: &Database) -> u64 {
     let mut deleted_ranges = 0;
     for change in batch.changes() {
@@ -264,7 +264,7 @@ impl Dirty {
             .changed
             .wait_timeout_while(state, SYNC_INTERVAL, |state| !state.stopped)
             .unwrap_or_else(PoisonError::into_inner);
-        // Cleared before the fsync: what is written during it is due again.
+        // Clear the flag before the fsync, so that writes during the fsync set it again.
         state.dirty = false;
         !state.stopped
     }

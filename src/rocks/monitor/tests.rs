@@ -19,9 +19,9 @@ fn refusing(new_bytes: u64, damaged: Option<u64>) -> (TempDir, Monitor) {
     (dir, monitor)
 }
 
-/// The log keeps what one space has flushed until all spaces have flushed theirs.
+/// The log keeps flushed data until all spaces have flushed, so its size overstates the space needed.
 #[test]
-fn a_log_that_is_longer_than_the_free_room_is_no_hindrance() {
+fn a_log_larger_than_the_free_space_does_not_prevent_reopening() {
     let (dir, monitor) = refusing(1 << 10, None);
     let log = File::create(dir.path().join("000004.log")).expect("a file");
     log.set_len(monitor.free_bytes() * 2).expect("a file may have holes");
@@ -29,13 +29,13 @@ fn a_log_that_is_longer_than_the_free_room_is_no_hindrance() {
 }
 
 #[test]
-fn a_store_is_not_opened_anew_without_room_for_what_is_in_its_log_alone() {
+fn a_store_is_not_reopened_without_space_for_its_unflushed_data() {
     let (_dir, monitor) = refusing(u64::MAX / 2, None);
     assert!(monitor.must_be_opened_anew().is_none());
 }
 
 #[test]
-fn a_damaged_file_is_replaced_once_there_is_room_for_what_is_saved_of_it() {
+fn a_damaged_file_is_replaced_once_there_is_space_to_salvage_it() {
     for (new_bytes, helps) in [(1 << 10, true), (u64::MAX / 2, false)] {
         let (_dir, monitor) = refusing(new_bytes, Some(7));
         monitor.lock().sound_trials = 0;

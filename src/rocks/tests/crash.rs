@@ -1,4 +1,4 @@
-//! What the store in memory keeps through a crash, and the faults that can be planted in it.
+//! Simulated crashes and injected faults of the in-memory store.
 
 use starling_storage::{
     CommitError, CommitFault, Durability, MemoryStore, NotAppliedCause, Store, Syncing,
@@ -7,7 +7,7 @@ use starling_storage::{
 use super::suite::{get, keys, put, puts};
 
 #[tokio::test]
-async fn a_crash_takes_what_was_not_synced() {
+async fn a_crash_loses_unsynced_commits() {
     for (durability, expected) in [
         (Durability::Sync, vec!["1", "2", "3"]),
         (Durability::Interval, vec!["1", "2"]),
@@ -23,7 +23,7 @@ async fn a_crash_takes_what_was_not_synced() {
 }
 
 #[tokio::test]
-async fn what_is_synced_later_survives_with_the_next_that_is_synced() {
+async fn an_unsynced_commit_becomes_durable_with_the_next_fsync() {
     for durability in [Durability::Sync, Durability::Interval, Durability::Os] {
         let store = MemoryStore::new(durability);
         store.commit(puts(&[("1", "")]), Syncing::Later).await.expect("healthy");

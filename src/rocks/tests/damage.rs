@@ -1,4 +1,4 @@
-//! Data files and logs that are damaged: what can be read stays, and what may be wrong is named.
+//! Damaged data files and logs: readable data is kept, and doubtful ranges are reported.
 
 use std::fs;
 use std::ops::Range;
@@ -20,7 +20,7 @@ fn name(key: usize) -> String {
     format!("{key:05}")
 }
 
-/// Can't be compressed: takes as much room in files as it is long.
+/// An incompressible value, so that its size on disk equals its length.
 fn value(key: usize, round: u64) -> Vec<u8> {
     let seed = round << 32 | key as u64;
     let words =
@@ -50,7 +50,7 @@ fn files_with(dir: &Path, extension: &str) -> Vec<PathBuf> {
     files
 }
 
-/// 0 for one that the store has just removed.
+/// Returns 0 for a file that the store has just removed.
 fn size_of(file: &Path) -> u64 {
     fs::metadata(file).map_or(0, |found| found.len())
 }
@@ -117,11 +117,11 @@ async fn is_sound(dir: &Path, store: RocksStore) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_block_costs_no_more_than_what_is_in_it() {
+async fn a_damaged_block_loses_only_its_own_entries() {
     let dir = directory().await;
     let file = largest_file(dir.path());
     let length = size_of(&file) as usize;
-    // Three blocks: what lies between them can be read, too.
+    // Damage three blocks. The data between them must be salvaged too.
     [length / 4, length / 2, length * 3 / 4].into_iter().for_each(|at| flip_byte(&file, at));
     write(dir.path(), 0..0, 3).await;
     let store = open(dir.path(), Durability::Sync);
@@ -146,7 +146,7 @@ async fn a_damaged_block_costs_no_more_than_what_is_in_it() {
 
 /// RocksDB links a new file into the store before it removes the first name. A crash in between leaves both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_was_taken_in_before_a_crash_is_not_written_to() {
+async fn a_file_that_was_imported_before_a_crash_is_not_overwritten() {
     let dir = directory().await;
     let file = largest_file(dir.path());
     fs::hard_link(&file, dir.path().join("salvaged-0.sst")).expect("linked");
@@ -157,9 +157,9 @@ async fn a_file_that_was_taken_in_before_a_crash_is_not_written_to() {
     is_sound(dir.path(), store).await;
 }
 
-/// Just before a damaged block, other files can only be read downwards.
+/// Other files' keys just before a damaged block can be read only by a backward scan.
 #[tokio::test]
-async fn what_stands_beside_a_damaged_block_in_other_files_is_kept() {
+async fn keys_of_other_files_near_a_damaged_block_are_kept() {
     let dir = tempfile::tempdir().expect("room");
     let beside = |key: usize| name(key * 20 + 5);
     for is_damaged in [true, false] {
@@ -189,7 +189,7 @@ async fn what_stands_beside_a_damaged_block_in_other_files_is_kept() {
 }
 
 #[tokio::test]
-async fn a_file_that_can_not_be_opened_takes_nothing_else_along() {
+async fn a_file_that_cannot_be_opened_loses_no_other_data() {
     for damage in [|file: &Path| fs::remove_file(file).expect("there"), cut_short] {
         let dir = directory().await;
         damage(&largest_file(dir.path()));
@@ -210,7 +210,7 @@ fn cut_short(file: &Path) {
 }
 
 #[tokio::test]
-async fn where_the_nodes_own_metadata_was_the_way_out_is_named() {
+async fn the_error_for_damaged_metadata_says_how_to_recover() {
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path(), Durability::Sync);
     let mut batch = Batch::new();
@@ -223,14 +223,14 @@ async fn where_the_nodes_own_metadata_was_the_way_out_is_named() {
     assert!(refused.to_string().contains("--rebuild"), "{refused}");
 }
 
-/// Data files hold some of the commits after the damage already: the log can't simply end there.
+/// Data files already hold some commits from after the damage, so the log can't simply be truncated there.
 #[tokio::test]
-async fn damage_in_an_older_log_is_survived_and_told() {
+async fn damage_in_an_older_log_is_survived_and_reported() {
     const RECORDS: usize = 27_000;
     let dir = tempfile::tempdir().expect("room");
     let options = RocksOptions { memtable_bytes: 16 << 20, ..RocksOptions::default() };
     let store = RocksStore::open(dir.path(), &options).expect("a healthy directory");
-    // The hint is in no data file yet, which keeps the first log when its records are in one.
+    // The unflushed hint keeps the first log alive after its records are flushed.
     let mut batch = Batch::new();
     batch.put(Space::Hints, "hint", "x");
     store.commit(batch, Syncing::Always).await.expect("healthy");
@@ -255,7 +255,7 @@ async fn damage_in_an_older_log_is_survived_and_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_deleted_gives_its_space_back_without_new_writes() {
+async fn the_space_of_deleted_data_is_freed_without_new_writes() {
     let dir = tempfile::tempdir().expect("room");
     write(dir.path(), 0..20_000, 0).await;
     let store = open(dir.path(), Durability::Sync);

@@ -1,4 +1,4 @@
-//! A data directory over several starts: what is kept, what is told apart, what is refused.
+//! A data directory across restarts: persistence, detection of damage, and errors on opening.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
@@ -21,7 +21,7 @@ fn refusal(dir: &Path) -> OpenError {
     RocksStore::open(dir, &RocksOptions::default()).err().expect("refused")
 }
 
-/// What a process that is killed leaves behind: the files as the system has them.
+/// Copies a live directory, as a killed process would leave it.
 pub(super) fn copy_of(dir: &Path) -> TempDir {
     loop {
         let copy = tempfile::tempdir().expect("room");
@@ -31,7 +31,7 @@ pub(super) fn copy_of(dir: &Path) -> TempDir {
             // The store removes files while it runs.
             assert!(copied.is_ok() || !path.exists(), "{copied:?}");
         }
-        // No process leaves files of two moments behind.
+        // Retry if files changed during the copy: a kill leaves the state of a single moment.
         if sizes(dir) == files {
             return copy;
         }
@@ -61,7 +61,7 @@ pub(super) fn flip_byte(file: &Path, at: usize) {
 }
 
 #[tokio::test]
-async fn a_clean_stop_is_found_at_the_very_sequence_it_ended_with() {
+async fn a_cleanly_stopped_store_reopens_at_its_last_sequence() {
     let dir = tempfile::tempdir().expect("room");
     let mut last = 0;
     for start in 0..4 {
@@ -81,7 +81,7 @@ async fn a_clean_stop_is_found_at_the_very_sequence_it_ended_with() {
 }
 
 #[tokio::test]
-async fn a_killed_process_is_found_at_the_sequence_of_its_last_commit() {
+async fn a_killed_store_reopens_at_the_sequence_of_its_last_commit() {
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path(), Durability::Sync);
     put(&store, &[("a", "1"), ("b", "2")]).await;
@@ -120,7 +120,7 @@ async fn a_torn_last_write_costs_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test]
-async fn damage_amid_the_log_is_survived_and_told() {
+async fn damage_in_the_middle_of_the_log_is_survived_and_reported() {
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path(), Durability::Sync);
     put(&store, &[("a", "1")]).await;
@@ -163,13 +163,13 @@ async fn a_damaged_block_is_reported_and_never_served() {
     // RocksDB itself looks at the file only when it compacts it.
     let broken = timeout(Duration::from_secs(60), store.broken()).await.expect("it is told");
     assert!(broken.damaged.is_some(), "{broken:?}");
-    // Known beyond the end of the store, for whoever opens it anew.
+    // The damage is still reported after closing, for the caller that reopens the store.
     store.close().await.expect("healthy");
     assert!(store.is_damaged().is_some_and(|broken| broken.damaged.is_some()));
 }
 
 #[tokio::test]
-async fn what_is_on_disk_only_is_a_miss_in_memory() {
+async fn a_key_that_is_only_on_disk_is_a_cache_miss() {
     let dir = tempfile::tempdir().expect("room");
     let store = open(dir.path(), Durability::Sync);
     put(&store, &[("a", "1")]).await;
@@ -214,7 +214,7 @@ async fn dropping_a_store_commits_what_is_queued() {
 }
 
 #[tokio::test]
-async fn data_without_its_head_is_not_taken_for_an_empty_directory() {
+async fn data_without_a_current_file_is_not_treated_as_an_empty_directory() {
     let dir = tempfile::tempdir().expect("room");
     open(dir.path(), Durability::Sync).close().await.expect("healthy");
     fs::remove_file(dir.path().join("CURRENT")).expect("there");
@@ -236,7 +236,7 @@ async fn a_damaged_manifest_is_corrupt() {
 }
 
 #[test]
-fn a_column_family_that_this_release_lacks_is_of_a_newer_one() {
+fn an_unknown_column_family_means_a_newer_release() {
     let dir = tempfile::tempdir().expect("room");
     let mut options = rocksdb::Options::default();
     options.create_if_missing(true);
@@ -280,7 +280,7 @@ async fn a_directory_that_needs_this_release_still_opens_with_it() {
 }
 
 #[test]
-fn what_the_system_refuses_is_told_with_its_words() {
+fn an_io_error_is_reported_with_the_systems_message() {
     let dir = tempfile::tempdir().expect("room");
     let file = dir.path().join("file");
     fs::File::create(&file).and_then(|mut file| file.write_all(b"x")).expect("room");
@@ -327,7 +327,7 @@ async fn always_syncs_whatever_the_setting_says() {
 
 /// As with `starling server 2>data/node.log`.
 #[tokio::test]
-async fn files_of_others_in_the_directory_are_no_damage_and_stay() {
+async fn foreign_files_in_the_directory_are_ignored_and_kept() {
     let dir = tempfile::tempdir().expect("room");
     let others = ["node.log", "LOGS", "OPTIONS-notes", "old.sst"].map(|name| dir.path().join(name));
     for other in &others {

@@ -1,4 +1,4 @@
-//! Random batches against a naive model: one sorted map a space.
+//! Random batches against a naive model: one sorted map per space.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Tests that need a process of their own: it is killed, meets a full disk, or starts RocksDB's threads. Each test runs
-//! another one, marked `ignore`, alone in that process.
+//! Tests that need a child process, to kill it, fill its disk, or start RocksDB's threads afresh. The child runs a
+//! single other test, which is marked `ignore`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,7 +21,7 @@ const DIR_VARIABLE: &str = "STARLING_TEST_DIR";
 /// Begins every line on which a child names an acknowledged key.
 const ACKNOWLEDGED: &str = "acknowledged ";
 
-/// `None` where `--include-ignored` runs a child's part as if it were a test.
+/// The child's directory; `None` if `--include-ignored` runs the child's function as an ordinary test.
 fn dir_of_child() -> Option<PathBuf> {
     std::env::var_os(DIR_VARIABLE).map(PathBuf::from)
 }
@@ -33,7 +33,7 @@ fn acknowledged(output: &str) -> BTreeSet<String> {
 }
 
 #[tokio::test]
-async fn a_killed_process_keeps_every_acknowledged_commit_and_its_lock_till_then() {
+async fn a_process_holds_its_lock_until_killed_and_loses_no_acknowledged_commit() {
     let dir = tempfile::tempdir().expect("room");
     let mut child = Command::new(std::env::current_exe().expect("known"))
         .args(["--ignored", "--exact", "--nocapture"])
@@ -84,7 +84,7 @@ async fn commit_until_killed() {
 
 /// A file-size limit stands for the full disk: the write to the log fails half way.
 #[tokio::test]
-async fn a_failed_write_is_unknown_hidden_and_takes_nothing_acknowledged_along() {
+async fn a_failed_write_has_an_unknown_outcome_is_invisible_and_loses_no_earlier_commit() {
     let dir = tempfile::tempdir().expect("room");
     let Output { status, stdout, .. } = Command::new("sh")
         // An ignored SIGXFSZ turns the limit (in units of at least 512 bytes) into an error.
@@ -131,7 +131,7 @@ async fn write_until_the_disk_is_full() {
 
 /// At the lowest priority a flush takes many seconds when requests keep all processors busy, and writes wait for it.
 #[test]
-fn flushes_and_compactions_give_way_but_not_to_everybody() {
+fn flushes_and_compactions_have_a_low_but_not_the_lowest_priority() {
     if !cfg!(target_os = "linux") {
         return;
     }

@@ -87,7 +87,7 @@ async fn a_snapshot_shows_no_later_commit_and_does_not_keep_the_store_open(store
     assert!(store.snapshot().is_err());
 }
 
-async fn delete_range_takes_the_start_and_leaves_the_end(store: Arc<dyn Store>) {
+async fn delete_range_includes_the_start_and_excludes_the_end(store: Arc<dyn Store>) {
     put(&*store, &[("a", ""), ("b", ""), ("b1", ""), ("c", "")]).await;
     let mut batch = Batch::new();
     batch.delete_range(Space::Records, "b", "c");
@@ -125,7 +125,7 @@ async fn scans_keep_to_their_range_and_limits_and_resume(store: Arc<dyn Store>) 
     assert_eq!(page, Page::default());
 }
 
-async fn several_ranges_are_read_as_one_up_and_down(store: Arc<dyn Store>) {
+async fn several_ranges_are_read_as_one_in_both_directions(store: Arc<dyn Store>) {
     put(&*store, &[("a1", ""), ("a2", ""), ("b1", ""), ("c1", ""), ("c2", ""), ("d1", "")]).await;
     let ranges = || vec![KeyRange::new("a2", "c"), KeyRange::prefix("x"), KeyRange::new("c", "d1")];
     for (order, expected) in [
@@ -193,7 +193,7 @@ async fn warming_changes_nothing(store: Arc<dyn Store>) {
     store.warm(Space::Records, vec!["a".into()]).await;
 }
 
-async fn what_is_synced_later_is_visible_now(store: Arc<dyn Store>) {
+async fn a_commit_with_a_deferred_fsync_is_visible_at_once(store: Arc<dyn Store>) {
     store.commit(puts(&[("a", "1")]), Syncing::Later).await.expect("healthy");
     assert_eq!(get(&*store, "a").await.as_deref(), Some("1"));
     assert_eq!(store.statistics().syncs, 0);
@@ -230,7 +230,7 @@ async fn commits_apply_in_the_order_of_the_calls(store: Arc<dyn Store>) {
     assert_eq!(get(&*store, "a").await.as_deref(), Some("199"));
 }
 
-async fn reads_beside_writes_show_all_that_is_done_and_never_go_back(store: Arc<dyn Store>) {
+async fn concurrent_reads_see_all_finished_commits_and_are_monotonic(store: Arc<dyn Store>) {
     put(&*store, &[("a", "0")]).await;
     let done = Arc::new(AtomicU32::new(0));
     let writing = tokio::spawn({
@@ -326,16 +326,16 @@ suite! {
     get_returns_what_was_put_and_nothing_after_a_delete
     the_changes_of_a_batch_apply_in_order_and_in_all_spaces
     a_snapshot_shows_no_later_commit_and_does_not_keep_the_store_open
-    delete_range_takes_the_start_and_leaves_the_end
+    delete_range_includes_the_start_and_excludes_the_end
     scans_keep_to_their_range_and_limits_and_resume
-    several_ranges_are_read_as_one_up_and_down
+    several_ranges_are_read_as_one_in_both_directions
     whole_ranges_are_read_until_there_is_enough
     many_keys_are_read_in_their_order_until_there_is_enough
     warming_changes_nothing
-    what_is_synced_later_is_visible_now
+    a_commit_with_a_deferred_fsync_is_visible_at_once
     concurrent_commits_all_resolve_and_are_visible_when_they_do
     commits_apply_in_the_order_of_the_calls
-    reads_beside_writes_show_all_that_is_done_and_never_go_back
+    concurrent_reads_see_all_finished_commits_and_are_monotonic
     a_dropped_commit_still_commits
     empty_batches_and_syncs_succeed_and_change_nothing
     every_change_raises_the_sequence_by_one

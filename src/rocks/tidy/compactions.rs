@@ -1,10 +1,10 @@
-//! How RocksDB's compactions are steered.
+//! Controls RocksDB's compactions.
 //!
-//! The result of a compaction is written before its inputs are deleted, so it needs free space even if it frees
-//! space in the end. RocksDB starts compactions without looking at the free space. Once one has met a full disk,
-//! RocksDB goes to the other extreme: it starts only those whose inputs would fit into the free space twice, however
-//! much of them is deleted. It goes back when the disk has as much free space as the inputs of the last compaction
-//! that it started, which may be never.
+//! A compaction writes its output before it deletes its inputs, so it needs free space even if it frees space in the
+//! end. Normally RocksDB starts compactions without checking the free space. After one has hit a full disk, RocksDB
+//! becomes *cautious*: it starts a compaction only if the inputs fit into the free space twice, however much of them is
+//! deleted data. The caution ends when the free space reaches the input size of the last compaction started, which may
+//! be never.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,26 +18,26 @@ use starling_storage::schema::MetaKey;
 use super::super::open::Database;
 use super::Stop;
 
-/// How often to look whether the compactions that run have ended.
+/// How often to check whether the running compactions have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// How long to wait for them.
+/// How long to wait for running compactions.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Whether RocksDB was told to start no compactions by itself.
+/// Whether automatic compactions are disabled.
 pub(super) fn are_held(database: &Database) -> bool {
     database.is_held().load(Ordering::Relaxed)
 }
 
-/// Tells RocksDB to start no compactions by itself, or to go on. Those that run go on in any case. While they are held,
-/// writes are not held back because of many files.
+/// Disables or enables automatic compactions. Running compactions continue either way. While they are disabled, a large
+/// number of files does not stall writes.
 pub(super) fn hold(database: &Database, is_held: bool) {
     if database.is_held().swap(is_held, Ordering::Relaxed) == is_held {
         return;
     }
     let options = [("disable_auto_compactions", if is_held { "true" } else { "false" })];
     for space in database.spaces() {
-        // RocksDB applies an option before it writes the file with all options, for which a full disk has no room.
+        // On a full disk, writing the options file fails, but RocksDB has applied the option by then.
         if let Err(error) = database.db().set_options_cf(database.family(space), &options) {
             tracing::debug!(%error, space = space.name(), "the options can't be written");
         }
@@ -70,13 +70,13 @@ pub(super) fn compact<K: AsRef<[u8]>>(
     failures(database) == before
 }
 
-/// Ends RocksDB's caution after a full disk: a tiny compaction is started even then, and from the next look on, 5 s
-/// later at most, its size is all that RocksDB demands.
+/// Ends RocksDB's caution after a full disk, by running a compaction so small that even a cautious RocksDB starts it.
+/// RocksDB's next check, within 5 s, then requires only that much free space.
 pub(super) fn end_caution(database: &Database) {
     let mut options = CompactOptions::default();
     options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-    // Written once, when the directory was new. A key in a memtable would be flushed first, which may have to wait
-    // for the very compactions that RocksDB refuses.
+    // This key is written only when the directory is created. A key in a memtable would need a flush first, which may
+    // have to wait for the very compactions that RocksDB refuses.
     let key = MetaKey::Format.to_bytes();
     let meta = database.family(Space::Meta);
     database.db().compact_range_cf_opt(meta, Some(&key), Some(&key), &options);

@@ -1,9 +1,9 @@
 //! Frees the space of deleted data while the disk is full.
 //!
-//! Clients can only delete on a full disk. The space of deleted data is free once the deletions have come down to the last
-//! level, and RocksDB takes them there only when much more has been written. So this compacts one data file after the
-//! other, in steps that need little space. Below the floor of free space RocksDB starts no compactions by itself: one that
-//! meets a full disk fails, and writes fail with it.
+//! On a full disk, clients can only delete. Deleted data is freed once the deletions reach the last level, and RocksDB
+//! moves them there only after many more writes. So this module compacts one data file at a time, which needs little
+//! space. Below the minimum free space, automatic compactions are disabled: one that hits a full disk fails, and makes
+//! writes fail too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::super::open::Database;
 use super::super::statistics;
 use super::{KEYS_FOR_EACH_DELETION, Stop, compactions};
 
-/// Where RocksDB keeps most data. No file lies below it, so nothing in it is deleted.
+/// The bottom level, with most of the data. Its files have no deletions that cover lower data.
 const LAST_LEVEL: i32 = 6;
 
 /// The pause after a failure. Each further failure doubles it.
@@ -28,20 +28,19 @@ const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The longest pause after failures. Each attempt may fill the disk for a moment.
 const LONGEST_PAUSE: Duration = Duration::from_secs(40);
 
-/// For a few deletions, the work is done again after a rest that is so many times as long as the work.
+/// With only a few new deletions, the next pass waits this many times as long as the last pass took.
 const REST: u32 = 10;
 
-/// See the module's head.
 pub(super) struct Cramped {
     /// See [`least_free_bytes`].
     floor: u64,
-    /// How many flushes and compactions had failed at the last look.
+    /// The number of failed flushes and compactions at the last check.
     failures: u64,
     /// The pause after the last failure. `None` once a compaction has succeeded.
     pause: Option<Duration>,
-    /// When the pause is over.
+    /// The end of the pause after a failure.
     retry_at: Instant,
-    /// When the rest is over.
+    /// The end of the rest between passes.
     rested_at: Instant,
 }
 
@@ -51,12 +50,12 @@ impl Cramped {
         Self { floor, failures: 0, pause: None, retry_at: now, rested_at: now }
     }
 
-    /// Ends the rest: a few deletions may cover much.
+    /// Ends the rest early, because a few range deletions may cover much data.
     pub(super) fn hurry(&mut self) {
         self.rested_at = Instant::now();
     }
 
-    /// Looks at the free space, and frees some if it is short.
+    /// Checks the free space, and frees some if it is low.
     pub(super) fn look(&mut self, database: &Database, monitor: &Monitor, stop: &Stop) {
         let failures = compactions::failures(database);
         if std::mem::replace(&mut self.failures, failures) != failures {
@@ -72,7 +71,7 @@ impl Cramped {
         if begun < self.rested_at && !has_much_to_merge(database) {
             return;
         }
-        // Beyond what is needed, or the disk would soon be full again.
+        // Free more than the minimum, or the disk would soon be full again.
         let is_short = || free() < needed().max(2 * self.floor);
         match merge(database, || is_short() && !stop.is_stopped()) {
             true => self.pause = None,
@@ -103,7 +102,7 @@ fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
     for space in database.spaces() {
         let mut merged = BTreeSet::new();
         while let Some(file) = next_to_merge(database, space, &merged) {
-            // Files of level 0 overlap, so its first key is enough to have them all compacted.
+            // Files of level 0 overlap, so compacting one file's first key includes them all.
             let end = if file.level == 0 { &file.start_key } else { &file.end_key };
             if !compactions::compact(database, space, file.start_key.as_ref(), end.as_ref()) {
                 // The other spaces may need less room.
@@ -119,7 +118,8 @@ fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
     is_well
 }
 
-/// The next data file with deletions that may cover data below it: the highest first, as it has the latest ones.
+/// The next data file whose deletions may cover data below it. Higher levels come first, as they have the latest
+/// deletions.
 fn next_to_merge(database: &Database, space: Space, merged: &BTreeSet<String>) -> Option<LiveFile> {
     let files = database.db().live_files().unwrap_or_default();
     let files = files.into_iter().filter(|file| {

@@ -1,9 +1,9 @@
-//! Gives back the space of vnodes that were dropped. Here the copy of an exact bucket counts as a vnode.
+//! Frees the space of dropped vnodes. Here the copy of an exact bucket counts as a vnode.
 //!
-//! A vnode is dropped by range deletions. RocksDB frees its data when it compacts the data with them, and a few range
-//! deletions are no reason for RocksDB to compact anything. So this looks for ranges between vnodes that hold no key:
-//! they are those of dropped vnodes, perhaps from before a restart. Data files that lie in such a range are deleted,
-//! which takes neither time nor free space. Files that reach beyond the range are compacted.
+//! A vnode is dropped by range deletions. Only a compaction frees its data, and a few range deletions don't trigger
+//! one. So this module looks for *gaps*: ranges between vnodes that have no live key. Any data in a gap belongs to
+//! dropped vnodes, perhaps from before a restart. Data files inside a gap are deleted, which takes neither time nor
+//! free space. Files that reach beyond the gap are compacted.
 
 use bytes::Bytes;
 use rocksdb::{LiveFile, Range};
@@ -16,22 +16,22 @@ use super::super::read::checked;
 use super::cramped::Cramped;
 use super::{Stop, compactions};
 
-/// The spaces that hold much of a vnode.
+/// The spaces in which a vnode can be large.
 const SPACES: [Space; 5] = [Space::Records, Space::Trees, Space::Deletes, Space::Exact, Space::Log];
 
-/// The spaces whose keys begin with a copy of an exact bucket.
+/// The spaces whose key prefix identifies a copy of an exact bucket.
 const OF_EXACT_BUCKETS: [Space; 2] = [Space::Exact, Space::Log];
 
-/// Lies behind the keys of all vnodes.
+/// A key that sorts after the keys of all vnodes.
 const END: &[u8] = &[0xff; 16];
 
-/// Gaps are compacted if they hold at least one in so many bytes of the data files.
+/// Gaps are compacted if they hold at least one in this many bytes of the data files.
 const BYTES_FOR_EACH_DROPPED: u64 = 50;
 
 /// The first and the last key of some data files.
 type Part = (Vec<u8>, Vec<u8>);
 
-/// Gives the space back, except what a full disk has no room to compact: `cramped` does that.
+/// Frees the space of dropped vnodes. On a full disk, the compactions are left to `cramped`.
 pub(super) fn clear(
     database: &Database,
     cramped: &mut Cramped,
@@ -59,8 +59,8 @@ pub(super) fn clear(
     Ok(())
 }
 
-/// The gaps that take space, if together they take enough of it. There is a gap between any two vnodes, and compacting
-/// one rewrites the files around it.
+/// The gaps with data on disk, if their total size is worth compacting. There is a gap between any two vnodes, and
+/// compacting one rewrites the files around it.
 fn gaps_to_compact(database: &Database, space: Space) -> Result<Vec<KeyRange>, rocksdb::Error> {
     let (gaps, family) = (gaps(database, space)?, database.family(space));
     let ranges = gaps.iter().map(|gap| Range::new(&gap.start, gap.end.as_deref().unwrap_or(END)));
@@ -82,13 +82,13 @@ fn has_files_to_delete(database: &Database) -> Result<bool, rocksdb::Error> {
     Ok(false)
 }
 
-/// Deletes the files of dropped vnodes. RocksDB must start no compactions: see [`part_to_delete`].
+/// Deletes the files of dropped vnodes. Automatic compactions must be disabled: see [`part_to_delete`].
 fn delete_files(database: &Database, stop: &Stop) -> Result<(), rocksdb::Error> {
     if !compactions::have_ended(database, stop) {
         return Ok(());
     }
     for space in SPACES {
-        // What is written from now on comes into no file of the lower levels.
+        // Without compactions, new writes can't reach the files below level 0.
         for (first, last) in parts_to_delete(database, space)? {
             database.db().delete_file_in_range_cf(database.family(space), first, last)?;
         }
@@ -131,15 +131,14 @@ fn parts_to_delete(database: &Database, space: Space) -> Result<Vec<Part>, rocks
     Ok(gaps.iter().filter_map(|gap| part_to_delete(gap, &files)).collect())
 }
 
-/// The largest part of a range without keys in which all files can be deleted, except those of level 0, which always stay.
+/// The largest part of a gap in which all files can be deleted. Files of level 0 always stay.
 ///
-/// For each key, a higher level has what was written later. So if the deletion of a key goes and an older value stays
-/// in a lower level, the value is back. That happens where a lower file reaches beyond the part, so no file is deleted
-/// that lies above such a file. Compactions would change the files meanwhile. All files of the part go at once, hence
-/// a crash does no harm.
+/// Higher levels have newer data. If a file with a key's deletion is removed while a lower file with its old value
+/// stays, the value reappears. So no file is deleted that lies above a file that reaches beyond the part. The result is
+/// valid only while no compaction runs. All files of the part are deleted atomically, so a crash does no harm.
 fn part_to_delete(range: &KeyRange, files: &[LiveFile]) -> Option<Part> {
     let is_inside = |file: &&LiveFile| {
-        // No key is equal to the end, where another vnode begins, but a range deletion may end there.
+        // Include the end: no key equals it, because the next vnode begins there, but a range deletion may end there.
         first(file) >= &range.start[..] && range.end.as_ref().is_none_or(|end| last(file) <= end)
     };
     let lower = files.iter().filter(|file| file.level > 0);
@@ -162,8 +161,8 @@ fn part_to_delete(range: &KeyRange, files: &[LiveFile]) -> Option<Part> {
     }
 }
 
-/// Whether a file may hold later changes of keys that are in another one. Files of one level that share a key count, too:
-/// RocksDB deletes them only together.
+/// Whether `file` may hold newer versions of keys in `other`. Files of the same level that share a key count too,
+/// because RocksDB deletes them only together.
 fn lies_above(file: &LiveFile, other: &LiveFile) -> bool {
     file.level <= other.level && first(file) <= last(other) && first(other) <= last(file)
 }

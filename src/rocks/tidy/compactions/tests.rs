@@ -1,4 +1,4 @@
-//! What becomes of a store whose disk was full.
+//! Recovery of a store after its disk was full.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,7 +19,7 @@ const MIB: usize = 1 << 20;
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// `None` where that takes rights that the test does not have.
+    /// Returns `None` if the test lacks the permission to mount.
     fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().expect("room");
         let mut mount = Command::new("mount");
@@ -35,7 +35,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Writes 10 values of 1 MiB that can't be compressed, or small ones in their place, to a file of their own.
+/// Writes 10 incompressible values of `bytes` each to a new data file.
 fn write(database: &Database, bytes: usize) {
     let (db, records) = (database.db(), database.family(Space::Records));
     let mut state = 1_u64;
@@ -54,7 +54,7 @@ fn write(database: &Database, bytes: usize) {
     db.flush_cf(records).expect("there is room");
 }
 
-/// Leaves so much of the disk free, and never more in between: RocksDB ends its caution when it sees enough space.
+/// Resizes a ballast file to leave `bytes` free. It never frees more in between, which would end RocksDB's caution.
 fn leave(disk: &Path, bytes: usize) {
     let ballast = fs::File::options().create(true).append(true).open(disk.join("ballast"));
     let mut ballast = ballast.expect("it opens");

@@ -1,4 +1,4 @@
-//! What of a dropped vnode is deleted, and that nothing else is.
+//! The files of dropped vnodes are deleted, and no other data is.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn file(level: i32, first: u8, last: u8) -> LiveFile {
     }
 }
 
-/// Files that share no key, as those of one level.
+/// Generates the non-overlapping files of one level.
 fn level(level: i32) -> impl Strategy<Value = Vec<LiveFile>> {
     let keys: Vec<u8> = (0..40).collect();
     subsequence(keys, 0..30).prop_map(move |keys| {
@@ -33,7 +33,7 @@ fn level(level: i32) -> impl Strategy<Value = Vec<LiveFile>> {
 }
 
 proptest! {
-    /// Otherwise values would be back that were deleted.
+    /// A violation would make deleted values reappear.
     #[test]
     fn no_file_is_deleted_while_one_below_it_stays(
         upper in level(4), middle in level(5), lower in level(6), start in 0_u8..20, length in 1_u8..20,
@@ -53,7 +53,7 @@ proptest! {
 }
 
 #[test]
-fn all_files_of_a_range_are_deleted_but_those_at_its_ends() {
+fn all_files_of_a_range_are_deleted_except_those_at_its_ends() {
     let lower = [(0, 12), (13, 20), (21, 30), (31, 50)].map(|(first, last)| file(6, first, last));
     let upper = [(5, 14), (15, 24), (25, 40)].map(|(first, last)| file(5, first, last));
     let files = [&lower[..], &upper[..]].concat();
@@ -110,7 +110,7 @@ fn count(database: &Database, vnode: u8) -> usize {
 }
 
 #[test]
-fn the_space_of_dropped_vnodes_is_free_and_their_neighbours_keep_all() {
+fn the_space_of_dropped_vnodes_is_freed_and_their_neighbours_are_intact() {
     let (_dir, database) = written();
     let before = data_bytes(&database);
     drop_vnode(&database, 2);
