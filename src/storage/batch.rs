@@ -4,35 +4,27 @@ use bytes::Bytes;
 
 use super::{KeyRange, Space};
 
-/// What an operation costs beside its key and value, in bytes: its share of the log's framing.
+/// The overhead of an operation in the log, beyond its key and value.
 const OVERHEAD_BYTES: usize = 16;
 
 /// One change in a [`Batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchEntry {
-    /// The key holds this value.
+    /// Sets a key to a value.
     Put {
-        /// Where.
         space: Space,
-        /// The key.
         key: Bytes,
-        /// The value.
         value: Bytes,
     },
-    /// The key holds nothing.
+    /// Removes a key.
     Delete {
-        /// Where.
         space: Space,
-        /// The key.
         key: Bytes,
     },
-    /// No key from `start` on and before `end` holds anything. `start` < `end`.
+    /// Removes the keys in `start..end`. Requires `start < end`.
     DeleteRange {
-        /// Where.
         space: Space,
-        /// The first key.
         start: Bytes,
-        /// The first key after it that stays.
         end: Bytes,
     },
 }
@@ -45,7 +37,6 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty batch.
     pub fn new() -> Self {
         Self::default()
     }
@@ -62,7 +53,7 @@ impl Batch {
         self.push(key.len(), BatchEntry::Delete { space, key });
     }
 
-    /// Removes all keys from `start` on and before `end`. An empty or reversed range is ignored.
+    /// Removes the keys in `start..end`. An empty or reversed range is ignored.
     pub fn delete_range(&mut self, space: Space, start: impl Into<Bytes>, end: impl Into<Bytes>) {
         let (start, end) = (start.into(), end.into());
         if start < end {
@@ -73,13 +64,13 @@ impl Batch {
     /// Removes all keys that begin with `prefix`.
     ///
     /// # Panics
-    /// If the prefix is empty or all 0xff: no key ends its range.
+    /// If the prefix is empty or all 0xff, because its range then has no upper bound.
     pub fn delete_prefix(&mut self, space: Space, prefix: impl Into<Bytes>) {
         let KeyRange { start, end } = KeyRange::prefix(prefix);
         self.delete_range(space, start, end.expect("a schema's prefix is neither empty nor 0xff"));
     }
 
-    /// Adds the changes of another batch behind these.
+    /// Appends the changes of another batch.
     pub fn append(&mut self, other: Self) {
         self.bytes += other.bytes;
         self.changes.extend(other.changes);
@@ -90,7 +81,7 @@ impl Batch {
         self.changes.is_empty()
     }
 
-    /// About how much it adds to the log, in bytes.
+    /// The approximate size of the batch in the log, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -14,17 +14,16 @@ const CHECKSUM_BYTES: usize = 8;
 /// Why a framed value can't be read. No retry helps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes are not those that were written.
+    /// The stored bytes are damaged.
     #[error("the checksum of a stored value does not match: it is damaged")]
     Checksum,
     /// Intact, but of a format this release does not know.
     #[error("a stored value has format {found}, newer than this release knows; start a newer one")]
     Newer {
-        /// The version found.
         found: u8,
     },
-    /// Intact and of a known format, but no value of the expected type.
-    #[error("a stored value is whole, but not what should stand there")]
+    /// Intact and of a known format, but not a value of the expected type.
+    #[error("a stored value has a valid checksum, but not the expected type")]
     Malformed,
 }
 
@@ -33,14 +32,14 @@ pub enum FrameError {
 /// # Panics
 /// If the value has no postcard form (a map of unknown length). No persisted type is like that.
 pub fn encode<T: Serialize>(version: u8, value: &T) -> Bytes {
-    // Unlike `to_extend`, this copies a large value whole.
+    // Unlike `to_extend`, `to_io` copies a large value in one piece.
     let mut framed = postcard::to_io(value, vec![version])
         .expect("persisted types have a length before they are written");
     framed.extend_from_slice(&xxh3_64(&framed).to_be_bytes());
     framed.into()
 }
 
-/// Checks and decodes what [`encode`] returned.
+/// Verifies and decodes the output of [`encode`].
 ///
 /// # Errors
 /// [`FrameError`]. Bytes that follow the body are `Malformed`.
@@ -68,7 +67,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn framed_values_come_back(value: (u64, String, Vec<u8>), version: u8) {
+        fn framed_values_round_trip(value: (u64, String, Vec<u8>), version: u8) {
             prop_assert_eq!(decode(&encode(version, &value), version), Ok(value));
         }
 
@@ -81,18 +80,18 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn arbitrary_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             prop_assert!(decode::<(u64, String)>(&bytes, 1).is_err());
         }
     }
 
     #[test]
-    fn a_newer_format_is_told_from_damage() {
+    fn a_newer_format_is_distinguished_from_damage() {
         assert_eq!(decode::<u8>(&encode(2, &7_u8), 1), Err(FrameError::Newer { found: 2 }));
     }
 
     #[test]
-    fn another_type_or_a_rest_is_malformed() {
+    fn another_type_or_trailing_bytes_are_malformed() {
         assert_eq!(decode::<u8>(&encode(1, &(7_u8, 7_u8)), 1), Err(FrameError::Malformed));
         assert_eq!(decode::<String>(&encode(1, &200_u8), 1), Err(FrameError::Malformed));
     }

@@ -1,4 +1,4 @@
-//! Whether a store takes writes, and what has to be known to reopen one that does not.
+//! Whether a store accepts writes, and the information needed to reopen a broken store.
 
 use std::io;
 
@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::{EngineError, Space};
 
-/// Whether a store takes writes now. Reads go on in all of these states, as far as the disk answers.
+/// Whether a store accepts writes now. Reads continue in all of these states, as long as the disk responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// The store takes writes.
+    /// The store accepts writes.
     #[default]
     Sound,
-    /// The disk has no room for them: no bytes, no inodes, or a quota is used up.
+    /// The disk is full: it is out of space or inodes, or a quota is used up.
     NoRoom(EngineError),
     /// Writes fail for another reason.
     Failing(EngineError),
@@ -21,7 +21,7 @@ pub enum Health {
 }
 
 impl Health {
-    /// What a failed write says about the disk.
+    /// Classifies the error of a failed write.
     #[doc(hidden)]
     pub fn of_failure(error: &io::Error) -> Self {
         let cause = EngineError::new(error);
@@ -43,8 +43,8 @@ impl Health {
     }
 }
 
-/// With less free space than this, in bytes, a disk counts as full. `floor` is the least that the operator wants; 0: the disk
-/// is never full. Half of it has to be left once all that was written lately is compacted ([`Store::compaction_bytes`]).
+/// The free space in bytes below which a disk counts as full. `floor` is the configured minimum; 0 disables the check.
+/// At least half of `floor` has to remain while recent writes are compacted ([`Store::compaction_bytes`]).
 ///
 /// [`Store::compaction_bytes`]: super::Store::compaction_bytes
 pub fn least_free_bytes(floor: u64, compaction_bytes: u64) -> u64 {
@@ -60,14 +60,12 @@ pub struct Broken {
     pub damaged: Option<u64>,
 }
 
-/// A key range whose damaged data file was replaced by what could be read of it. Values may be missing, and
-/// overwritten or deleted ones may be back.
+/// A key range whose damaged data file was replaced by its readable contents. Values may be missing, and overwritten or
+/// deleted values may have reappeared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Doubtful {
-    /// Where the keys are.
     pub space: Space,
-    /// The first of them.
     pub first: Bytes,
-    /// The last of them, inclusive.
+    /// The last key, inclusive.
     pub last: Bytes,
 }

@@ -50,14 +50,14 @@ pub use self::NotAppliedCause as Refusal;
 /// A future that can be handed to any task.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A separate range of keys. Batches change several of them at once.
+/// A separate key space. A batch can change several spaces atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
-    /// What concerns the node as a whole: see [`schema::MetaKey`].
+    /// Metadata of the whole node: see [`schema::MetaKey`].
     Meta,
     /// The records of all vnodes.
     Records,
-    /// One small value a vnode: actor, floor, purge number.
+    /// One small value per vnode: actor, floor, purge number.
     Vnodes,
     /// Writes kept for other nodes.
     Hints,
@@ -78,7 +78,6 @@ pub enum Space {
 }
 
 impl Space {
-    /// All of them.
     pub const ALL: [Self; 11] = [
         Self::Meta,
         Self::Records,
@@ -125,13 +124,13 @@ impl Space {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// Once it is fsynced, together with all that waits at that moment. Survives power loss.
+    /// After the fsync, which all waiting commits share. Survives power loss.
     #[default]
     Sync,
-    /// Once the system has it; fsynced within 100 ms. Survives a crash of the process; power loss
-    /// takes up to the last 100 ms.
+    /// After the write to the operating system; fsynced within 100 ms. Survives a crash of the process. A power loss
+    /// can lose the last 100 ms.
     Interval,
-    /// Once the system has it; fsynced when the system likes. Survives a crash of the process.
+    /// After the write to the operating system, which decides when to flush. Survives a crash of the process.
     Os,
 }
 
@@ -140,14 +139,13 @@ pub enum Durability {
 pub enum Syncing {
     /// As the setting says.
     AsConfigured,
-    /// Not fsynced for its own sake: durable with the next commit that is. For writes that a power cut may
-    /// lose.
+    /// Triggers no fsync, and becomes durable with the next fsynced commit. For writes that a power cut may lose.
     Later,
     /// Fsynced, whatever the setting says. Everything committed before is fsynced with it.
     Always,
 }
 
-/// What a lookup in memory alone returns.
+/// The result of a memory-only lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cached {
     /// The key's value; `None` if it has none.
@@ -167,33 +165,33 @@ pub struct StoreStatistics {
     pub block_cache_bytes: u64,
     /// Compaction that is due, in bytes to rewrite.
     pub pending_compaction_bytes: u64,
-    /// The engine holds writes back until compaction catches up: 0 no, else bytes per second.
+    /// The rate in bytes per second to which the engine throttles writes until compaction catches up; 0 if it does not.
     pub delayed_write_rate: u64,
     /// The engine has stopped all writes until compaction catches up.
     pub writes_stopped: bool,
-    /// Keys, as far as the engine can tell without counting.
+    /// The engine's estimate of the number of keys.
     pub estimated_keys: u64,
     /// Batches committed.
     pub batches: u64,
-    /// Bytes in them.
+    /// The total size of the committed batches.
     pub batch_bytes: u64,
-    /// Groups written; `batches / groups` is how many share one fsync.
+    /// Group commits written; `batches / groups` is how many batches share one fsync.
     pub groups: u64,
-    /// Groups that failed.
+    /// Group commits that failed.
     pub failed_groups: u64,
-    /// Groups and intervals that were fsynced.
+    /// Fsyncs, both of group commits and periodic ones.
     pub syncs: u64,
-    /// Time spent in writing groups that were fsynced, in seconds.
+    /// Time spent writing fsynced group commits, in seconds.
     pub sync_seconds: f64,
     /// The median time of the last few syncs.
     pub usual_sync: std::time::Duration,
     /// Batches that wait for the writer now.
     pub queued_batches: u64,
-    /// Bytes in them.
+    /// The total size of the queued batches.
     pub queued_bytes: u64,
     /// Batches refused because the queue was full.
     pub refused_batches: u64,
-    /// Point reads that memory answered.
+    /// Point reads served from memory.
     pub cache_hits: u64,
     /// Point reads that went to the disk.
     pub cache_misses: u64,
@@ -202,7 +200,7 @@ pub struct StoreStatistics {
 /// Keys and values, in key order.
 pub type Entries = Vec<(Bytes, Bytes)>;
 
-/// A store as it was at one moment. It keeps the space of all that was replaced since, until it is dropped.
+/// A point-in-time view of a store. Until it is dropped, the space of data that was replaced since can't be freed.
 pub trait Snapshot: Send + Sync + 'static {
     /// The first page of a range, in key order.
     ///
@@ -244,7 +242,7 @@ pub trait Store: Send + Sync + 'static {
     /// [`ReadError`]; also if the value is only on disk and the index that leads to it is corrupt.
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Cached, ReadError>;
 
-    /// The value of a key: from memory, else from the disk without blocking the runtime.
+    /// Reads the value of a key from memory, or otherwise from the disk, without blocking the runtime.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -262,8 +260,8 @@ pub trait Store: Send + Sync + 'static {
         self.get(space, key)
     }
 
-    /// The first page of a range, in key order. Read the next one from `range.resume_at(next)`: it shows a
-    /// later state.
+    /// The first page of a range, in key order. Read the next page from `range.resume_at(next)`; it may reflect later
+    /// commits.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -276,8 +274,8 @@ pub trait Store: Send + Sync + 'static {
         self.walk(space, vec![range], Order::Ascending, limit)
     }
 
-    /// The first page of several ranges, which are read one after the other as if they were one. The page goes
-    /// on with the range that holds its `next`, and with those behind it.
+    /// The first page of several ranges, which are read in turn as if they were one. To continue, resume the range that
+    /// contains the page's `next`, followed by the remaining ranges.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -289,7 +287,7 @@ pub trait Store: Send + Sync + 'static {
         limit: ScanLimit,
     ) -> BoxFuture<'_, Result<Page, ReadError>>;
 
-    /// What readers see now, to be read in several pages. Never waits for the disk.
+    /// Takes a snapshot, for reading several pages consistently. Never waits for the disk.
     ///
     /// # Errors
     /// [`ReadError::Closed`].
@@ -327,8 +325,8 @@ pub trait Store: Send + Sync + 'static {
         })
     }
 
-    /// The values of the first of these keys, in their order: as many as hold `enough` bytes, one at least.
-    /// Keys that are not in memory wait for the disk together.
+    /// Reads the keys in order until their values total `enough` bytes, and at least one key. Keys that are not in
+    /// memory are read from disk together.
     fn get_first(
         &self,
         space: Space,
@@ -349,8 +347,8 @@ pub trait Store: Send + Sync + 'static {
         })
     }
 
-    /// Reads these keys from disk into memory, where the store can, so that many keys wait for the disk
-    /// once, not one by one. Reports neither values nor errors: later reads do.
+    /// Prefetches these keys into memory in one trip to the disk, if the store supports that. Returns neither values
+    /// nor errors: later reads do.
     fn warm(&self, _space: Space, _keys: Vec<Bytes>) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -372,7 +370,7 @@ pub trait Store: Send + Sync + 'static {
     /// Fsyncs everything committed before this call, whatever `durability` says.
     ///
     /// # Errors
-    /// [`CommitError`]; where it is `Unknown`, earlier unsynced commits may be lost by a crash.
+    /// [`CommitError`]. After `Unknown`, a crash may lose earlier unsynced commits.
     fn sync(&self) -> BoxFuture<'_, Result<(), CommitError>>;
 
     /// Makes releases that do not support this feature level refuse the directory, for good. Durable once
@@ -384,7 +382,7 @@ pub trait Store: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// The highest level of a [`Store::require`] that has begun to keep older releases out, even if it was interrupted.
+    /// The highest level for which [`Store::require`] has locked out older releases, even if that call was interrupted.
     fn required(&self) -> FeatureLevel {
         FeatureLevel::default()
     }
@@ -393,23 +391,23 @@ pub trait Store: Send + Sync + 'static {
     /// store that lost writes reports less than before. 0 for a closed store.
     fn last_sequence(&self) -> u64;
 
-    /// The sequence number of a write that is known to be fsynced: no crash takes the store back before it. 0 until
+    /// The sequence number of a write that is known to be fsynced, so no crash can roll the store back past it. 0 until
     /// the first fsynced write since the store was opened.
     fn synced_sequence(&self) -> u64;
 
-    /// Whether it takes writes now. Never waits for the disk.
+    /// Whether the store accepts writes now. Never waits for the disk.
     fn health(&self) -> Health {
         Health::Sound
     }
 
-    /// Free room on the disk, in bytes, for this process. Never waits for the disk.
+    /// The disk space available to this process, in bytes. Never waits for the disk.
     ///
     /// # Errors
-    /// Whatever the system answers.
+    /// An I/O error.
     fn free_bytes(&self) -> std::io::Result<u64>;
 
-    /// How much free space it takes to compact what was written lately, in bytes. Without it, the space of deleted data
-    /// might stay in use for good.
+    /// The free space needed to compact recent writes, in bytes. With less, the space of deleted data might never be
+    /// freed.
     fn compaction_bytes(&self) -> u64 {
         0
     }
@@ -417,11 +415,11 @@ pub trait Store: Send + Sync + 'static {
     /// Figures for the metrics. May take some 100 µs: for scrapes, not for requests.
     fn statistics(&self) -> StoreStatistics;
 
-    /// Commits what is queued, fsyncs, and closes; everything later is refused. The directory can
-    /// be opened again once this has returned.
+    /// Commits the queued batches, fsyncs, and closes the store. Later calls are refused. The directory can be opened
+    /// again once this has returned.
     ///
     /// # Errors
-    /// [`CommitError::Unknown`] if not all could be made durable. The store is closed even then.
+    /// [`CommitError::Unknown`] if some data could not be made durable. The store is closed even then.
     fn close(&self) -> BoxFuture<'_, Result<(), CommitError>>;
 }
 

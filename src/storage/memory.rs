@@ -19,22 +19,21 @@ use starling_types::Order;
 /// How the next commit fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitFault {
-    /// It fails, and nothing was written.
+    /// The commit fails, and nothing is written.
     NotApplied,
-    /// It reports [`CommitError::Unknown`]; the batch is lost.
+    /// The commit reports [`CommitError::Unknown`]; the batch is lost.
     UnknownAndLost,
-    /// It reports [`CommitError::Unknown`]; the batch is applied.
+    /// The commit reports [`CommitError::Unknown`]; the batch is applied.
     UnknownButApplied,
 }
 
-/// A store in memory.
 #[derive(Debug)]
 pub struct MemoryStore {
     durability: Durability,
     state: Mutex<MemoryState>,
 }
 
-/// One map a space. Clones share the maps until the first write.
+/// One map per space. Clones share the maps until the first write.
 type Maps = [Arc<BTreeMap<Bytes, Bytes>>; Space::ALL.len()];
 
 #[derive(Clone, Debug, Default)]
@@ -46,7 +45,7 @@ struct MemoryState {
     next_fault: Option<CommitFault>,
     /// Pages with a key of this range can't be read.
     unreadable: Option<(Space, KeyRange)>,
-    /// `None`: any amount.
+    /// The reported free space; `None` for unlimited.
     free_bytes: Option<u64>,
     closed: bool,
     statistics: StoreStatistics,
@@ -56,12 +55,11 @@ struct MemoryState {
 #[derive(Clone, Debug)]
 struct Undo {
     sequence: u64,
-    /// What each changed key held, in the order of the changes.
+    /// The previous value of each changed key, in the order of the changes.
     values: Vec<(Space, Bytes, Option<Bytes>)>,
 }
 
 impl MemoryStore {
-    /// An empty store.
     pub fn new(durability: Durability) -> Self {
         Self { durability, state: Mutex::default() }
     }
@@ -77,14 +75,13 @@ impl MemoryStore {
         self.lock().unreadable = unreadable;
     }
 
-    /// Has the store say that its disk has so much free space, in bytes; `None`: any amount. It takes writes all the
-    /// same.
+    /// Sets the free space that the store reports, in bytes; `None` for unlimited. The store accepts writes regardless.
     pub fn leave_free(&self, bytes: Option<u64>) {
         self.lock().free_bytes = bytes;
     }
 
-    /// What a restart finds after a power cut at this moment: all that was synced, nothing else.
-    /// This store is left as it is.
+    /// Returns a copy with only the synced commits, as a restart after a power cut would find it. This store is
+    /// unchanged.
     pub fn crash(&self) -> Self {
         self.crash_keeping(0)
     }
@@ -99,7 +96,7 @@ impl MemoryStore {
         Self { durability: self.durability, state: Mutex::new(survivor) }
     }
 
-    /// Replaces the contents of this open store with those of a copy, as a restored virtual machine finds them.
+    /// Replaces the contents of this open store with those of a copy, as when a virtual machine is restored.
     pub fn put_back(&self, copy: &Self) {
         *self.lock() = copy.lock().clone();
     }
@@ -114,7 +111,7 @@ impl MemoryStore {
         Arc::make_mut(&mut self.lock().maps[space as usize]).insert(key, value);
     }
 
-    /// All that is visible in a space, by key.
+    /// All visible entries of a space, in key order.
     pub fn entries(&self, space: Space) -> Vec<(Bytes, Bytes)> {
         let map = Arc::clone(&self.lock().maps[space as usize]);
         map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
@@ -237,7 +234,7 @@ impl MemoryState {
     }
 }
 
-/// Sets or removes a key; returns what it held.
+/// Sets or removes a key; returns its previous value.
 fn replace(maps: &mut Maps, space: Space, key: Bytes, value: Option<Bytes>) -> Option<Bytes> {
     let map = Arc::make_mut(&mut maps[space as usize]);
     match value {

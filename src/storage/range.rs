@@ -5,10 +5,10 @@ use bytes::Bytes;
 /// How much one page of a scan may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanLimit {
-    /// The most entries. At least 1.
+    /// The maximum number of entries. At least 1.
     pub entries: usize,
-    /// The most bytes of keys and values together; the first entry is returned whatever its size,
-    /// so that a scan always gets on.
+    /// The maximum total size of keys and values. The first entry is returned whatever its size, so that a scan always
+    /// makes progress.
     pub bytes: usize,
 }
 
@@ -27,7 +27,7 @@ impl ScanLimit {
 pub struct Page {
     /// Keys and values.
     pub entries: Vec<(Bytes, Bytes)>,
-    /// Where to go on; `None`: the range is done.
+    /// The key at which to resume; `None` at the end of the range.
     pub next: Option<Bytes>,
 }
 
@@ -40,12 +40,12 @@ pub struct PageBuilder {
 }
 
 impl PageBuilder {
-    /// Begins an empty page.
     pub fn new(limit: ScanLimit) -> Self {
         Self { page: Page::default(), bytes: 0, limit }
     }
 
-    /// Adds the entry. If it does not fit, ends the page before it and returns `false`: push no more then.
+    /// Adds the entry. If it does not fit, ends the page before it and returns `false`. The caller must then stop
+    /// pushing.
     pub fn push(&mut self, key: Bytes, value: Bytes) -> bool {
         let entry_bytes = key.len() + value.len();
         if !self.limit.admits(self.page.entries.len(), self.bytes, entry_bytes) {
@@ -57,7 +57,6 @@ impl PageBuilder {
         true
     }
 
-    /// Returns the page.
     pub fn finish(self) -> Page {
         self.page
     }

@@ -13,9 +13,8 @@
 //! | `Hints` | length of the target's name (1 byte; 0: any replica), its name, then as in `Records` | [`frame`](super::frame) |
 //! | `Exact`, `Log` | see [`CopyKeys`] | [`frame`](super::frame) |
 //!
-//! All of a vnode's records adjoin, sorted by bucket, then key: a vnode is streamed, compared and
-//! dropped by one range, and a bucket within it listed by another. No layout here ever changes; a
-//! new one gets a new [`FORMAT`].
+//! A vnode's records are contiguous, and sorted by bucket, then key. So a single range streams, compares or drops a
+//! vnode, or lists one of its buckets. No layout here ever changes; a new one gets a new [`FORMAT`].
 
 mod changes;
 mod dates;
@@ -38,15 +37,15 @@ pub use dates::{
 pub use exact::CopyKeys;
 pub use index::IndexRows;
 
-/// The format of a new data directory as a whole, kept under [`MetaKey::Format`]. Each feature level that
-/// the node promises makes it one higher.
+/// The format version of a new data directory, stored under [`MetaKey::Format`]. It rises by one for each feature level
+/// that the node commits to.
 pub const FORMAT: u32 = 1;
 
 /// The bytes of n and partition that all keys of a vnode begin with.
 #[doc(hidden)]
 pub const VNODE_PREFIX_BYTES: usize = 5;
 
-/// What all keys of a vnode begin with, from one of them. Keys with a date have a 0 before it.
+/// The vnode prefix of a key. For a key with a date, this includes the leading zero byte.
 #[doc(hidden)]
 pub fn begin_with_vnode(key: &[u8]) -> &[u8] {
     let has_date = key.first() == Some(&0);
@@ -76,11 +75,11 @@ pub enum MetaKey {
     ClusterState,
     /// The last start seen of a peer's data directory.
     PeerBoot(NodeId, DataIncarnation),
-    /// Since when actors of this directory count as retired.
+    /// The boot number before which all actors are retired.
     ActorEra,
     /// Present once `Space::Trees` has the digests of all records.
     Trees,
-    /// What this node has promised and accepted about the next epoch.
+    /// This node's consensus promise and accepted proposal for the next epoch.
     Register,
     /// A forced recovery that not all survivors have confirmed yet.
     Recovery,
@@ -96,7 +95,7 @@ pub enum MetaKey {
     Lineage,
     /// The starts, positions and addresses of all peers. Takes the place of [`MetaKey::PeerBoot`] at feature level 2.
     PeerNotes,
-    /// The name of the new cluster that the directory was opened for, and what it brings into that cluster.
+    /// The name of the new cluster that the directory was opened for, and the data that it contributes.
     Renewal,
     /// This node's member id in the group of an exact bucket, and which copy of the state belongs to it.
     Seat(GroupId),
@@ -107,7 +106,6 @@ pub enum MetaKey {
 }
 
 impl MetaKey {
-    /// The key's bytes.
     pub fn to_bytes(&self) -> Bytes {
         match self {
             Self::Format => Bytes::from_static(b"format"),
@@ -137,7 +135,7 @@ impl MetaKey {
         }
     }
 
-    /// The reverse of [`MetaKey::to_bytes`]; `None` for bytes that it never returns.
+    /// The reverse of [`MetaKey::to_bytes`]; `None` for invalid bytes.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         match bytes {
             b"format" => Some(Self::Format),
@@ -174,17 +172,17 @@ impl MetaKey {
         }
     }
 
-    /// Where all [`MetaKey::TakeIn`] stand.
+    /// The range of all [`MetaKey::TakeIn`] keys.
     pub fn incoming() -> KeyRange {
         KeyRange::prefix(TAKE_IN_PREFIX)
     }
 
-    /// Where all [`MetaKey::Seat`] stand.
+    /// The range of all [`MetaKey::Seat`] keys.
     pub fn seats() -> KeyRange {
         KeyRange::prefix(SEAT_PREFIX)
     }
 
-    /// Where all [`MetaKey::PeerBoot`] stand.
+    /// The range of all [`MetaKey::PeerBoot`] keys.
     pub fn peer_boots() -> KeyRange {
         KeyRange::prefix(PEER_BOOT_PREFIX)
     }
@@ -196,9 +194,9 @@ impl From<MetaKey> for Bytes {
     }
 }
 
-/// Stored bytes that are no key of this schema.
+/// Stored bytes that are not a valid key of this schema.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("\"{}\" is no key of a record", .0.escape_ascii())]
+#[error("\"{}\" is not a valid record key", .0.escape_ascii())]
 pub struct ForeignKey(Bytes);
 
 impl fmt::Debug for ForeignKey {
@@ -207,7 +205,7 @@ impl fmt::Debug for ForeignKey {
     }
 }
 
-/// Where a vnode keeps the record of a key, in `Space::Records`.
+/// The key of a record in `Space::Records`.
 pub fn record_key(vnode: VnodeId, path: &KeyPath) -> Bytes {
     let (bucket, key) = (path.bucket.as_str().as_bytes(), path.key.as_bytes());
     let mut bytes = with_vnode(vnode, bucket.len() + 1 + key.len());
@@ -217,10 +215,10 @@ pub fn record_key(vnode: VnodeId, path: &KeyPath) -> Bytes {
     bytes.freeze()
 }
 
-/// The bytes of the path in what [`record_key`] returned.
+/// The encoded path within a [`record_key`].
 ///
 /// # Panics
-/// If it did not return these bytes.
+/// If `key` is too short to be a record key.
 pub fn path_of_record_key(key: &[u8]) -> &[u8] {
     &key[VNODE_PREFIX_BYTES..]
 }
@@ -228,7 +226,7 @@ pub fn path_of_record_key(key: &[u8]) -> &[u8] {
 /// The reverse of [`record_key`].
 ///
 /// # Errors
-/// [`ForeignKey`] for bytes that it never returns.
+/// [`ForeignKey`] if the bytes are not a record key.
 pub fn parse_record_key(bytes: &[u8]) -> Result<(VnodeId, KeyPath), ForeignKey> {
     let parsed = bytes
         .split_first_chunk::<VNODE_PREFIX_BYTES>()
@@ -236,12 +234,12 @@ pub fn parse_record_key(bytes: &[u8]) -> Result<(VnodeId, KeyPath), ForeignKey> 
     parsed.ok_or_else(|| ForeignKey(Bytes::copy_from_slice(bytes)))
 }
 
-/// Where the value of a vnode stands in `Space::Vnodes`, and what all its record keys begin with.
+/// A vnode's key in `Space::Vnodes`, which is also the prefix of its record keys.
 pub fn vnode_key(vnode: VnodeId) -> Bytes {
     with_vnode(vnode, 0).freeze()
 }
 
-/// The reverse of [`vnode_key`]; `None` for bytes that it never returns.
+/// The reverse of [`vnode_key`]; `None` for invalid bytes.
 pub fn parse_vnode_key(bytes: &[u8]) -> Option<VnodeId> {
     let (&n, partition) = bytes.split_first()?;
     let partition = u32::from_be_bytes(partition.try_into().ok()?);
@@ -272,7 +270,7 @@ pub fn keys_range(vnode: VnodeId, bucket: &Bucket, keys: &KeyRange) -> KeyRange 
     }
 }
 
-/// Where the digest of a key's record stands, in `Space::Trees`.
+/// The key of a record's digest in `Space::Trees`.
 pub fn tree_key(vnode: VnodeId, leaf: u32, path: &KeyPath) -> Bytes {
     tree_key_of(leaf, &record_key(vnode, path))
 }
@@ -280,7 +278,7 @@ pub fn tree_key(vnode: VnodeId, leaf: u32, path: &KeyPath) -> Bytes {
 /// Like [`tree_key`], from the record's key in `Space::Records`.
 ///
 /// # Panics
-/// If these are not bytes that [`record_key`] returned.
+/// If the argument is too short to be a [`record_key`].
 pub fn tree_key_of(leaf: u32, record_key: &[u8]) -> Bytes {
     let (vnode, path) = record_key.split_at(VNODE_PREFIX_BYTES);
     let mut bytes = BytesMut::with_capacity(record_key.len() + 4);
@@ -293,7 +291,7 @@ pub fn tree_key_of(leaf: u32, record_key: &[u8]) -> Bytes {
 /// The reverse of [`tree_key`].
 ///
 /// # Errors
-/// [`ForeignKey`] for bytes that it never returns.
+/// [`ForeignKey`] if the bytes are not a tree key.
 pub fn parse_tree_key(bytes: &[u8]) -> Result<(VnodeId, u32, KeyPath), ForeignKey> {
     let parsed = bytes.split_first_chunk::<VNODE_PREFIX_BYTES>().and_then(|(vnode, rest)| {
         let (leaf, path) = rest.split_first_chunk::<4>()?;
@@ -310,7 +308,7 @@ pub fn leaf_range(vnode: VnodeId, leaf: u32) -> KeyRange {
     KeyRange::prefix(prefix.freeze())
 }
 
-/// Where a hint for a node is kept, in `Space::Hints`; `None` stands for any replica of the key.
+/// The key of a hint in `Space::Hints`. A `target` of `None` means any replica.
 pub fn hint_key(target: Option<&NodeId>, vnode: VnodeId, path: &KeyPath) -> Bytes {
     let record = record_key(vnode, path);
     let mut bytes = hint_prefix(target, record.len());
@@ -321,7 +319,7 @@ pub fn hint_key(target: Option<&NodeId>, vnode: VnodeId, path: &KeyPath) -> Byte
 /// The reverse of [`hint_key`].
 ///
 /// # Errors
-/// [`ForeignKey`] for bytes that it never returns.
+/// [`ForeignKey`] if the bytes are not a hint key.
 pub fn parse_hint_key(bytes: &[u8]) -> Result<(Option<NodeId>, VnodeId, KeyPath), ForeignKey> {
     let parsed = bytes.split_first().and_then(|(length, rest)| {
         let (target, record) = rest.split_at_checked(usize::from(*length))?;
@@ -340,7 +338,7 @@ pub fn hints_for(target: Option<&NodeId>) -> KeyRange {
     KeyRange::prefix(hint_prefix(target, 0).freeze())
 }
 
-/// All hints for a node of one vnode, in `Space::Hints`.
+/// All hints for one target and one vnode, in `Space::Hints`.
 pub fn hints_for_vnode(target: Option<&NodeId>, vnode: VnodeId) -> KeyRange {
     let mut prefix = hint_prefix(target, VNODE_PREFIX_BYTES);
     prefix.put_slice(&vnode_key(vnode));
@@ -405,7 +403,7 @@ mod tests {
         }
 
         #[test]
-        fn tree_keys_come_back_and_lie_in_their_leaf(
+        fn tree_keys_round_trip_and_are_in_the_range_of_their_leaf(
             vnode in vnodes(), leaf: u32, other: u32, path in paths(),
         ) {
             let key = tree_key(vnode, leaf, &path);
@@ -417,7 +415,7 @@ mod tests {
         }
 
         #[test]
-        fn hint_keys_come_back_and_lie_with_their_target(
+        fn hint_keys_round_trip_and_are_in_the_range_of_their_target(
             target in proptest::option::of("[a-c]{1,3}"), other in "[a-c]{1,3}",
             vnode in vnodes(), path in paths(),
         ) {
@@ -439,7 +437,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..32)) {
+        fn arbitrary_bytes_cause_no_panic(bytes in proptest::collection::vec(any::<u8>(), 0..32)) {
             if let Ok((vnode, path)) = parse_record_key(&bytes) {
                 prop_assert_eq!(&record_key(vnode, &path)[..], &bytes[..]);
             }
@@ -464,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn meta_keys_come_back_and_are_distinct() {
+    fn meta_keys_round_trip_and_are_distinct() {
         let node = NodeId::new("format").expect("valid");
         let keys = [
             MetaKey::Format,

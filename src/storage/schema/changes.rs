@@ -7,7 +7,7 @@ use crate::KeyRange;
 use starling_protocol::changes::{ChangeStamp, FeedId};
 use starling_types::{Key, VnodeId};
 
-/// The id and the letter.
+/// The length of the list's id plus the letter for the kind of row.
 const HEAD_BYTES: usize = 9;
 
 /// Makes and reads the keys of one bucket's rows. Each begins with the id of the bucket's list (8 bytes) and a letter.
@@ -23,7 +23,7 @@ const HEAD_BYTES: usize = 9;
 pub struct FeedRows(pub FeedId);
 
 impl FeedRows {
-    /// The rows to which a key belongs.
+    /// The list to which a row belongs.
     pub fn of_row(row: &[u8]) -> Option<Self> {
         row.first_chunk().map(|id| Self(FeedId(*id)))
     }
@@ -44,22 +44,22 @@ impl FeedRows {
         KeyRange::new(behind(after), behind(until))
     }
 
-    /// The stamp in what [`Self::entry`] returned.
+    /// The reverse of [`Self::entry`].
     pub fn parse_entry(row: &[u8]) -> Option<ChangeStamp> {
         parse_stamp(row.get(HEAD_BYTES..)?)
     }
 
-    /// The row that finds a key's entry.
+    /// The row that maps a key to its entry.
     pub fn key(self, vnode: VnodeId, key: &Key) -> Bytes {
         self.row(b'k', &[&vnode_key(vnode), key.as_bytes()])
     }
 
-    /// All rows that find entries.
+    /// All rows that map keys to entries.
     pub fn keys(self) -> KeyRange {
         KeyRange::prefix(self.row(b'k', &[]))
     }
 
-    /// The rows that find the entries of one vnode.
+    /// The rows that map one vnode's keys to entries.
     pub fn keys_of(self, vnode: VnodeId) -> KeyRange {
         KeyRange::prefix(self.row(b'k', &[&vnode_key(vnode)]))
     }
@@ -107,7 +107,7 @@ impl FeedRows {
         self.row(b's', &[&vnode_key(vnode)])
     }
 
-    /// All such rows.
+    /// The scan rows of all vnodes.
     pub fn scans(self) -> KeyRange {
         KeyRange::prefix(self.row(b's', &[]))
     }

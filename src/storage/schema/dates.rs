@@ -1,7 +1,7 @@
-//! Where records are noted that may be purged from a date on, in `Space::Deletes`: by vnode, then date. So what is
-//! due is found without reading what is not.
+//! The index of records by purge date, in `Space::Deletes`. It is sorted by vnode, then date, so a scan reads only the
+//! records that are due.
 //!
-//! Their keys begin with a zero byte, and those of all other entries with n, which is at least 1.
+//! Dated keys begin with a zero byte. All other keys of the space begin with n, which is at least 1.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,21 +9,19 @@ use super::{ForeignKey, parse_record_key, vnode_key};
 use crate::KeyRange;
 use starling_types::{KeyPath, VnodeId};
 
-/// What the key of an entry in `Space::Deletes` says.
+/// A parsed key of `Space::Deletes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Noted {
-    /// In which vnode.
     pub vnode: VnodeId,
-    /// Which key.
     pub path: KeyPath,
-    /// From when on the record may be purged, in ms since 1970; 0 if it has no date.
+    /// The earliest time at which the record may be purged, in ms since 1970; 0 if it has no date.
     pub from_ms: u64,
 }
 
-/// Where a record with a date is noted.
+/// The index key of a record with a purge date.
 ///
 /// # Panics
-/// If these are not bytes that [`record_key`](super::record_key) returned.
+/// If the argument is too short to be a [`record_key`](super::record_key).
 pub fn dated_key(from_ms: u64, record_key: &[u8]) -> Bytes {
     let (vnode, path) = record_key.split_at(super::VNODE_PREFIX_BYTES);
     let mut bytes = BytesMut::with_capacity(1 + record_key.len() + 8);
@@ -37,7 +35,7 @@ pub fn dated_key(from_ms: u64, record_key: &[u8]) -> Bytes {
 /// The reverse of [`dated_key`], and of [`record_key`](super::record_key).
 ///
 /// # Errors
-/// [`ForeignKey`] for bytes that neither returns.
+/// [`ForeignKey`] if the bytes are neither kind of key.
 pub fn parse_noted_key(bytes: &[u8]) -> Result<Noted, ForeignKey> {
     let Some(dated) = bytes.strip_prefix(&[0]) else {
         let (vnode, path) = parse_record_key(bytes)?;
@@ -73,7 +71,7 @@ pub fn dated_until(vnode: VnodeId, until_ms: u64) -> KeyRange {
     KeyRange::new(prefix.clone(), [&prefix[..], &behind[..]].concat())
 }
 
-/// What the keys of a vnode's records with a date begin with.
+/// The prefix of a vnode's dated keys.
 pub fn dated_prefix(vnode: VnodeId) -> Bytes {
     [&[0][..], &vnode_key(vnode)[..]].concat().into()
 }
@@ -88,7 +86,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_come_back_and_lie_by_vnode_and_date(
+        fn keys_round_trip_and_sort_by_vnode_and_date(
             vnode in vnodes(), other in vnodes(), path in paths(), from_ms: u32, until_ms: u32,
         ) {
             let record = record_key(vnode, &path);

@@ -9,7 +9,7 @@ use starling_protocol::exact::{Dated, DatedRow, RowName};
 use starling_protocol::index::IndexId;
 use starling_types::{GroupId, Key};
 
-/// The length of group and copy.
+/// The length of the prefix: group id and copy number.
 const PREFIX_BYTES: usize = 12;
 
 /// Names one copy of a group's state and log on a node. A node has a second one while it receives a newer state.
@@ -17,7 +17,7 @@ const PREFIX_BYTES: usize = 12;
 /// Each key begins with the group (8 bytes) and the number of a copy of its state (4). Numbers
 /// are big-endian, and each value is a [`frame`](crate::frame).
 ///
-/// | space | then | value |
+/// | space | rest of the key | value |
 /// |---|---|---|
 /// | `Exact` | `h` | the head of the state |
 /// | `Exact` | `k` or `v`, key | the key's last write; the same with its value |
@@ -31,14 +31,12 @@ const PREFIX_BYTES: usize = 12;
 /// | `Log` | `l`, index (8) | an entry |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyKeys {
-    /// Which group.
     pub group: GroupId,
-    /// Which copy.
     pub copy: u32,
 }
 
 impl CopyKeys {
-    /// The key that goes on with these parts.
+    /// The key made of this copy's prefix and `parts`.
     pub fn key(self, parts: &[&[u8]]) -> Bytes {
         let mut key = Vec::with_capacity(64);
         key.extend_from_slice(&self.group.get().to_be_bytes());
@@ -47,7 +45,7 @@ impl CopyKeys {
         key.into()
     }
 
-    /// What follows group and copy in a key.
+    /// A key without its prefix of group id and copy number.
     pub fn rest_of(key: &Bytes) -> Bytes {
         key.slice(PREFIX_BYTES.min(key.len())..)
     }
@@ -131,7 +129,7 @@ impl CopyKeys {
         Key::new(key.slice((PREFIX_BYTES + 1).min(key.len())..)).ok()
     }
 
-    /// The changes behind a revision.
+    /// The changes after a revision.
     pub fn changes_after(self, revision: u64) -> KeyRange {
         KeyRange::prefix(self.key(&[b"c"])).resume_behind(&self.row(&RowName::Change(revision)))
     }

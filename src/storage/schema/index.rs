@@ -12,9 +12,9 @@ const ID_BYTES: usize = size_of::<IndexId>();
 ///
 /// Each key begins with the index's id (8 bytes), and each value is a [`frame`](crate::frame).
 ///
-/// | then | value |
+/// | rest of the key | value |
 /// |---|---|
-/// | 0 | the record with which the build goes on; none once it has ended |
+/// | 0 | the record at which the build resumes; none once it has ended |
 /// | position, n (1) | the latest expiry of a value with this term |
 ///
 /// A key has a row for each table, because a node holds it twice while its bucket's `n` changes.
@@ -22,7 +22,7 @@ const ID_BYTES: usize = size_of::<IndexId>();
 pub struct IndexRows(pub IndexId);
 
 impl IndexRows {
-    /// The key of the mark that says that rows may lack their records. It belongs to no index.
+    /// The key of the mark that requests a sweep for stale rows. It belongs to no index.
     pub const SWEEP_MARK: Bytes = Bytes::from_static(&[0]);
 
     /// The index that a key belongs to.
