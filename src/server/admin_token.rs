@@ -1,4 +1,4 @@
-//! The file with this node's own token, which has all rights: whoever can read it administers the cluster.
+//! The file with this node's admin token. Anyone who can read the file has all rights in the cluster.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -13,13 +13,12 @@ use starling_protocol::bearer::{AdminToken, BearerToken};
 use starling_storage::BoxFuture;
 use starling_types::TokenId;
 
-/// Its name in the data directory.
+/// The file's name in the data directory.
 const NAME: &str = "admin-token";
 
-/// Nobody but the owner reads it.
+/// Only the owner may access the file.
 const MODE: u32 = 0o600;
 
-/// See the module's head.
 pub(super) struct AdminTokenFile(Arc<TokenFile>);
 
 struct TokenFile {
@@ -35,7 +34,7 @@ struct Present {
 }
 
 impl AdminTokenFile {
-    /// Reads the file in a data directory, or makes it where there is none.
+    /// Reads the file in a data directory, or creates it if it is missing.
     pub(super) fn open(dir: &Path, random: Randomness) -> anyhow::Result<Self> {
         let path = dir.join(NAME);
         let kept = read(&path).with_context(|| format!("can't read {}", path.display()))?;
@@ -88,21 +87,21 @@ fn read(path: &Path) -> io::Result<Option<BearerToken>> {
         Err(error) => return Err(error),
     };
     if fs::metadata(path)?.permissions().mode() & 0o077 != 0 {
-        tracing::warn!(file = %path.display(), "others could read the token with all rights; now its owner alone can");
+        tracing::warn!(file = %path.display(), "the admin token was readable by other users; access is now restricted to its owner");
         fs::set_permissions(path, Permissions::from_mode(MODE))?;
     }
     let token = str::from_utf8(&text).ok().and_then(|text| BearerToken::parse(text.trim()));
     if token.is_none() {
-        tracing::warn!(file = %path.display(), "there is no token in this file; it gets a new one");
+        tracing::warn!(file = %path.display(), "the file contains no token; creating a new one");
     }
     Ok(token)
 }
 
-/// Puts a new token into a directory. The file is there whole or not at all, and never readable by others.
+/// Writes a new token file atomically. Other users can never read it.
 fn make(dir: &Path, random: &Randomness) -> io::Result<AdminToken> {
     let token = BearerToken::new(TokenId::new(random.u64()), random.bytes());
     let unfinished = dir.join(format!("{NAME}.new"));
-    // One that a crash has left may have other permissions.
+    // A temporary file left by a crash may have other permissions.
     match fs::remove_file(&unfinished) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -130,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_kept_over_restarts_and_made_anew_if_it_was_lost() {
+    fn a_token_survives_restarts_and_is_recreated_if_it_was_lost() {
         let dir = tempfile::tempdir().expect("a folder");
         let first = open(dir.path());
         assert!(first.is_new() && mode(dir.path()) == MODE);

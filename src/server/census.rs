@@ -27,10 +27,9 @@ const RESTS_TIMES: u32 = 49;
 /// The shortest time between two passes.
 const BETWEEN_PASSES: Duration = Duration::from_secs(30);
 
-/// How many buckets are told apart during a pass.
+/// The maximum number of buckets that a pass counts separately.
 const MOST_COUNTED: usize = 10_000;
 
-/// What is stored of a bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct BucketSize {
     keys: u64,
@@ -41,7 +40,7 @@ struct BucketSize {
 #[derive(Debug, Default)]
 struct Census(BTreeMap<String, BucketSize>);
 
-/// Adds the sizes of the buckets to the metrics. The counting ends with the background's threads.
+/// Adds the sizes of the buckets to the metrics. Counting stops when the background runtime shuts down.
 pub(super) fn register_census(metrics: &Metrics, store: Arc<dyn Store>, background: &Handle) {
     let (samples, scraped) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
     let (published, wanted) = (Arc::clone(&samples), Arc::clone(&scraped));

@@ -1,4 +1,4 @@
-//! What signals and operators change in a running process. It outlives a node whose store is reopened.
+//! The process state that signals and operators change at runtime. It survives when a node's store is reopened.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,7 +6,6 @@ use starling_config::Settings;
 use starling_telemetry::AuditLog;
 use starling_telemetry::tracing::LogFilter;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Controls {
     is_draining: AtomicBool,

@@ -1,4 +1,4 @@
-//! Opening the store of a node, and emptying it where it is to be rebuilt.
+//! Opens a node's store, and empties it for a rebuild.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -26,8 +26,8 @@ use starling_types::NodeId;
 /// How long a node may take to accept a connection.
 const CONNECT: Duration = Duration::from_secs(3);
 
-/// Empties the data directory. Refuses if no other node answers from which to take everything in again, if
-/// the directory belongs to another node, or if it is in use.
+/// Empties the data directory. Refuses if no peer is reachable to restore the data from, if the directory belongs to
+/// another node, or if it is in use.
 pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
     const NOTHING_DELETED: &str = "nothing was deleted";
     let peers = settings.named_peers();
@@ -37,8 +37,8 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
     if !is_any_there(&peers, settings.peer).await {
         let names: Vec<String> = peers.iter().map(ToString::to_string).collect();
         anyhow::bail!(
-            "none of {} answers, so nothing can be taken in from them; {NOTHING_DELETED}. If other \
-             nodes run by now, name them in `join`, in place of `initial_nodes`; else start again when one does",
+            "none of {} answers, so no data can be copied from them; {NOTHING_DELETED}. If other \
+             nodes are running, list them in `join` instead of `initial_nodes`; otherwise retry once a peer is up",
             names.join(", ")
         );
     }
@@ -58,7 +58,7 @@ pub(super) async fn empty(settings: &Settings) -> anyhow::Result<()> {
         .with_context(|| format!("can't empty {}", dir.display()))?;
     tracing::warn!(
         dir = %dir.display(),
-        "the data directory was emptied; start without --rebuild from now on, or it will be again"
+        "the data directory was emptied; start without --rebuild from now on, or it will be emptied again"
     );
     Ok(())
 }
@@ -72,7 +72,7 @@ pub(super) async fn renew(settings: &Settings, asked: &NewCluster) -> anyhow::Re
     Ok(renewed?)
 }
 
-/// The node that the data directory belongs to; `None` for a new one, and where damage hides it.
+/// The node that owns the data directory; `None` if the directory is new, or too damaged to tell.
 pub(super) async fn owner(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
     let store = match open_store(settings, None).await {
         Ok(store) => store,
@@ -89,13 +89,13 @@ pub(super) async fn owner(settings: &Settings) -> anyhow::Result<Option<NodeId>>
     let owner = Node::owner_of(&*store).await;
     store.close().await?;
     match owner {
-        // Nobody can say any more whose it was.
+        // The owner can no longer be determined.
         Err(error) if error.is_damage() => Ok(None),
         owner => Ok(owner?),
     }
 }
 
-/// Whether one of these nodes takes connections.
+/// Whether any of these nodes accepts connections.
 async fn is_any_there(peers: &BTreeSet<PeerAddress>, own: SocketAddr) -> bool {
     let connected = peers.iter().map(|peer| takes_connections(peer, own, CONNECT));
     let connected: FuturesUnordered<_> = connected.collect();
@@ -119,12 +119,12 @@ pub(super) async fn open_store(
         move || RocksStore::open_without(&dir, &options, damaged).inspect(|_| keep_private(&dir));
     let store = Arc::new(tokio::task::spawn_blocking(open).await??);
     if let Recovery::CutShort(cause) = store.recovery() {
-        tracing::error!(%cause, "the log of the store was damaged: what was lost is taken in from the other replicas");
+        tracing::error!(%cause, "the log of the store was damaged: the lost data will be copied from the other replicas");
     }
     Ok(store)
 }
 
-/// Takes all rights on the data directory from everybody except its owner.
+/// Removes the group's and other users' permissions on the data directory.
 fn keep_private(dir: &Path) {
     const OF_OTHERS: u32 = 0o077;
     let restricted = fs::metadata(dir).and_then(|found| match found.permissions().mode() {
@@ -137,8 +137,8 @@ fn keep_private(dir: &Path) {
     }
 }
 
-/// Reopens a store that was closed for a restart of its node. Tries again while the disk refuses that, or
-/// while a read of the closed store still keeps the directory locked.
+/// Reopens a store that was closed for a restart of its node. Retries while the disk fails, or while a read of the
+/// closed store still keeps the directory locked.
 pub(super) async fn open_again(
     settings: &Settings,
     damaged: Option<u64>,

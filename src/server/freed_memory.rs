@@ -1,8 +1,8 @@
 //! Returns freed memory to the system before the node runs out of it.
 //!
-//! The allocator keeps freed pages for ten seconds, because most of them are soon needed again. Each of its arenas keeps
-//! its own, and there are four for each processor. Large values can leave hundreds of MiB there, which a small container
-//! does not have.
+//! The allocator keeps freed pages for ten seconds, because most are soon reused. Each arena keeps its own pages, and
+//! there are four arenas per processor. Large values can tie up hundreds of MiB this way, which is too much for a small
+//! container.
 
 use std::thread;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub fn return_freed_memory(limit_bytes: u64) {
     let watching = thread::Builder::new().name("freed-memory".into());
     if let Err(error) = watching.spawn(move || watch(limit_bytes / 4 * 3)) {
-        tracing::warn!(%error, "freed memory is returned late");
+        tracing::warn!(%error, "could not start the thread that returns freed memory early");
     }
 }
 
@@ -45,7 +45,7 @@ fn return_all() {
         // Fails for an arena that was never used.
         let decay_ms: Result<isize, _> = key.name().read();
         if let Ok(decay_ms) = decay_ms {
-            // With 0 the arena returns all at once.
+            // A decay time of 0 makes the arena return all freed pages at once.
             let returned = key.name().write(0_isize).and_then(|()| key.name().write(decay_ms));
             if let Err(error) = returned {
                 tracing::debug!(%error, arena, "freed memory could not be returned");
@@ -61,12 +61,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_allocator_has_kept_is_returned() {
+    fn memory_retained_by_the_allocator_is_returned() {
         const VALUES: usize = 128;
         const BYTES: usize = 2 << 20;
         let before = taken_bytes().expect("Linux tells");
         let values: Vec<Vec<u8>> = (0..VALUES).map(|_| black_box(vec![1; BYTES])).collect();
-        // Every other one: of neighbours the allocator makes large pieces, which it returns at once.
+        // Free every second value: the allocator would merge adjacent ones into large extents, which it returns at
+        // once.
         let (_held, freed): (Vec<_>, Vec<_>) =
             values.into_iter().enumerate().partition(|(index, _)| index % 2 == 0);
         drop(freed);

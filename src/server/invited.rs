@@ -1,5 +1,5 @@
-//! Gets a node in that was invited: makes its key, has a node of the cluster certify it, and notes in the data
-//! directory what every later start needs.
+//! Redeems an invitation: creates this node's key, has a cluster node certify it, and stores the certificate and
+//! settings in the data directory for later starts.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -20,17 +20,17 @@ use starling_tls::issue::PrivateKey;
 use starling_tls::{PUBLIC, PairFiles, SECRET, proven, trust, write_file};
 use starling_types::NodeId;
 
-/// How long a node may take to redeem an invitation: the cluster decides that together.
+/// The timeout for redeeming an invitation. It is long because the cluster has to reach consensus.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 
-/// Where the key lies until it has a certificate.
+/// The file that holds the private key until it is certified.
 const KEY_FILE: &str = "invitation-key.pem";
 
-/// What the lines begin with that name the invitations which were redeemed.
+/// The prefix of the settings file's lines that name redeemed invitations.
 const MARK: &str = "# Invitation ";
 
-/// The settings that an invitation makes, before there is a certificate.
+/// The settings that follow from an invitation alone, before there is a certificate.
 pub fn settings_of(invitation: &Invitation) -> anyhow::Result<String> {
     Ok(toml::to_string(&basics(invitation))?)
 }
@@ -44,11 +44,11 @@ fn basics(invitation: &Invitation) -> toml::Table {
     ])
 }
 
-/// Redeems an invitation. From then on, the data directory has the node's certificate and the settings that go with
-/// it. What was there before stays until then.
+/// Redeems an invitation, and stores the node's certificate and matching settings in the data directory. Existing files
+/// are replaced only after the redemption.
 ///
 /// # Errors
-/// What keeps the node from getting a certificate, in words that say what to do.
+/// The node could not get a certificate. The message says what to do.
 pub async fn accept(invitation: &Invitation, settings: &Settings) -> anyhow::Result<()> {
     if settings.id != invitation.node {
         bail!(
@@ -90,7 +90,7 @@ pub async fn accept(invitation: &Invitation, settings: &Settings) -> anyhow::Res
     let key = key.to_pem();
     let authority =
         proven((&certificate, &key), &authority, (&invitation.node, &invitation.authority))
-            .context("what answers the invitation is not the cluster that it names")?;
+            .context("the responding node is not in the cluster that the invitation names")?;
     let (mark, basics) = (mark_of(&invitation.id), basics(invitation));
     let keep = move || keep(&dir, (&mark, basics), &[&certificate, &key, &authority]);
     tokio::task::spawn_blocking(keep).await??;
@@ -98,8 +98,8 @@ pub async fn accept(invitation: &Invitation, settings: &Settings) -> anyhow::Res
     Ok(())
 }
 
-/// The key to be certified. An invitation is good for one key, so it is kept before it is shown to anybody: if this start
-/// ends before it has the certificate, or can't keep that, the next one asks with the same key.
+/// Loads or creates the key to be certified. An invitation is valid for one key only, so the key is stored before it is
+/// used. If this start fails to get or store the certificate, the next start retries with the same key.
 fn key_in(dir: &Path) -> anyhow::Result<PrivateKey> {
     fs::create_dir_all(dir).with_context(|| format!("can't make {}", dir.display()))?;
     let path = dir.join(KEY_FILE);
@@ -116,7 +116,7 @@ fn key_in(dir: &Path) -> anyhow::Result<PrivateKey> {
     Ok(key)
 }
 
-/// The node that has the data directory. One that was only invited has no store there yet.
+/// The node that owns the data directory. A node that was invited but never started has no store there yet.
 async fn owner_of(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
     let dir = &settings.data_dir;
     if RocksStore::is_in(dir) {
@@ -127,18 +127,18 @@ async fn owner_of(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
     Ok(kept.get("id").and_then(toml::Value::as_str).and_then(|id| NodeId::new(id).ok()))
 }
 
-/// Whether it was this node that has redeemed an invitation. Else somebody else came first, and was let in with it.
+/// Whether this node redeemed the invitation. If not, a used invitation has admitted somebody else.
 fn has_redeemed(dir: &Path, invitation: &Invitation) -> bool {
     let kept = fs::read_to_string(dir.join(INVITED_FILE)).unwrap_or_default();
     kept.lines().any(|line| line == mark_of(&invitation.id))
 }
 
-/// The line of the settings that says which invitation has brought them.
+/// The line of the settings file that records a redeemed invitation.
 fn mark_of(id: &impl std::fmt::Display) -> String {
     format!("{MARK}{id}")
 }
 
-/// Asks one node after the other. All would give the same answer, but for those that can't make certificates.
+/// Tries the invitation's nodes in turn. All give the same response, except nodes that can't issue certificates.
 async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Result<Certified> {
     let client = reqwest::Client::builder()
         .tls_backend_preconfigured(trust::anybody())
@@ -149,7 +149,7 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
         .build()?;
     let (mut why, mut is_refused) = ("it names no node".to_owned(), false);
     for node in &invitation.nodes {
-        // A node may be on its way from one to the other.
+        // Try both schemes: a node may be migrating to or from TLS.
         for scheme in ["https", "http"] {
             let url = format!("{scheme}://{node}/v1/invitations/{}", invitation.id);
             let answer = match client.post(url).json(redemption).send().await {
@@ -167,7 +167,7 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
             }
             let Ok(problem) = serde_json::from_slice::<Problem<'_>>(&body) else { continue };
             match &*problem.code {
-                // Says nothing of the invitation, while the reason of the one that can does.
+                // Keep the earlier refusal. It concerns the invitation, which this error does not.
                 "no-authority" if is_refused => {}
                 "no-authority" => {
                     why = "no node that answers has tls.authority_key; start the one that has it \
@@ -179,7 +179,7 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
                     is_refused = true;
                 }
             }
-            // Others may know an invitation that this one has not heard of yet.
+            // Only this error is final. Another node may know an invitation that this one has not seen yet.
             if problem.code == "invitation-used" {
                 bail!("{why}. A node that was invited before starts without --invitation");
             }
@@ -188,7 +188,8 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
     bail!("no node redeems the invitation: {why}")
 }
 
-/// Keeps all of it. The settings come last: without them, the rest counts for nothing.
+/// Stores the certificates, the key and the settings. The settings come last, because the other files have no effect
+/// without them.
 fn keep(
     dir: &Path,
     (mark, mut settings): (&str, toml::Table),
@@ -200,12 +201,12 @@ fn keep(
     let mut tls = toml::Table::new();
     for (((name, mode), path), pem) in names.into_iter().zip(paths).zip(pem) {
         write_file(path, pem.as_bytes(), mode)?;
-        // Without the folder: the data directory may move.
+        // Store relative paths: the data directory may move.
         let file = path.file_name().and_then(|file| file.to_str()).expect("plain names");
         tls.insert(name.into(), file.into());
     }
     settings.insert("tls".into(), toml::Value::Table(tls));
-    // A service may go on naming the invitation that it was first started with.
+    // Keep the earlier marks: a service definition may still pass the invitation of its first start.
     let before = fs::read_to_string(dir.join(INVITED_FILE)).unwrap_or_default();
     let marks = before.lines().filter(|line| line.starts_with(MARK)).chain([mark]);
     let marks = marks.collect::<Vec<_>>().join("\n");
@@ -214,7 +215,7 @@ fn keep(
         toml::to_string(&settings)?
     );
     write_file(&dir.join(INVITED_FILE), text.as_bytes(), PUBLIC)?;
-    // From now on it is only in the way.
+    // The temporary key file is no longer needed.
     Ok(fs::remove_file(dir.join(KEY_FILE))?)
 }
 

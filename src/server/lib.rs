@@ -57,27 +57,27 @@ use starling_telemetry::{Metrics, Outbox, Tracer};
 use starling_tls::Credentials;
 use starling_types::Release;
 
-/// How long requests that were begun may take once a stop was asked for. With the node's own drain
-/// this stays below the 10 s that a stop may take in all.
+/// How long running requests may take after a shutdown begins. Together with the node's own drain, this stays below the
+/// shutdown limit of 10 s.
 const REQUESTS_DRAIN: Duration = Duration::from_secs(3);
 
 /// How long open connections can still send a request at the end of `shutdown_delay`. Part of [`REQUESTS_DRAIN`].
 const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
-/// How long a stop waits for the disk of the audit log.
+/// How long a shutdown waits for the audit log to be written.
 const LAST_AUDIT_LINES: Duration = Duration::from_millis(250);
 
-/// What is left for answers to peers once the node has stopped.
+/// The time for sending remaining responses to peers after the node has stopped.
 const PEERS_DRAIN: Duration = Duration::from_millis(500);
 
-/// What to do with what is in the data directory.
+/// How a start treats the existing data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// Go on from it.
+    /// Continue with the existing data.
     GoOn,
-    /// Empty it, and take everything in from the peers.
+    /// Empty the directory, and copy all data from the peers.
     Rebuild,
-    /// Begin a new cluster with it, unless that was done under this name.
+    /// Found a new cluster with the data, unless that was already done under this name.
     NewCluster(NewCluster),
 }
 
@@ -85,7 +85,7 @@ pub enum Start {
 /// again, the node is restarted in this process.
 ///
 /// # Errors
-/// What keeps the node from starting, in words that say what to do.
+/// The node could not start. The message says what to do.
 pub async fn run(
     settings: Settings,
     start: Start,
@@ -108,7 +108,7 @@ pub async fn run(
     if let (Err(error), Some(file)) = (&ended, pid_file)
         && matches!(error.downcast_ref(), Some(OpenError::Locked { .. }))
     {
-        // The node runs already.
+        // Another process is already running this node.
         file.put_back();
     }
     ended
@@ -132,7 +132,7 @@ async fn run_listening(
     let opened = answering(&listeners, opening, stop.as_mut()).await?;
     let Some(mut store) = opened else { return Ok(()) };
     let mut rests = Rests::default();
-    // Matters until the node has its first cluster state, also if its store is opened anew before.
+    // The flag applies until the node has its first cluster state, even if the store is reopened before that.
     let rebuild = start == Start::Rebuild;
     loop {
         let opening = async { Ok(Running::open(settings, credentials, &store, rebuild).await) };
@@ -158,7 +158,7 @@ async fn run_listening(
             (Err(error), None) => return Err(error),
         };
         if let Some(broken) = &broken {
-            tracing::warn!(cause = %broken.cause, "the store can't go on as it is; it is opened anew");
+            tracing::warn!(cause = %broken.cause, "the store has failed; reopening it");
         }
         listeners = Listeners::open(settings, credentials)?;
         let opening = async {
@@ -173,8 +173,8 @@ async fn run_listening(
     }
 }
 
-/// Opens a store while clients get answers: the disk may hang, the log be long, or a damaged file large. `None`: `stop`
-/// was done before.
+/// Runs `opening` and responds to clients meanwhile. Opening can be slow: the disk may hang, the log may be long, or a
+/// damaged file large. Returns `None` if `stop` resolves first.
 async fn answering<T>(
     Listeners { answers, clients, .. }: &Listeners,
     opening: impl Future<Output = anyhow::Result<T>>,
@@ -187,7 +187,7 @@ async fn answering<T>(
     }
 }
 
-/// What answers clients while there is no node.
+/// The handler that responds to clients while there is no node.
 fn answers_of(settings: &Settings) -> anyhow::Result<Arc<Opening>> {
     Ok(Arc::new(Opening {
         origins: origins(settings),
@@ -197,8 +197,8 @@ fn answers_of(settings: &Settings) -> anyhow::Result<Arc<Opening>> {
     }))
 }
 
-/// How long a node goes on serving reads before it reopens a broken store. Longer each time, if the last
-/// reopening did not help for long.
+/// The backoff for reopening a broken store, during which the node still serves reads. It grows each time the store
+/// breaks again soon after a reopening.
 #[derive(Default)]
 struct Rests {
     last: Option<(Instant, Duration)>,
@@ -218,8 +218,8 @@ impl Rests {
     }
 }
 
-/// How many threads a node needs for requests, and for what it does in the background: half as many as
-/// there are processors, one at least. The store's own threads need the others.
+/// The number of threads for requests, and again for background work: half the processors, and at least one. The
+/// store's own threads need the other processors.
 pub fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| (processors.get() / 2).max(1))
 }
@@ -240,20 +240,20 @@ impl Background {
     }
 
     fn handle(&self) -> &Handle {
-        self.0.as_ref().expect("there until it is dropped").handle()
+        self.0.as_ref().expect("the runtime exists until the drop").handle()
     }
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // What still reads or writes must not keep the process from ending.
+        // Pending disk I/O must not keep the process from exiting.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
     }
 }
 
-/// How long a store that is broken takes to say so.
+/// How long to wait for confirmation that the store is still broken.
 const STILL_BROKEN: Duration = Duration::from_secs(3);
 
 struct Listeners {
@@ -308,15 +308,15 @@ struct Running {
     metrics: Arc<Metrics>,
     /// The spans of traces; `None`: nothing is traced.
     outbox: Option<Outbox>,
-    /// Its threads end with it.
+    /// Dropping this ends the background threads.
     _background: Background,
 }
 
 /// Why a node no longer runs.
 enum NodeEnd {
-    /// It was asked to stop.
+    /// A shutdown was requested.
     Stopped,
-    /// Its store has to be reopened.
+    /// The store has to be reopened.
     StoreBroken(Broken),
 }
 
@@ -341,7 +341,7 @@ impl Running {
         let of_system = Randomness::from_system().context("the system gives no randomness")?;
         // Without room for the file, the node still serves reads.
         let admin = AdminTokenFile::open(&settings.data_dir, of_system).inspect_err(|error| {
-            tracing::error!(error = format!("{error:#}"), "this node has no token of its own");
+            tracing::error!(error = format!("{error:#}"), "this node has no admin token");
         });
         let seams = Seams {
             has_lost_data: *store.recovery() != Recovery::Whole,
@@ -378,8 +378,8 @@ impl Running {
         })
     }
 
-    /// Serves until `stop` is done or the store is broken. Unless a damaged data file keeps it from writing, serves
-    /// on for `rest` after that.
+    /// Serves until `stop` resolves or the store breaks. A broken store keeps serving for `rest`, unless a damaged data
+    /// file is blocking its writes.
     async fn serve(
         mut self,
         listeners: Listeners,
@@ -412,7 +412,7 @@ impl Running {
         let living = async {
             self.node.start().await?;
             if let Err(error) = self.forget_losses().await {
-                tracing::error!(%error, "the note on damaged files stays: the next start mends again");
+                tracing::error!(%error, "could not remove the note on damaged files; the next start will repeat the repair");
             }
             Err(self.node.must_end().await.into())
         };
@@ -436,7 +436,7 @@ impl Running {
                 return broken;
             }
             sleep(rest).await;
-            // RocksDB may have recovered by itself meanwhile, or compacted what was damaged.
+            // RocksDB may have recovered by itself meanwhile, or compacted the damaged file away.
             if let Ok(broken) = timeout(STILL_BROKEN, self.store.broken()).await {
                 return broken;
             }
@@ -497,7 +497,7 @@ impl Running {
     }
 }
 
-/// What traces requests, if the settings name a collector. A node that can't send traces serves all the same.
+/// Sets up tracing, if the settings name a collector. A node that can't send traces still serves.
 fn open_traces(
     settings: &Settings,
     metrics: &Metrics,

@@ -14,7 +14,7 @@ use starling_telemetry::usage::{KeyUse, Top, Traffic, Usage};
 use starling_telemetry::{AuditLog, Metrics};
 use starling_types::{Bucket, Key, Limit, NodeId};
 
-/// Records what the HTTP API reports, and gives it access to the process's controls.
+/// Records the HTTP API's events, and gives the API access to the process's controls.
 pub(super) struct ProcessObserver {
     id: NodeId,
     metrics: Arc<Metrics>,

@@ -18,7 +18,6 @@ use starling_peer::{Caller, Handler};
 use starling_storage::BoxFuture;
 use starling_types::Release;
 
-/// See the module.
 pub(super) struct PeerPort {
     relay: Arc<Relay>,
     server: PeerServer,
@@ -72,11 +71,11 @@ impl Relay {
                 let stage = self.opening.trouble().map_or(StartStage::Opening, StartStage::Stuck);
                 Ok(Answer::Status(Status::of_start(stage)))
             }
-            // A client waits for these, and another replica can serve them.
+            // Refuse at once: a client is waiting, and another replica can serve the request.
             Ok((envelope, _)) if envelope.request.asker() == Asker::Member => {
                 Err(Refusal::NotServing)
             }
-            // Greetings wait: nodes that start together have to hear each other.
+            // Hold greetings until the node exists: nodes that start together have to find each other.
             Ok((envelope, _)) => {
                 match timeout(Duration::from_millis(envelope.timeout_ms.into()), self.node.wait())
                     .await

@@ -1,10 +1,10 @@
-//! The file that tells which process the node is.
+//! The node's PID file.
 
 use std::path::Path;
 
 use anyhow::Context as _;
 
-/// What the file held before this process wrote its own id.
+/// A written PID file, with its previous contents.
 pub struct PidFile<'a> {
     path: &'a Path,
     before: Option<Vec<u8>>,
@@ -22,8 +22,8 @@ impl<'a> PidFile<'a> {
         Ok(Self { path, before })
     }
 
-    /// Leaves the file as it was: this process could not start, perhaps because the node runs already. Another process
-    /// may have written its own id meanwhile.
+    /// Restores the previous contents after a failed start, because the node may be running already. Does nothing if
+    /// another process has written its own id meanwhile.
     pub fn put_back(self) {
         if !std::fs::read(self.path).is_ok_and(|now| now == own_line().as_bytes()) {
             return;
@@ -33,7 +33,7 @@ impl<'a> PidFile<'a> {
             None => std::fs::remove_file(self.path),
         };
         if let Err(error) = put_back {
-            tracing::warn!(file = %self.path.display(), %error, "the process id there is not that of the node");
+            tracing::warn!(file = %self.path.display(), %error, "could not restore the PID file; it has the wrong process id");
         }
     }
 }

@@ -112,7 +112,7 @@ fn storage_samples(store: &dyn Store) -> Vec<Sample> {
     vec![
         Sample::gauge(
             "storage_failing",
-            "1 while the disk takes no writes, though it has room; else 0",
+            "1 while the disk rejects writes although it has free space; otherwise 0",
             f64::from(u8::from(is_failing)),
         ),
         Sample::gauge("storage_free_bytes", "Free space of the data directory's disk", free as f64),
@@ -161,7 +161,7 @@ fn peer_samples(peer: &PeerStatistics) -> Vec<Sample> {
     vec![
         labelled(Sample::gauge(
             "peer_calls_in_flight",
-            "Calls without an answer so far",
+            "Calls that await a response",
             peer.in_flight as f64,
         )),
         labelled(Sample::counter(
@@ -198,7 +198,7 @@ pub(super) fn register_memory_samples(metrics: &Metrics, node: &Arc<Node>) {
         let held = node.upgrade().map_or(0, |node| node.memory().held_bytes());
         vec![Sample::gauge(
             "in_flight_bytes",
-            "Memory that large requests and answers hold",
+            "Memory that large requests and responses hold",
             held as f64,
         )]
     };

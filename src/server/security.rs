@@ -1,4 +1,4 @@
-//! What a node speaks TLS with, and what it says at its start of ports that are open.
+//! A node's TLS setup, and its startup warnings about unprotected ports.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use starling_peer::http::HttpOptions;
 use starling_tls::Credentials;
 use starling_types::AuthMode;
 
-/// Opens the certificates that the settings name, and has them looked after. `None`: neither port speaks TLS.
+/// Loads the configured certificates, and starts watching their files. `None` if neither port uses TLS.
 pub(super) async fn open_credentials(
     settings: &Settings,
 ) -> anyhow::Result<Option<Arc<Credentials>>> {
@@ -28,7 +28,7 @@ pub(super) async fn open_credentials(
     Ok(Some(credentials))
 }
 
-/// The bounds of the peer port, and what it speaks.
+/// The limits and the TLS settings of the peer port.
 pub(super) fn peer_options(
     settings: &Settings,
     credentials: Option<&Arc<Credentials>>,
@@ -37,14 +37,14 @@ pub(super) fn peer_options(
     HttpOptions { max_frame_bytes, tls, ..HttpOptions::default() }
 }
 
-/// A record holds at most `max_siblings` values and one more, each with its metadata; one frame
-/// holds one record, or a page of small ones.
+/// The size limit of a peer frame. A frame holds one record, or a page of small ones. A record holds at most
+/// `max_siblings` + 1 values, each with its metadata.
 pub(super) fn max_frame_bytes(settings: &Settings) -> usize {
     let record = (settings.max_value_bytes + (16 << 10)) * (settings.max_siblings + 1);
     record.clamp(64 << 20, u32::MAX as usize)
 }
 
-/// Warns of ports that anybody can use who reaches them.
+/// Warns about ports that other machines can use without authentication.
 pub(super) fn warn_of_open_ports(settings: &Settings) {
     let are_clients_known = settings.auth == AuthMode::Enforce;
     let are_peers_known = settings.tls.certificate.is_some() && !settings.tls.plain;

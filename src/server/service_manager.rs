@@ -17,8 +17,8 @@ const LONGEST_WAIT_FOR_PEERS: Duration = Duration::from_secs(10);
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Reports each change of what `/readyz` says, until the node is dropped. It never sends `STOPPING`: a node also stops to
-/// reopen its store, and systemd would then end the process.
+/// Reports each change of the `/readyz` status, until the node is dropped. It never sends `STOPPING`: a node also stops
+/// to reopen its store, and systemd would then end the process.
 pub(super) async fn report(node: Weak<Node>) {
     if env::var_os("NOTIFY_SOCKET").is_none() {
         return;

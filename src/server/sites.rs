@@ -36,15 +36,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each site may have an old and a new certificate authority.
 const MOST_CLIENTS: usize = 2 * MOST_SITES;
 
-/// The limit for errors, and for `GET /v1/cluster`.
+/// The size limit for error responses, and for the response to `GET /v1/cluster`.
 const MOST_STATUS_BYTES: usize = 16 << 20;
 
-/// The text of a failure goes to all nodes once a second.
+/// Limits the text of a failure, because it is sent to all nodes once a second.
 const MOST_FAILURE_CHARS: usize = 500;
 
 const NO_NODE: &str = "check that the URL names the HTTP port of a Starling node";
 
-/// Advice for failed connections, by a part of the cause's text.
+/// Advice for failed connections, keyed by a substring of the error.
 const ADVICE: [(&str, &str); 5] = [
     ("UnknownIssuer", OTHER_CA),
     ("BadSignature", OTHER_CA),
@@ -165,7 +165,7 @@ fn check_url(text: &str) -> Result<(), &'static str> {
     if !text.starts_with("http://") && !text.starts_with("https://") {
         return Err("begins with neither http:// nor https://");
     }
-    // The parser would drop some of these silently.
+    // The URL parser would silently drop some whitespace and control characters.
     let has_blank = text.contains(|c: char| c.is_whitespace() || c.is_control());
     let url = Url::parse(text).ok().filter(|_| !has_blank).ok_or("is malformed")?;
     if !url.username().is_empty() || url.password().is_some() {

@@ -29,7 +29,7 @@ use starling_types::BackupId;
 /// A checkpoint is deleted when nobody has asked for it for this long.
 const LONGEST_UNUSED: Duration = Duration::from_secs(15 * 60);
 
-/// One more checkpoint replaces the one that was unused for the longest time.
+/// At this limit, a new checkpoint replaces the least recently used one.
 const MOST_CHECKPOINTS: usize = 4;
 
 struct KeptCheckpoint {
@@ -40,7 +40,6 @@ struct KeptCheckpoint {
     used: Instant,
 }
 
-/// See the module's head.
 pub(crate) struct NodeCheckpoints {
     /// For tasks that outlive a request.
     this: Weak<Self>,
@@ -158,7 +157,7 @@ impl NodeCheckpoints {
                 }
             });
         }
-        // A hash only proves that a copy equals the file.
+        // Verify the blocks too: a hash proves only that a copy equals the file, not that the file is intact.
         let reader = CheckpointReader::open(&self.folder_of(id), 64);
         let verified = reader.and_then(|reader| reader.verify(|name| !hashed.contains_key(name)));
         verified.context("a data file of this node is damaged")?;
@@ -167,7 +166,7 @@ impl NodeCheckpoints {
         Ok(hashes::manifest(files))
     }
 
-    /// Looks at a checkpoint, which counts as a use.
+    /// Calls `look` with a checkpoint, and marks the checkpoint as used.
     fn using<T>(
         &self,
         id: BackupId,
@@ -194,7 +193,7 @@ impl Checkpoints for NodeCheckpoints {
     }
 
     fn make(&self, id: BackupId) -> BoxFuture<'_, Result<(), CheckpointError>> {
-        // In a task, so that a client that disconnects leaves no folder that nobody deletes.
+        // Spawn a task, so that a client's disconnect can't leave an orphaned folder.
         let this = self.this.upgrade().expect("the caller holds the `Arc`");
         let making = tokio::spawn(this.make_new(id));
         Box::pin(async { making.await.map_err(of_disk)? })

@@ -1,5 +1,5 @@
-//! Reads the keys of a backup: all copies of each key in all checkpoints, hints included, merged as replicas merge them.
-//! Of an exact bucket, the copy with the latest log counts alone.
+//! Reads the keys of a backup. All copies of a key in all checkpoints, including hints, are merged as replicas merge
+//! them. For an exact bucket, only the copy with the latest log is used.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -22,13 +22,13 @@ const PAGE: ScanLimit = ScanLimit { entries: 512, bytes: 1 << 20 };
 /// How many files all checkpoints together keep open. Most systems allow 1,024.
 const OPEN_FILES: usize = 600;
 
-/// The copies of one bucket's keys in one partition that one node has: its records, or its hints for one target.
+/// One node's copies of a bucket's keys in one partition: either its records, or its hints for one target.
 #[derive(Clone, Debug)]
 struct Copies {
     /// The index of the node.
     node: usize,
     space: Space,
-    /// What all their stored keys begin with. The rest is the key itself.
+    /// The common prefix of the stored keys. The rest of a stored key is the client's key.
     prefix: Bytes,
 }
 
@@ -86,8 +86,8 @@ impl MergedCheckpoints {
             let prefix = key.slice(..key.len() - path.key.as_bytes().len());
             let behind = KeyRange::prefix(prefix.clone()).end;
             rest = rest.resume_at(behind.expect("the prefix ends with a zero"));
-            // Records in another table are on their way to or from this one, which has all acknowledged writes. Or an
-            // earlier layout has left them, and they would bring purged keys back.
+            // Use only the bucket's current table, which has all acknowledged writes. Records in other tables are in
+            // transit, or are leftovers that would bring purged keys back.
             if n_of(&path.bucket).is_some_and(|n| space == Space::Hints || n == vnode.table.get()) {
                 let partitions = self.buckets.entry(path.bucket).or_default();
                 partitions.entry(vnode.partition).or_default().push(Copies { node, space, prefix });
@@ -96,7 +96,7 @@ impl MergedCheckpoints {
         Ok(())
     }
 
-    /// Adds an exact bucket, from the node that has the latest log among these.
+    /// Adds an exact bucket, from whichever of the given nodes has the latest log.
     ///
     /// # Errors
     /// Names the node whose checkpoint can't be read.
@@ -177,7 +177,7 @@ impl MergedCheckpoints {
         })
     }
 
-    /// Takes the least key from all cursors that have it, and merges its records.
+    /// Takes the smallest key from all cursors that have it, and merges its records.
     fn next_record(&self, cursors: &mut [CopyCursor]) -> anyhow::Result<Option<(Key, Record)>> {
         for cursor in cursors.iter_mut() {
             let (id, reader) = &self.nodes[cursor.copies.node];
@@ -219,7 +219,7 @@ impl CopyCursor {
             let page = reader.page(self.copies.space, &rest, PAGE)?;
             self.rest = page.next.map(|next| rest.resume_at(next));
             for (key, value) in page.entries {
-                // A hint without a record refers to the node's own one.
+                // A hint without a record refers to the node's own record.
                 let record = match self.copies.space {
                     Space::Hints => Hint::decode(&value).context("a hint is damaged")?.record,
                     _ => Some(value),
