@@ -26,7 +26,7 @@ fn is_type_of_counter(line: &str) -> bool {
     line.starts_with("# TYPE ") && line.ends_with(" counter")
 }
 
-/// Puts `_total` behind the name in `# HELP name ...` and `# TYPE name ...`.
+/// Appends `_total` to the name in `# HELP name ...` and `# TYPE name ...`.
 fn push_with_total(text: &mut String, line: &str) {
     let name_end = line.match_indices(' ').nth(2).map_or(line.len(), |(at, _)| at);
     text.push_str(&line[..name_end]);

@@ -1,4 +1,4 @@
-//! What a node tells its operator: metrics, logs and traces.
+//! A node's metrics, logs and traces.
 //!
 //! This crate must never contain a decision about data, or a table that grows with the names that clients choose.
 

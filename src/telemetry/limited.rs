@@ -7,7 +7,7 @@ use super::Sample;
 use super::usage::OTHER_BUCKETS;
 use starling_types::Limit;
 
-/// Tokens and buckets come and go, so further ones share one series.
+/// The limit on separate series, because tokens and buckets come and go. Further ones share one series.
 const MOST_SERIES: usize = 1_000;
 
 /// Refusals, by limit, token and bucket.

@@ -14,7 +14,7 @@ use starling_config::LogFormat;
 /// The field with the id.
 const REQUEST_ID: &str = "request_id";
 
-/// Writes lines as another format does, but translates the target, and adds the id at the end.
+/// Wraps another log format: translates the target, and appends the request id.
 pub(super) struct Lines<F> {
     pub(super) inner: F,
     /// The format that `inner` writes.

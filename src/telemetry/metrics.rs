@@ -74,7 +74,7 @@ struct MetricFamilies {
     alarms: Family<KindLabel, Counter>,
     clock_drift_seconds: Family<PeerLabel, Gauge<f64, AtomicU64>>,
     members: Family<MemberLabels, Gauge>,
-    /// The nodes that gauges name, each with its state if a gauge shows one.
+    /// The nodes that appear in gauge labels, each with its last reported member state, if any.
     named: Mutex<BTreeMap<NodeId, Option<&'static str>>>,
     incomplete_vnodes: Gauge,
     writes_refused: Family<ReasonLabel, Counter>,
@@ -131,12 +131,12 @@ impl Metrics {
         self.shared.connections_open.dec();
     }
 
-    /// A client was turned away because of `max_connections`.
+    /// A client was rejected because of `max_connections`.
     pub fn connection_refused(&self) {
         self.shared.connections_refused.inc();
     }
 
-    /// How many requests a node takes at once, and how many it has.
+    /// Sets the limit of concurrent requests, and the number in flight.
     pub fn load(&self, limit: usize, in_flight: usize) {
         self.shared.request_limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
         self.shared.requests_in_flight.set(i64::try_from(in_flight).unwrap_or(i64::MAX));
@@ -159,13 +159,13 @@ impl Metrics {
         self.shared.siblings.observe(count as f64);
     }
 
-    /// A caller lacked the right to what it asked for. It was refused, or served because `auth` is `warn`.
+    /// A caller lacked a required permission. The request was refused, or served because `auth` is `warn`.
     pub fn access_refused(&self, is_served: bool) {
         let outcome = if is_served { "served" } else { "refused" };
         self.shared.access_refusals.get_or_create(&OutcomeLabel { outcome }).inc();
     }
 
-    /// A read found stale replicas and mended them, or failed to.
+    /// A read found stale replicas and repaired them, or failed to.
     pub fn read_repair(&self, outcome: &'static str) {
         self.shared.read_repairs.get_or_create(&OutcomeLabel { outcome }).inc();
     }
@@ -175,12 +175,12 @@ impl Metrics {
         self.shared.changed_keys_read.inc_by(keys);
     }
 
-    /// This node's part in so many groups of exact buckets is in a state.
+    /// Sets the number of Raft groups in which this node's member is in `state`.
     pub fn exact_groups(&self, state: &'static str, groups: usize) {
         self.shared.exact_groups.get_or_create(&StateLabel { state }).set(groups as i64);
     }
 
-    /// This node is building so many indexes, of exact buckets or of the others.
+    /// Sets the number of indexes that this node is building, for either exact or ordinary buckets.
     pub fn indexes_building(&self, of_exact: bool, count: usize) {
         let parts = &self.shared.index_building_parts;
         parts[usize::from(of_exact)].store(count as u64, std::sync::atomic::Ordering::SeqCst);
@@ -189,7 +189,7 @@ impl Metrics {
         self.shared.index_building.set(sum as i64);
     }
 
-    /// Values were indexed without all their terms.
+    /// Counts values of which some or all terms were not indexed.
     pub fn index_skipped(&self, values: u64) {
         self.shared.index_skipped.inc_by(values);
     }
@@ -214,7 +214,7 @@ impl Metrics {
         self.shared.failed_over_reads.inc();
     }
 
-    /// A vnode has given up its actor.
+    /// A vnode has retired its actor.
     pub fn actor_retired(&self, reason: &'static str) {
         self.shared.actors_retired.get_or_create(&ReasonLabel { reason }).inc();
     }
@@ -236,7 +236,7 @@ impl Metrics {
         self.shared.clock_drift_seconds.get_or_create(&labels).set(ahead_ms as f64 / 1_000.0);
     }
 
-    /// What the failure detector thinks of a node: `up`, `suspect` or `down`.
+    /// Sets a node's state according to the failure detector: `up`, `suspect` or `down`.
     pub fn member_state(&self, node: &NodeId, state: &'static str) {
         // Called several times a second for each node.
         if self.named().insert(node.clone(), Some(state)) == Some(Some(state)) {
@@ -248,7 +248,7 @@ impl Metrics {
         }
     }
 
-    /// Removes the gauges of nodes that are no members. Counters stay.
+    /// Removes the gauges of nodes that are no longer members. Counters stay.
     pub fn forget_nodes(&self, is_member: impl Fn(&NodeId) -> bool) {
         self.named().retain(|node, _| {
             let is_member = is_member(node);
@@ -279,12 +279,12 @@ impl Metrics {
         self.shared.incomplete_vnodes.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// A write was refused because the disk is below its floor.
+    /// A write was refused because the free disk space is below the minimum.
     pub fn writes_refused_disk_full(&self) {
         self.shared.writes_refused.get_or_create(&ReasonLabel { reason: "disk-full" }).inc();
     }
 
-    /// A record is kept for a node that can't be reached, as a hint that counts.
+    /// A hint that counts towards a consistency level was stored for an unreachable node.
     pub fn hint_kept(&self) {
         self.shared.hints.get_or_create(&OutcomeLabel { outcome: "kept" }).inc();
     }
@@ -333,7 +333,7 @@ impl Metrics {
         self.registry().register_collector(collector);
     }
 
-    /// Everything, in Prometheus' text format 0.0.4; its type is [`CONTENT_TYPE`].
+    /// Encodes all metrics in Prometheus' text format 0.0.4; see [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::with_capacity(16 << 10);
         encode_registry(&mut text, &self.registry()).expect("a String takes any text");
@@ -341,7 +341,7 @@ impl Metrics {
     }
 
     fn registry(&self) -> MutexGuard<'_, Registry> {
-        // A panic while scraping leaves the registry as it was: it is only read then.
+        // Ignore poisoning: a scrape only reads the registry, so a panic leaves it intact.
         self.shared.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -380,13 +380,13 @@ impl MetricFamilies {
             connections_refused: add(
                 r,
                 "connections_refused",
-                "Clients turned away because of max_connections",
+                "Clients rejected because of max_connections",
                 <_>::default(),
             ),
             request_limit: add(
                 r,
                 "request_limit",
-                "Requests of clients that are taken at once; more are answered with 429",
+                "Limit of concurrent client requests; further requests get 429",
                 <_>::default(),
             ),
             requests_in_flight: add(
@@ -403,13 +403,13 @@ impl MetricFamilies {
             access_refusals: add(
                 r,
                 "access_refusals",
-                "Requests whose callers lacked the right to them, refused or served",
+                "Requests without the required permission, by whether they were refused or served",
                 <_>::default(),
             ),
             read_repairs: add(
                 r,
                 "read_repairs",
-                "Reads that found stale replicas, by what became of mending them",
+                "Reads that found stale replicas, by the outcome of the read repair",
                 <_>::default(),
             ),
             changed_keys_read: add(
@@ -421,7 +421,7 @@ impl MetricFamilies {
             exact_groups: add(
                 r,
                 "exact_groups",
-                "Exact buckets that this node holds, by the state of its part in them",
+                "Exact buckets that this node holds, by the state of its Raft member",
                 <_>::default(),
             ),
             index_building: add(
@@ -434,7 +434,7 @@ impl MetricFamilies {
             index_skipped: add(
                 r,
                 "index_skipped",
-                "Values in indexed buckets that are no JSON, or whose array has more than 256 elements",
+                "Values in indexed buckets that are not JSON, or whose array has more than 256 elements",
                 <_>::default(),
             ),
             exact_elections: add(
@@ -446,7 +446,7 @@ impl MetricFamilies {
             exact_foundings: add(
                 r,
                 "exact_foundings",
-                "Times that an exact bucket went on from this node's copy after it had lost its majority",
+                "Times that an exact bucket was recovered from this node's copy after it had lost its majority",
                 <_>::default(),
             ),
             hedged_reads: add(
@@ -477,7 +477,7 @@ impl MetricFamilies {
             members: add(
                 r,
                 "member_state",
-                "What the failure detector thinks of a node: 1 at its state",
+                "State of a node according to the failure detector; 1 for the current state",
                 <_>::default(),
             ),
             incomplete_vnodes: add(

@@ -1,5 +1,5 @@
-//! What the system knows of this process, read from `/proc` at each scrape. The names are those that
-//! Prometheus recommends to all clients, behind `starling_` as all are.
+//! Process metrics, read from `/proc` at each scrape. They have Prometheus' standard names, with the prefix
+//! `starling_`.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -7,7 +7,7 @@ use rustix::param::{clock_ticks_per_second, page_size};
 
 use super::samples::{Sample, encode_samples};
 
-/// Memory, processor time, open files, start. Where `/proc` is absent there is nothing to show.
+/// Collects memory, processor time, open files and start time. Reports nothing on systems without `/proc`.
 #[derive(Debug)]
 pub(super) struct ProcessCollector;
 
@@ -18,8 +18,8 @@ impl Collector for ProcessCollector {
     }
 }
 
-/// Fields of `/proc/self/stat`, counted as proc(5) does, from 1. The second, a name that may hold
-/// spaces and brackets, ends at the last bracket.
+/// Reads a field of `/proc/self/stat`, numbered from 1 as in proc(5). Field 2 is a name that may contain spaces and
+/// parentheses, so counting resumes after the last `)`.
 fn stat_field(number: usize) -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let (_, after_name) = stat.rsplit_once(')')?;

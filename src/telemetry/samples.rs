@@ -8,27 +8,25 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-/// Whether a sample may fall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SampleKind {
-    /// It only rises; shown with `_total` behind its name.
+    /// A value that only rises. Its name gets the suffix `_total`.
     Counter,
-    /// It rises and falls.
+    /// A value that rises and falls.
     Gauge,
 }
 
 /// One value at this moment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Without `starling_`, and for a counter without `_total`; the unit last.
+    /// The metric's name, ending with its unit. Omit the prefix `starling_` and a counter's suffix `_total`.
     pub name: &'static str,
-    /// What it means, without a full stop; the same for all samples of a name.
+    /// The help text, without a full stop. Must be the same for all samples of a name.
     pub help: &'static str,
-    /// Whether it may fall; the same for all samples of a name.
+    /// Must be the same for all samples of a name.
     pub kind: SampleKind,
-    /// Names and values; no two samples of a name have the same.
+    /// Label names and values. Must be unique among the samples of a name.
     pub labels: Vec<(&'static str, String)>,
-    /// The value.
     pub value: f64,
 }
 
@@ -74,7 +72,7 @@ impl<F: Fn() -> Vec<Sample> + Send + Sync + 'static> Collector for SamplesCollec
     }
 }
 
-/// Writes samples, all of one name together, as the format wants them.
+/// Writes samples grouped by name, as the format requires.
 pub(super) fn encode_samples(
     samples: &[Sample],
     mut encoder: DescriptorEncoder<'_>,
@@ -88,13 +86,13 @@ pub(super) fn encode_samples(
             SampleKind::Counter => ConstCounter::new(0.0).metric_type(),
             SampleKind::Gauge => ConstGauge::new(0.0).metric_type(),
         };
-        // The registry ends its own help texts so.
+        // Add a full stop, as the registry does for its own help texts.
         let help = format!("{}.", group[0].help);
         let mut metric = encoder.encode_descriptor(name, &help, None, kind)?;
         for sample in group {
             if sample.labels.is_empty() {
                 encode_value(sample, metric)?;
-                // One value a name: the encoder is used up.
+                // A metric without labels has only one value, which consumes the encoder.
                 break;
             }
             encode_value(sample, metric.encode_family(&sample.labels)?)?;

@@ -1,8 +1,9 @@
-//! The client's request that a task works for. Each log line names it, and calls to peers go on with its trace.
+//! The client request that a task is working for. Each log line names the request, and calls to peers continue its
+//! trace.
 //!
-//! A scope goes with the work: to the tasks that a node begins for a request, and to other nodes in the envelope of
-//! each message. So what lies between those places need not know of it. On the node that the client called,
-//! the scope also collects the times for the log of slow requests.
+//! A scope follows the work: into the tasks that a node spawns for the request, and to other nodes in the envelope of
+//! each message. So the code in between need not pass it along. On the coordinator, the scope also collects timings for
+//! the log of slow requests.
 
 use std::sync::Arc;
 
@@ -16,35 +17,34 @@ tokio::task_local! {
     static PRESENT: Scope;
 }
 
-/// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
     request_id: Option<RequestId>,
-    /// Where later spans belong; `None`: the request is not traced.
+    /// The parent of new spans; `None` if the request is not traced.
     branch: Option<Arc<Branch>>,
-    /// Where the times of steps are collected; `None`: nowhere.
+    /// Collects the durations of steps, if set.
     timeline: Option<Arc<Timeline>>,
 }
 
 impl Scope {
-    /// Work for a request, and a part of this span.
+    /// Creates a scope for a request, with `span` as the parent of new spans.
     pub fn new(request_id: Option<RequestId>, span: Option<&Span>) -> Self {
         Self { request_id, branch: span.map(|span| Arc::new(span.branch())), timeline: None }
     }
 
-    /// Collects the times of the request's steps there.
+    /// Collects the durations of the request's steps in `timeline`.
     #[must_use]
     pub fn timed_by(self, timeline: Option<Arc<Timeline>>) -> Self {
         Self { timeline, ..self }
     }
 
-    /// Times a step of the present task's request, until the result is dropped. Without `peer`, this node does it.
+    /// Times a step of the current task's request, until the result is dropped. `peer` is `None` for a local step.
     #[must_use]
     pub fn begin_step(name: &'static str, peer: Option<&NodeId>) -> Option<RunningStep> {
         PRESENT.try_with(|scope| Some(scope.timeline.as_ref()?.begin(name, peer))).ok().flatten()
     }
 
-    /// That of the present task. Empty where it works for no request.
+    /// The scope of the current task. Empty if the task is not working for a request.
     pub fn present() -> Self {
         PRESENT.try_with(Self::clone).unwrap_or_default()
     }

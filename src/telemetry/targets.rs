@@ -35,7 +35,7 @@ pub(crate) fn filter_for_crates(filter: &str) -> String {
         directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()))
     };
     let mut directives: Vec<(&str, &str)> = filter.split(',').map(split).collect();
-    // `starling` matches the names of all crates as it is.
+    // A bare `starling` needs no translation: it is a prefix of all crate names.
     directives.retain(|(target, _)| target.starts_with("starling::"));
     // The longest target wins. Two targets can have the same translation, and then the last one wins.
     directives.sort_by_key(|(target, _)| target.len());

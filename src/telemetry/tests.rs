@@ -43,7 +43,7 @@ fn a_member_is_in_exactly_one_state() {
 }
 
 #[test]
-fn no_gauge_names_a_node_that_is_no_member_any_more() {
+fn gauges_of_former_members_are_removed() {
     let metrics = Metrics::new();
     for id in ["b", "c"] {
         metrics.member_state(&node(id), "up");
@@ -125,7 +125,7 @@ fn every_sample_belongs_to_a_declared_metric_of_ours() {
 }
 
 #[test]
-fn no_metric_without_a_sample_is_shown_with_a_foreign_unit() {
+fn the_output_has_no_openmetrics_unit_or_eof_lines() {
     let text = Metrics::new().encode();
     assert!(!text.contains("# UNIT"), "{text}");
     assert!(!text.contains("# EOF"), "{text}");
@@ -146,7 +146,7 @@ impl io::Write for Log {
     }
 }
 
-/// The lines that are logged for a request, by itself and by an event that tells the id, and then outside of it.
+/// Returns three log lines: two in a request's scope, one of them with an explicit id field, and one outside the scope.
 async fn lines(format: LogFormat) -> Vec<String> {
     let log = Log::default();
     let writer = log.clone();
@@ -203,7 +203,7 @@ fn the_filter_changes_while_the_process_runs_and_a_misspelt_level_changes_nothin
     assert_eq!((&*filter.texts().present, &*filter.texts().configured), ("error", "error"));
 }
 
-/// The lines that pass a filter, of one debug event from each of several modules.
+/// Logs one debug event from each of several modules, and returns the lines that pass the filter.
 fn filtered(format: LogFormat, filter: &str) -> Vec<String> {
     let log = Log::default();
     let writer = log.clone();

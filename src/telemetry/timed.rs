@@ -13,8 +13,8 @@ pub(super) type Latencies<L> = Family<L, Histogram, fn() -> Histogram>;
 
 /// A counter and a histogram of seconds for each set of labels.
 ///
-/// Keeps both metrics of a series together. In their families, each is behind a lock of its own and a hash
-/// that takes longer than the counting. Series are never removed from the families, so none here is stale.
+/// Caches both metrics of a series under one lookup. Each family has its own lock, and a hash that is slower than the
+/// counting itself. Series are never removed from the families, so the cache can't become stale.
 #[derive(Debug)]
 pub(super) struct Timed<L> {
     counts: Family<L, Counter>,
@@ -23,18 +23,18 @@ pub(super) struct Timed<L> {
 }
 
 impl<L: Clone + Eq + Hash> Timed<L> {
-    /// Of families that are registered.
+    /// Wraps two registered families.
     pub(super) fn new(counts: Family<L, Counter>, seconds: Latencies<L>) -> Self {
         Self { counts, seconds, known: RwLock::default() }
     }
 
-    /// Counts one more, which took this many seconds.
+    /// Records one event and its duration.
     pub(super) fn add(&self, labels: &L, seconds: f64) {
         let add = |(count, histogram): &(Counter, Histogram)| {
             count.inc();
             histogram.observe(seconds);
         };
-        // A panic in here leaves a map that is whole.
+        // Ignore poisoning: a panic here leaves the map intact.
         if let Some(series) = self.known.read().unwrap_or_else(PoisonError::into_inner).get(labels)
         {
             return add(series);

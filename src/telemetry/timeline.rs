@@ -23,7 +23,7 @@ pub struct StepTime {
     pub took: Duration,
     /// How many are still running.
     pub running: u32,
-    /// Since when `took` has not been updated.
+    /// When `took` was last updated.
     since: Instant,
 }
 

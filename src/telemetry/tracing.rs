@@ -1,4 +1,4 @@
-//! Logs: to stderr, as text for people or one JSON object a line for machines.
+//! Logging to stderr, as text or as one JSON object per line.
 
 use std::io::{self, IsTerminal};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,10 +23,10 @@ pub enum LogError {
     Filter(#[from] ParseError),
     /// A part of the filter is probably a misspelt level.
     #[error(
-        "{0:?} is no level; use error, warn, info, debug or trace, or a filter such as info,starling::peer=debug"
+        "{0:?} is not a log level; use error, warn, info, debug or trace, or a filter such as info,starling::peer=debug"
     )]
     NoLevel(String),
-    /// The process logs already.
+    /// Logging is already set up in this process.
     #[error("logging is set up already: {0}")]
     Twice(#[from] TryInitError),
     /// The log no longer exists.
@@ -51,7 +51,7 @@ pub struct FilterTexts {
 }
 
 impl LogFilter {
-    /// The filter in effect, and that of the settings.
+    /// The filter in effect, and the configured filter.
     pub fn texts(&self) -> FilterTexts {
         self.lock().clone()
     }
@@ -61,7 +61,7 @@ impl LogFilter {
     /// # Errors
     /// [`LogError`]; the filter then stays as it was.
     pub fn set(&self, filter: Option<&str>) -> Result<(), LogError> {
-        // A word that is no level counts as the name of a module. A typing error would silence the log.
+        // The parser treats an unknown word as a module name, so a misspelt level would silence the log.
         let is_no_level = |part: &&str| {
             part.is_empty() || (!part.contains('=') && part.parse::<LevelFilter>().is_err())
         };
@@ -125,7 +125,7 @@ where
     let layer = fmt::layer()
         .with_writer(writer)
         .with_ansi(has_colours)
-        // It would say on stderr that stderr takes nothing, and panic.
+        // Otherwise a failed write to stderr would be reported on stderr, which panics.
         .log_internal_errors(false);
     let subscriber = match format {
         LogFormat::Text => {

@@ -1,4 +1,4 @@
-//! The audit log: a line for each write of a key, with who sent it.
+//! The audit log: one line for each write of a key, naming its sender.
 
 mod sink;
 
@@ -15,11 +15,10 @@ use starling_types::{Bucket, BucketPattern, KeyPath, NodeId, RequestId, TokenId}
 /// One write.
 #[derive(Clone, Copy, Debug)]
 pub struct AuditEntry<'a> {
-    /// When it ended (RFC 3339).
+    /// When the write ended (RFC 3339).
     pub time: &'a str,
     /// `put`, `patch` or `delete`.
     pub operation: &'static str,
-    /// Which key.
     pub path: &'a KeyPath,
     /// `ok`, `replayed`, `unknown`, or the code of an error.
     pub outcome: &'static str,
@@ -29,11 +28,9 @@ pub struct AuditEntry<'a> {
     pub client: Option<SocketAddr>,
     /// The header `X-Forwarded-For`, as it was sent.
     pub forwarded_for: Option<&'a str>,
-    /// The request.
     pub request_id: &'a RequestId,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct AuditLog {
     buckets: Vec<BucketPattern>,

@@ -1,4 +1,4 @@
-//! Writes the lines of the audit log on a thread of its own. A disk that is full or hangs costs lines, not writes.
+//! Writes the audit log on a separate thread. A full or hanging disk loses log lines, but never blocks clients' writes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,7 +15,7 @@ const MOST_WAITING_BYTES: usize = 16 << 20;
 /// How long the thread gathers lines after each write. Waking it for every line would cost more than the line.
 const GATHER: Duration = Duration::from_millis(10);
 
-/// See the module. Dropping it ends the thread, after the remaining lines.
+/// The handle of the writer thread. After it is dropped, the thread writes the remaining lines and exits.
 #[derive(Debug)]
 pub(super) struct AuditSink(Arc<AuditQueue>);
 
@@ -135,7 +135,7 @@ impl AuditOutput {
         let Some((path, file)) = &mut self.file else { return };
         match open_file(path) {
             Ok(reopened) => *file = reopened,
-            Err(error) => tracing::error!(%error, "the audit log stays in its old file"),
+            Err(error) => tracing::error!(%error, "could not reopen the audit log; still writing to the old file"),
         }
     }
 

@@ -1,5 +1,4 @@
-//! The HTTP client that reaches the collector. The exporter tells nobody that a try failed or that the collector rejected
-//! spans, so this client does.
+//! The HTTP client for the collector. It logs failed attempts and rejected spans, which the exporter does not report.
 
 use std::error::Error;
 use std::fmt::Display;
@@ -18,22 +17,22 @@ use super::outbox::MOST_WAITING;
 /// How many characters of a collector's message are logged.
 const LONGEST_MESSAGE: usize = 500;
 
-/// Messages may differ in a number alone, so they are logged this far apart.
+/// The minimum interval between logged collector messages. Deduplication alone fails when messages differ only in a
+/// number.
 const BETWEEN_MESSAGES: Duration = Duration::from_secs(600);
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct CollectorClient {
     http: reqwest::Client,
     answers: Arc<Answers>,
 }
 
-/// What the collector has answered.
+/// Tracks the collector's responses.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     /// Whether the last try failed.
     is_failing: AtomicBool,
-    /// How many spans it has rejected that are yet to be counted.
+    /// The number of rejected spans that the metrics don't include yet.
     rejected: AtomicU64,
     /// The last message that was logged, and when.
     message: Mutex<Option<(String, Instant)>>,
@@ -64,7 +63,7 @@ impl Answers {
         self.rejected.swap(0, Ordering::Relaxed)
     }
 
-    /// Logs the first failure of several, not each try.
+    /// Logs only the first of consecutive failures.
     fn failed(&self, reason: impl Display) {
         if !self.is_failing.swap(true, Ordering::Relaxed) {
             tracing::warn!(%reason, "the collector takes no traces; up to {MOST_WAITING} spans wait for it");

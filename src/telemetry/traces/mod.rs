@@ -1,8 +1,8 @@
 //! Traces of requests, for a collector that speaks OTLP.
 //!
-//! A trace is a tree of spans: the client's request, each call to a peer, what the peer does for it, and each commit to
-//! a disk. A node without a [`Tracer`] makes none, and passes none on. A span that ends is queued, and sent by a task
-//! of its own (`outbox.rs`): a collector that is slow or absent costs spans, never time.
+//! A trace is a tree of spans: the client's request, each call to a peer, the peer's handling of the call, and each
+//! commit to a disk. A node without a [`Tracer`] neither creates nor propagates spans. Finished spans are queued and
+//! sent by a separate task (`outbox.rs`), so a slow or absent collector loses spans but never delays requests.
 
 mod collector;
 mod outbox;
@@ -25,7 +25,7 @@ pub use self::outbox::{Outbox, OutboxError};
 use starling_config::TraceSettings;
 use starling_types::{NodeId, RequestId, TraceParent};
 
-/// Begins the spans of a node. Clones are the same one.
+/// Creates the spans of a node. Clones share the same tracer.
 #[derive(Clone, Debug)]
 pub struct Tracer {
     sdk: SdkTracer,
@@ -42,7 +42,7 @@ struct Recording {
     tracer: Tracer,
 }
 
-/// A span as those see it that are to be its parts.
+/// A handle for creating the children of a span.
 #[derive(Debug)]
 pub struct Branch {
     parent: SpanContext,
@@ -65,8 +65,8 @@ impl Tracer {
         Self { sdk: provider.tracer("starling"), node: node.as_str().into() }
     }
 
-    /// Begins the span of a client's request. `None`: the request is not to be traced, because its `traceparent` says
-    /// so, or because it has none and is not among the share that is.
+    /// Begins the span of a client's request. Returns `None` if the request is not sampled. Its `traceparent` header
+    /// decides that or, without the header, the configured share.
     pub fn begin_request(&self, name: &'static str, headers: &dyn Extractor) -> Option<Span> {
         let parent = parent_in(headers);
         let builder = SpanBuilder::from_name(name).with_kind(SpanKind::Server);
@@ -74,7 +74,7 @@ impl Tracer {
         sdk.is_recording().then(|| self.recording(sdk))
     }
 
-    /// Begins the span of what a peer has asked for.
+    /// Begins the span for handling a peer's request.
     pub fn begin_answer(&self, message: &'static str, parent: TraceParent) -> Span {
         let trace = TraceId::from(parent.trace.get());
         let span = SpanId::from(parent.span.get());
@@ -114,7 +114,6 @@ impl Branch {
 }
 
 impl Span {
-    /// Gives it another name.
     pub fn rename(&mut self, name: String) {
         self.0.sdk.update_name(name);
     }
@@ -129,13 +128,13 @@ impl Span {
         self.note("starling.request_id", request_id.to_string());
     }
 
-    /// Marks it as failed.
+    /// Marks the span as failed.
     pub fn fail(&mut self, why: &'static str) {
         self.note("error.type", why);
         self.0.sdk.set_status(Status::error(why));
     }
 
-    /// Its name for another node, which is to go on with it.
+    /// The span's id, with which a peer continues the trace.
     pub fn parent(&self) -> Option<TraceParent> {
         let context = self.0.sdk.span_context();
         let trace = u128::from_be_bytes(context.trace_id().to_bytes());

@@ -30,13 +30,13 @@ pub(super) const MOST_WAITING: usize = 16_384;
 /// How many spans go in one request.
 const MOST_AT_ONCE: usize = 512;
 
-/// How long a span waits for others to go with it.
+/// How long a span waits for others to fill its batch.
 const GATHERING: Duration = Duration::from_secs(1);
 
 /// How long the collector has to answer a request.
 const ANSWERING: Duration = Duration::from_secs(10);
 
-/// For how long a request is sent again that the collector does not take.
+/// How long a failed export is retried.
 const TRYING: Duration = Duration::from_secs(60);
 
 /// How long the sender waits at most before it tries again.
@@ -48,26 +48,25 @@ pub enum OutboxError {
     /// The settings of the exporter, some of which come from `OTEL_` variables, are wrong.
     #[error("{0}")]
     Exporter(#[from] opentelemetry_otlp::ExporterBuildError),
-    /// There is no HTTP client.
+    /// The HTTP client could not be built.
     #[error("{0}")]
     Client(#[from] reqwest::Error),
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Outbox {
     queue: Arc<Queue>,
     sending: JoinHandle<()>,
 }
 
-/// What spans wait in.
+/// The queue of finished spans.
 struct Queue {
     /// `None` once the node stops.
     spans: ArcSwapOption<mpsc::Sender<SpanData>>,
     fates: Fates,
 }
 
-/// What became of spans.
+/// Counts of spans by outcome.
 #[derive(Default)]
 struct Fates {
     sent: AtomicU64,
@@ -82,8 +81,8 @@ impl fmt::Debug for Queue {
 }
 
 impl Outbox {
-    /// A tracer for a node, and the outbox of its spans, which are sent by a task of this runtime. `None` if the settings
-    /// name no collector.
+    /// Creates a node's tracer and the outbox for its spans, whose task runs on `runtime`. `None` if the settings name
+    /// no collector.
     ///
     /// # Errors
     /// [`OutboxError`].
@@ -120,12 +119,12 @@ impl Outbox {
         Ok(Some((Tracer::new(settings, resource, node, &outbox), outbox)))
     }
 
-    /// Where spans are queued when they end.
+    /// The span processor that queues finished spans.
     pub(super) fn entrance(&self) -> impl SpanProcessor + use<> {
         Entrance(Arc::clone(&self.queue))
     }
 
-    /// What became of spans so far, for metrics.
+    /// A source of metrics with the counts of spans by outcome.
     pub fn samples(&self) -> impl Fn() -> Vec<Sample> + Send + Sync + use<> {
         let queue = Arc::clone(&self.queue);
         move || {
@@ -140,7 +139,7 @@ impl Outbox {
         }
     }
 
-    /// Takes no more spans, and sends those that wait, as far as that is possible in this time.
+    /// Stops accepting spans, and sends the queued ones for at most `within`.
     pub async fn close(mut self, within: Duration) {
         self.queue.spans.store(None);
         if timeout(within, &mut self.sending).await.is_err() {
@@ -150,8 +149,8 @@ impl Outbox {
     }
 }
 
-/// What the collector knows of the node. `traces.service_name` wins over `OTEL_SERVICE_NAME`, and that over the
-/// `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
+/// The attributes that describe this node to the collector. The service name is the first that is set of
+/// `traces.service_name`, `OTEL_SERVICE_NAME`, and `service.name` in `OTEL_RESOURCE_ATTRIBUTES`.
 fn resource(settings: &TraceSettings, node: &NodeId) -> Resource {
     let variable = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
     let name = settings.service_name.clone().or(variable);
@@ -170,7 +169,7 @@ fn resource(settings: &TraceSettings, node: &NodeId) -> Resource {
         .build()
 }
 
-/// Takes spans that have ended. Never waits.
+/// Queues finished spans. Never blocks.
 #[derive(Debug)]
 struct Entrance(Arc<Queue>);
 
@@ -213,7 +212,7 @@ impl Sender {
         }
     }
 
-    /// The next spans to go together. None are left if it is empty.
+    /// The next batch of spans. Empty once the queue is closed and drained.
     async fn gather(&mut self) -> Vec<SpanData> {
         let mut batch = Vec::with_capacity(MOST_AT_ONCE);
         let mut came = self.waiting.recv_many(&mut batch, MOST_AT_ONCE).await;

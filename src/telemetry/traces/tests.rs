@@ -51,7 +51,7 @@ fn headers(flags: &str) -> Headers {
 }
 
 #[tokio::test]
-async fn the_client_decides_where_it_says_and_the_share_elsewhere() {
+async fn traceparent_decides_sampling_and_otherwise_the_configured_share() {
     for (share, without) in [(0.0, false), (1.0, true)] {
         let (tracer, _outbox, _silent) = tracer(share).await;
         let is_traced = |headers: &Headers| tracer.begin_request("/", headers).is_some();
@@ -63,7 +63,7 @@ async fn the_client_decides_where_it_says_and_the_share_elsewhere() {
 }
 
 #[tokio::test]
-async fn work_for_a_traced_request_goes_on_with_its_trace() {
+async fn work_for_a_traced_request_continues_its_trace() {
     let (tracer, _outbox, _silent) = tracer(0.0).await;
     let request = tracer.begin_request("/", &headers("01")).expect("sampled");
     let peer = NodeId::new("b").expect("valid");
@@ -80,7 +80,7 @@ async fn work_for_a_traced_request_goes_on_with_its_trace() {
 #[tokio::test]
 async fn spans_beyond_the_queue_are_dropped_and_counted() {
     let (tracer, outbox, _silent) = tracer(1.0).await;
-    // The task that sends has no turn meanwhile.
+    // The loop never yields, so the sender task can't drain the queue.
     for _ in 0..MOST_WAITING + 7 {
         drop(tracer.begin_request("/", &Headers::new()));
     }
@@ -88,8 +88,8 @@ async fn spans_beyond_the_queue_are_dropped_and_counted() {
 }
 
 #[tokio::test]
-async fn spans_wait_while_the_collector_is_away_and_those_that_it_rejects_have_failed() {
-    /// More than the exporter would try by itself.
+async fn spans_wait_while_the_collector_is_down_and_rejected_ones_count_as_failed() {
+    /// More failures than the exporter's default retries would cover.
     const AWAY: usize = 4;
     let partial = ExportTracePartialSuccess { rejected_spans: 2, error_message: "too old".into() };
     let answer = ExportTraceServiceResponse { partial_success: Some(partial) }.encode_to_vec();

@@ -7,7 +7,7 @@ use std::ops::AddAssign;
 /// How many names are counted at once.
 pub(super) const MOST_NAMES: usize = 512;
 
-/// How many names stay in a full table for their bytes alone.
+/// How many names survive an eviction because they have the most bytes.
 const KEPT_FOR_BYTES: usize = 100;
 
 /// How much a bucket, a key or a token was used.
@@ -70,7 +70,7 @@ impl<Name: Clone + Ord> Busiest<Name> {
         self.0.retain(|_, (_, it)| it.requests() > median || it.bytes() > few_bytes);
     }
 
-    /// The names of several tables together that are among the first `most` by requests or by bytes. Sorted by requests.
+    /// Merges several tables, and returns the names in the top `most` by requests or by bytes, sorted by requests.
     pub(super) fn top<'a>(
         tables: impl Iterator<Item = &'a Self>,
         most: usize,

@@ -35,22 +35,20 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// A key with this many siblings is listed.
 const MANY_SIBLINGS: usize = 10;
 
-/// For how long it is listed after the last request for it. The alert waits for longer than this.
+/// How long such a key stays listed after its last request. The alert's waiting period is longer than this.
 const SIBLINGS_LISTED_FOR: Duration = Duration::from_secs(300);
 
 /// How many names each list has by requests, and how many by bytes.
 const MOST_LISTED: usize = 100;
 
-/// What a client did with a key.
+/// The kind of a client's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UseKind {
-    /// It read the key.
     Read,
-    /// It wrote a value, or set its expiry.
+    /// A write of a value, or of its expiry.
     Write,
-    /// It deleted the key.
     Delete,
-    /// It read a page of a list.
+    /// A read of one page of a list.
     List,
 }
 
@@ -60,11 +58,9 @@ const OPERATIONS: [&str; 4] = ["read", "write", "delete", "list"];
 /// One request, or one operation of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyUse<'a> {
-    /// What was done.
     pub kind: UseKind,
-    /// In which bucket.
     pub bucket: &'a Bucket,
-    /// With which key; `None` for a list.
+    /// `None` for a list.
     pub key: Option<&'a Key>,
     /// The size of the values that were read or written.
     pub bytes: u64,
@@ -85,11 +81,10 @@ pub struct Top {
     pub keys: Vec<(KeyPath, Traffic)>,
     /// The names of tokens, the busiest first.
     pub tokens: Vec<(String, Traffic)>,
-    /// Keys with many siblings, and how many they have. The most first.
+    /// Keys with many siblings and their counts, the highest first.
     pub siblings: Vec<(KeyPath, usize)>,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Usage {
     hasher: RandomState,
@@ -103,22 +98,22 @@ struct UsageTables {
     others: BucketTotals,
     /// The oldest first. Periods without requests are missing.
     periods: VecDeque<UsagePeriod>,
-    /// By the hashes of the keys.
+    /// Keyed by the hash of the key.
     siblings: HashMap<u64, ManySiblings, RandomState>,
 }
 
 #[derive(Debug, Default)]
 struct BucketTotals {
-    /// By [`UseKind`].
+    /// Indexed by [`UseKind`].
     requests: [u64; 4],
     traffic: Traffic,
-    /// When it was last used, since the start.
+    /// The time of the last use, relative to the node's start.
     used: Duration,
 }
 
 #[derive(Debug, Default)]
 struct UsagePeriod {
-    /// Since the start.
+    /// Relative to the node's start.
     begins: Duration,
     buckets: Busiest<Bucket>,
     keys: Busiest<KeyPath>,
@@ -129,7 +124,7 @@ struct UsagePeriod {
 struct ManySiblings {
     path: KeyPath,
     count: usize,
-    /// Since the start.
+    /// Relative to the node's start.
     seen: Duration,
 }
 
@@ -219,19 +214,20 @@ impl Usage {
         samples
     }
 
-    /// The tables, and the time since the start. It is read under the lock, so that periods stay in order.
+    /// Locks the tables, and returns the time since the start. The time is read under the lock, so that periods stay in
+    /// order.
     fn tables(&self) -> (MutexGuard<'_, UsageTables>, Duration) {
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         (tables, self.begun.elapsed())
     }
 }
 
-/// When the period begins that contains a moment.
+/// The start of the period that contains `moment`.
 fn period_of(moment: Duration) -> Duration {
     Duration::from_secs(moment.as_secs() - moment.as_secs() % PERIOD.as_secs())
 }
 
-/// When the oldest period begins that lies within the last minute.
+/// The start of the oldest period within the last minute.
 fn first_period(now: Duration) -> Duration {
     (period_of(now) + PERIOD).saturating_sub(MINUTE)
 }
@@ -266,7 +262,7 @@ impl UsageTables {
         }
     }
 
-    /// Drops what is too old.
+    /// Drops expired entries.
     fn forget(&mut self, now: Duration) {
         self.periods.retain(|period| period.begins >= first_period(now));
         self.siblings.retain(|_, key| now - key.seen < SIBLINGS_LISTED_FOR);
