@@ -65,7 +65,7 @@ async fn a_damaged_data_file_is_replaced_while_the_node_goes_on() {
     // file. Otherwise the next one starts only after more writes.
     let mut damaged: Option<PathBuf> = None;
     let deadline = Instant::now() + Duration::from_secs(180);
-    while !cluster.nodes[2].log().contains("what can be read of it is saved") {
+    while !cluster.nodes[2].log().contains("salvaging its readable parts") {
         assert!(Instant::now() < deadline, "the damage of {damaged:?} is not found");
         if !damaged.as_ref().is_some_and(|file| file.exists()) {
             damaged = damage_largest_file(&cluster.nodes[2].data_dir()).ok();

@@ -149,7 +149,7 @@ async fn a_directory_that_can_not_be_opened_names_the_way_out_and_is_rebuilt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_deleted_for_a_rebuild_that_has_nobody_to_take_from() {
-    for (count, why) in [(1, "no other node is named"), (2, "answers, so nothing can be taken in")]
+    for (count, why) in [(1, "no other node is named"), (2, "answers, so no data can be copied")]
     {
         let mut cluster = Cluster::start(count).await;
         cluster.ask(0, Request::put("/v1/kv/b/k", "v")).await.expect(204);
