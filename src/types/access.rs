@@ -1,4 +1,4 @@
-//! What a caller may do, and in which buckets.
+//! Access control: rights, and the buckets that they apply to.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 
 use super::names::{Bucket, NameError};
 
-/// Whether a node asks callers who they are.
+/// Whether a node authenticates callers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthMode {
-    /// Whoever reaches it is served.
+    /// Every request is served.
     #[default]
     Off,
-    /// Everybody is served. It counts and logs what it would refuse.
+    /// Every request is served, but unauthorized ones are counted and logged.
     Warn,
-    /// Only callers with the right to what they ask for are served.
+    /// Only authorized requests are served.
     Enforce,
 }
 
 impl AuthMode {
-    /// As settings and the API name it.
+    /// The name in settings and in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -33,20 +33,20 @@ impl AuthMode {
     }
 }
 
-/// One kind of work.
+/// The permission for one kind of request.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Right {
-    /// GET and HEAD of keys, lists of them, and where they lie.
+    /// GET and HEAD of keys, listing keys, and looking up their replicas.
     Read,
     /// PUT and DELETE of keys.
     Write,
     /// Everything, in all buckets.
     Admin,
-    /// The stored records of shared buckets, for another site.
+    /// Reading the stored records of shared buckets, for another site.
     Replicate,
 }
 
@@ -54,7 +54,7 @@ impl Right {
     /// The rights that every feature level can store. `Admin` includes all later ones.
     pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
 
-    /// As the API names it.
+    /// The name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -71,7 +71,7 @@ impl fmt::Display for Right {
     }
 }
 
-/// Why a text names no [`Right`].
+/// The text is not the name of a [`Right`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a right is read, write, admin or replicate")]
 pub struct RightError;
@@ -94,9 +94,9 @@ impl FromStr for Right {
 #[schemars(inline, with = "Vec<Right>", extend("minItems" = 1))]
 pub struct Rights(BTreeSet<Right>);
 
-/// Why these are no [`Rights`].
+/// [`Rights`] can't be empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`rights` names none; give at least one of read, write, admin and replicate")]
+#[error("`rights` is empty; give at least one of read, write, admin and replicate")]
 pub struct RightsError;
 
 impl Rights {
@@ -105,12 +105,11 @@ impl Rights {
         Self(Right::ALL.into())
     }
 
-    /// Whether they allow this kind of work.
+    /// Whether `right` is granted, directly or through `Admin`.
     pub fn have(&self, right: Right) -> bool {
         self.0.contains(&right) || self.0.contains(&Right::Admin)
     }
 
-    /// Each of them, once.
     pub fn iter(&self) -> impl Iterator<Item = Right> {
         self.0.iter().copied()
     }
@@ -130,21 +129,21 @@ impl From<Rights> for BTreeSet<Right> {
     }
 }
 
-/// Some buckets: one (`carts`), those whose names begin alike (`logs-*`), or all (`*`).
+/// A bucket's name (`carts`), a prefix of names (`logs-*`), or all buckets (`*`).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(inline)]
 pub struct BucketPattern(Arc<str>);
 
-/// Why a text is no [`BucketPattern`].
+/// The text is not a valid [`BucketPattern`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} stands for no buckets; write a bucket's name, the beginning of one with * behind it (logs-*), or * for all"
+    "{0:?} is not a bucket pattern; use a bucket's name, a prefix followed by * (logs-*), or * for all"
 )]
 pub struct BucketPatternError(String);
 
 impl BucketPattern {
-    /// What stands behind the beginning of a name.
+    /// The wildcard that follows a prefix.
     const REST: char = '*';
 
     /// All buckets.
@@ -157,7 +156,7 @@ impl BucketPattern {
         &*self.0 == "*"
     }
 
-    /// Whether a bucket is one of them.
+    /// Whether the pattern matches a bucket.
     pub fn has(&self, bucket: &Bucket) -> bool {
         match self.0.strip_suffix(Self::REST) {
             Some(beginning) => bucket.as_str().starts_with(beginning),
@@ -165,7 +164,6 @@ impl BucketPattern {
         }
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -213,21 +211,20 @@ impl fmt::Debug for BucketPattern {
     }
 }
 
-/// What people call a caller: the name of a token, or the one in a client's certificate.
+/// A caller's name: the name of a token, or the name in a client certificate.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(inline)]
 pub struct CallerName(Arc<str>);
 
 impl CallerName {
-    /// The longest one, in bytes.
     const MAX_BYTES: usize = 128;
 
-    /// Checks and takes a name.
+    /// Validates a name.
     ///
     /// # Errors
-    /// [`NameError`] unless it has 1 to 128 bytes, no space at an end, and no control characters, which could forge lines
-    /// of a log.
+    /// [`NameError`] unless the name has 1 to 128 bytes, no leading or trailing space, and no control characters, which
+    /// could forge log lines.
     pub fn new(text: &str) -> Result<Self, NameError> {
         let is_good = (1..=Self::MAX_BYTES).contains(&text.len())
             && text.trim() == text
@@ -235,7 +232,6 @@ impl CallerName {
         is_good.then(|| Self(text.into())).ok_or(NameError::OF_CALLER)
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -280,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_a_name_a_beginning_or_all() {
+    fn a_pattern_is_a_name_a_prefix_or_a_wildcard() {
         let has = |pattern: &str, bucket: &str| {
             let pattern: BucketPattern = pattern.parse().expect("a pattern");
             pattern.has(&Bucket::new(bucket).expect("a bucket"))
@@ -307,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_names_can_not_forge_a_line() {
+    fn a_caller_name_cannot_forge_a_log_line() {
         assert_eq!(
             CallerName::new("Ada's laptop").map(String::from).as_deref(),
             Ok("Ada's laptop")

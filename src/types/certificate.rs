@@ -1,4 +1,4 @@
-//! What a certificate says of who shows it.
+//! The identity in a certificate: its name and serial number.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Serial numbers have at most 20 bytes (RFC 5280, section 4.1.2.2).
 const MOST_DIGITS: usize = 40;
 
-/// Why a text is no serial number.
+/// The text is not a valid serial number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a serial number is 1 to 40 hex digits, as in 3f9a07c2")]
 pub struct SerialError;
@@ -21,7 +21,7 @@ pub struct SerialError;
 pub struct Serial(Arc<str>);
 
 impl Serial {
-    /// Takes a number as people copy it from other tools, too: in capitals, and with colons.
+    /// Parses a serial number. Also accepts upper case and colons, as other tools print them.
     ///
     /// # Errors
     /// [`SerialError`] unless it is 1 to 40 hex digits.
@@ -35,7 +35,7 @@ impl Serial {
         Ok(Self(if digits.is_empty() { "0".into() } else { digits.into() }))
     }
 
-    /// Takes the bytes of a number, the highest first. Beyond 20 of them, only the first count.
+    /// Converts big-endian bytes. Only the first 20 significant bytes are used.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         let first = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len());
         let digits: String =
@@ -84,12 +84,11 @@ impl fmt::Debug for Serial {
     }
 }
 
-/// A client's certificate, once it was found to be one of the cluster's authority.
+/// A client certificate that was verified against the cluster's certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// Whom it names.
+    /// The client's name in the certificate.
     pub name: String,
-    /// Its number.
     pub serial: Serial,
 }
 
@@ -98,7 +97,7 @@ mod tests {
     use super::Serial;
 
     #[test]
-    fn a_number_has_one_form_however_it_was_written() {
+    fn serial_numbers_are_normalized() {
         let serial = Serial::new("3f9a07c2").expect("valid");
         for same in ["3F:9A:07:C2", "003f9a07c2", "00:3F:9a:07:c2"] {
             assert_eq!(Serial::new(same).as_ref(), Ok(&serial), "{same}");

@@ -28,7 +28,7 @@ pub fn parse_ms(text: &str) -> Option<u64> {
     while !rest.is_empty() {
         let (number, behind) = rest.split_at(rest.find(|c| !is_numeric(c))?);
         let (unit, behind) = behind.split_at(behind.find(is_numeric).unwrap_or(behind.len()));
-        // The search goes on behind the last unit, which refuses `5s5s` and `30s1m`.
+        // The search resumes after the previous unit, which rejects `5s5s` and `30s1m`.
         let (_, unit_ns) = units.find(|(names, _)| names.contains(&unit))?;
         total_ns = total_ns.checked_add(nanoseconds(number, *unit_ns)?)?;
         rest = behind;

@@ -1,4 +1,4 @@
-//! Identities: random or counted numbers that must never be mixed up with one another.
+//! Distinct types for random ids and counters, so that they can't be mixed up.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ macro_rules! random_id {
         pub struct $name($int);
 
         impl $name {
-            /// Takes a number that the caller drew from the node's seeded generator.
+            /// Wraps a number from the node's seeded generator.
             pub const fn new(raw: $int) -> Self {
                 Self(raw)
             }
@@ -46,21 +46,21 @@ macro_rules! random_id {
 }
 
 random_id! {
-    /// One uninterrupted history of a vnode; mints the dots of its writes. Drawn anew whenever that
+    /// One uninterrupted history of a vnode, under which the vnode mints dots. The vnode draws a new id whenever that
     /// history may be incomplete.
     ActorId, u64, 16
 }
 random_id! {
-    /// Names the contents of one data directory; made once, with the directory. A node whose disk
-    /// was lost comes back under another one.
+    /// Identifies one data directory, and is created with it. A node whose disk was lost returns with a new
+    /// incarnation.
     DataIncarnation, u128, 32
 }
 random_id! {
-    /// A cluster: the hash of what its founding nodes agreed on.
+    /// Identifies a cluster: the hash of the state that its founding nodes agreed on.
     ClusterId, u128, 32
 }
 random_id! {
-    /// Names a token with which clients call. It is no secret.
+    /// The public id of a client's token.
     TokenId, u64, 16
 }
 random_id! {
@@ -69,7 +69,7 @@ random_id! {
 }
 
 random_id! {
-    /// The group of an exact bucket. A bucket that becomes exact again gets another one.
+    /// The group of an exact bucket. A bucket that becomes exact again gets a new id.
     GroupId, u64, 16
 }
 
@@ -94,7 +94,6 @@ macro_rules! counted_id {
         pub struct $name(u64);
 
         impl $name {
-            /// Wraps a number that was counted elsewhere.
             pub const fn new(raw: u64) -> Self {
                 Self(raw)
             }
@@ -104,9 +103,8 @@ macro_rules! counted_id {
                 self.0
             }
 
-            /// The next one.
             pub const fn next(self) -> Self {
-                Self(self.0.checked_add(1).expect("2^64 steps are never counted"))
+                Self(self.0.checked_add(1).expect("a counter never reaches 2^64"))
             }
         }
 
@@ -127,11 +125,11 @@ counted_id! {
     LayoutVersion
 }
 counted_id! {
-    /// How often the cluster was recovered by force; orders before the epoch.
+    /// The number of forced recoveries. Compared before the epoch.
     RecoveryNumber
 }
 counted_id! {
-    /// How often a data directory was started; fsynced at each start and told to the peers.
+    /// Counts the starts of a data directory. It is fsynced at each start, and sent to the peers.
     BootNumber
 }
 counted_id! {
@@ -140,12 +138,12 @@ counted_id! {
     PurgeNumber
 }
 
-/// What names a client's request in logs and answers; for tracing only. A clone takes no memory of its own.
+/// Identifies a client's request in logs and responses, for tracing only. Cloning does not allocate.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize)]
 #[serde(transparent)]
 pub struct RequestId(Arc<str>);
 
-/// Why a text is no [`RequestId`].
+/// The text is not a valid [`RequestId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a request id is 1 to 128 of A-Z a-z 0-9 . _ -")]
 pub struct RequestIdError;
@@ -157,18 +155,17 @@ impl RequestId {
     /// [`RequestIdError`] unless it is 1 to 128 of `A-Z a-z 0-9 . _ -`.
     pub fn parse(text: &str) -> Result<Self, RequestIdError> {
         let allowed = |b: u8| b.is_ascii_alphanumeric() | (b == b'.') | (b == b'_') | (b == b'-');
-        // Without branches, the compiler checks 16 bytes at once. Each message has an id.
+        // This runs for every message. Without branches, the compiler can check 16 bytes at once.
         let good =
             (1..=128).contains(&text.len()) && text.bytes().fold(true, |good, b| good & allowed(b));
         good.then(|| Self(text.into())).ok_or(RequestIdError)
     }
 
-    /// A fresh one from a random number.
+    /// Creates an id from a random number.
     pub fn from_random(raw: u128) -> Self {
         Self(Hex::new(raw).last(32).into())
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -197,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_of_an_id_parses_back_and_nothing_shorter_does() {
+    fn ids_round_trip_as_hex_and_shorter_text_is_rejected() {
         let actor = ActorId::new(0xab);
         assert_eq!(actor.to_string(), "00000000000000ab");
         assert_eq!(ActorId::parse_hex(&actor.to_string()), Some(actor));

@@ -15,7 +15,7 @@ pub const MAX_KEY_BYTES: usize = 2_048;
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Key(Bytes);
 
-/// Why bytes are no [`Key`].
+/// The bytes are not a valid [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// No bytes at all.
@@ -27,10 +27,10 @@ pub enum KeyError {
 }
 
 impl Key {
-    /// Checks and takes a key.
+    /// Validates a key.
     ///
     /// # Errors
-    /// [`KeyError`] where it is empty or longer than [`MAX_KEY_BYTES`].
+    /// [`KeyError`] if the key is empty or longer than [`MAX_KEY_BYTES`].
     pub fn new(bytes: impl Into<Bytes>) -> Result<Self, KeyError> {
         let bytes = bytes.into();
         match bytes.len() {
@@ -40,7 +40,6 @@ impl Key {
         }
     }
 
-    /// The bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -66,8 +65,8 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Shows a key on one line and as one word, also within JSON strings. Spaces, control characters, quotes, backslashes,
-/// `%` and bytes that are no UTF-8 are percent-encoded, as in a URL.
+/// Prints a key as one word that is also safe in a JSON string. Spaces, control characters, quotes, backslashes, `%`
+/// and invalid UTF-8 are percent-encoded, as in a URL.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_special =
@@ -89,15 +88,13 @@ impl fmt::Display for Key {
 /// The full name of a value: its bucket and its key there.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyPath {
-    /// The namespace.
     pub bucket: Bucket,
-    /// The key in it.
     pub key: Key,
 }
 
 impl KeyPath {
-    /// The bytes that name the pair without ambiguity: bucket, a zero byte (which no bucket
-    /// holds), key. The ring's token and the storage order are taken from them.
+    /// An unambiguous encoding: the bucket, a zero byte (which no bucket name contains), the key. It determines the
+    /// ring token and the storage order.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.parts().concat()
     }
@@ -107,7 +104,7 @@ impl KeyPath {
         [self.bucket.as_str().as_bytes(), &[0], self.key.as_bytes()]
     }
 
-    /// The reverse of [`KeyPath::to_bytes`]; `None` for bytes that it never returns.
+    /// The inverse of [`KeyPath::to_bytes`]. `None` for invalid bytes.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let zero = bytes.iter().position(|b| *b == 0)?;
         let bucket = Bucket::new(std::str::from_utf8(&bytes[..zero]).ok()?).ok()?;
@@ -141,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_with_zero_bytes_in_its_key_comes_back() {
+    fn a_path_with_zero_bytes_in_its_key_round_trips() {
         let path = KeyPath {
             bucket: Bucket::new("b").expect("valid"),
             key: Key::new(vec![0, b'/', 0xff, 0]).expect("valid"),

@@ -5,7 +5,7 @@ use std::num::NonZeroU8;
 
 use serde::{Deserialize, Serialize};
 
-/// A level as a client or a setting names it.
+/// A consistency level, as given by a client or a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Level {
     /// Writes only: a hint on the accepting node alone is enough.
@@ -27,18 +27,18 @@ pub enum Level {
 /// Why a level can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
-    /// No level's name and no number.
-    #[error("{0:?} is no level; use one, two, three, quorum, all, for writes also any")]
+    /// The text is neither a level's name nor a number.
+    #[error("{0:?} is not a consistency level; use one, two, three, quorum, all, or for writes any")]
     Unknown(String),
-    /// No number from 1 up.
-    #[error("{0:?} is no number of replicas; use 1 to n, the size of the replica set")]
+    /// The text is not a number from 1 to 255.
+    #[error("{0:?} is not a number of replicas; use 1 to n, the size of the replica set")]
     NotANumber(String),
     /// More replicas than the set has.
     #[error("{level} asks for {required} replicas, but n is {n} for this key; use 1 to {n}")]
     AboveN {
         /// The level that was asked for.
         level: Level,
-        /// What it would need.
+        /// The number of replicas that the level needs.
         required: u8,
         /// The size of the replica set.
         n: u8,
@@ -49,9 +49,9 @@ pub enum LevelError {
 }
 
 impl Level {
-    /// The names that writes take.
+    /// The level names that are valid for writes.
     pub const NAMES: [&str; 6] = ["any", "one", "two", "three", "quorum", "all"];
-    /// The names that reads take.
+    /// The level names that are valid for reads.
     pub const NAMES_FOR_READS: [&str; 5] = ["one", "two", "three", "quorum", "all"];
 
     /// Parses a level's name.
@@ -73,7 +73,7 @@ impl Level {
     /// Parses a number of replicas, as `r` and `w` take it.
     ///
     /// # Errors
-    /// [`LevelError::NotANumber`] for anything but digits that make 1 to 255.
+    /// [`LevelError::NotANumber`] unless the text is a plain decimal number from 1 to 255.
     pub fn parse_count(text: &str) -> Result<Self, LevelError> {
         let wrong = || LevelError::NotANumber(text.into());
         if !text.bytes().all(|b| b.is_ascii_digit()) || text.starts_with('0') {
@@ -82,7 +82,7 @@ impl Level {
         text.parse().map(Self::Count).map_err(|_| wrong())
     }
 
-    /// Replicas that the level needs of a set of `n`; not checked against `n`.
+    /// The number of replicas that the level needs in a set of `n`. It may exceed `n`.
     fn wanted(self, n: u8) -> u8 {
         match self {
             Self::Any | Self::One => 1,
@@ -94,8 +94,8 @@ impl Level {
         }
     }
 
-    /// Replicas that the level needs of a set of `n`, but at most `n`: for the second replica set of a key
-    /// whose set changes (correctness, section 7, rule 10).
+    /// The number of replicas that the level needs, capped at `n`. Used for a key's second replica set during a
+    /// transition (correctness, section 7, rule 10).
     pub fn clamped(self, n: u8) -> u8 {
         self.wanted(n).min(n)
     }
@@ -143,7 +143,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// R: answers that a read waits for; 1 to n.
+/// R: responses that a read waits for; 1 to n.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReadLevel(NonZeroU8);
@@ -154,19 +154,17 @@ pub struct ReadLevel(NonZeroU8);
 pub struct WriteLevel(NonZeroU8);
 
 impl ReadLevel {
-    /// The number.
     pub const fn get(self) -> u8 {
         self.0.get()
     }
 }
 
 impl WriteLevel {
-    /// The number.
     pub const fn get(self) -> u8 {
         self.0.get()
     }
 
-    /// The read that a write without a context does first: at the write's own level.
+    /// The level of the read that precedes a write without a context.
     pub const fn as_read(self) -> ReadLevel {
         ReadLevel(self.0)
     }
@@ -184,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_above_n_names_n() {
+    fn the_error_for_a_level_above_n_states_n() {
         let error = Level::Three.for_write(2).expect_err("3 of 2");
         assert!(error.to_string().contains("n is 2"), "{error}");
         assert!(Level::Any.for_read(3).is_err());

@@ -25,7 +25,7 @@ impl Limit {
     pub const ALL: [Self; 4] =
         [Self::RequestsPerSecond, Self::BytesPerSecond, Self::RequestsAtOnce, Self::StoredBytes];
 
-    /// Its name in the API.
+    /// The name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::RequestsPerSecond => "requests_per_second",
@@ -42,7 +42,7 @@ impl fmt::Display for Limit {
     }
 }
 
-/// The error for a text that names no [`Limit`].
+/// The text is not the name of a [`Limit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a limit is requests_per_second, bytes_per_second, requests_at_once or stored_bytes")]
 pub struct LimitError;

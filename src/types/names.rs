@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::text::Parsed;
 
-/// Why a text is no valid name.
+/// The text is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a {kind} is 1 to 128 {alphabet}")]
 pub struct NameError {
@@ -17,7 +17,7 @@ pub struct NameError {
 }
 
 impl NameError {
-    /// That of a [`CallerName`](super::CallerName).
+    /// The error for an invalid [`CallerName`](super::CallerName).
     pub(super) const OF_CALLER: Self = Self {
         kind: "name",
         alphabet: "bytes of text without control characters and outer spaces",
@@ -42,7 +42,7 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Checks and takes a name.
+            /// Validates a name.
             ///
             /// # Errors
             /// [`NameError`] unless it is 1 to 128 of `A-Z a-z 0-9 . _ -`, the first a letter or
@@ -51,7 +51,6 @@ macro_rules! name {
                 check($kind, text).map(|()| Self(text.into()))
             }
 
-            /// The text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -111,7 +110,7 @@ name! {
 }
 
 name! {
-    /// The name that a cluster gives another one.
+    /// A cluster's local name for another site.
     SiteName, "name of a site"
 }
 
@@ -120,8 +119,7 @@ name! {
     NodeId, "node id"
 }
 name! {
-    /// Where a node stands: replicas of one partition are put into distinct zones as far as there
-    /// are any.
+    /// A node's failure domain. A partition's replicas are placed in distinct zones where possible.
     Zone, "zone"
 }
 name! {
@@ -130,7 +128,7 @@ name! {
 }
 
 impl Default for Zone {
-    /// The zone of a node that names none.
+    /// The zone of a node that has none configured.
     fn default() -> Self {
         Self("default".into())
     }

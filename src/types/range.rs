@@ -16,7 +16,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// The bound from which [`KeyRange::left_from`] goes on behind a key.
+    /// The bound that makes [`KeyRange::left_from`] resume after `key`.
     pub fn behind(self, key: &[u8]) -> Bytes {
         match self {
             Self::Ascending => successor_of(key),
@@ -24,7 +24,7 @@ impl Order {
         }
     }
 
-    /// The bound from which [`KeyRange::left_from`] goes on with a key.
+    /// The bound that makes [`KeyRange::left_from`] resume at `key`.
     pub fn with(self, key: &[u8]) -> Bytes {
         match self {
             Self::Ascending => Bytes::copy_from_slice(key),
@@ -33,22 +33,21 @@ impl Order {
     }
 }
 
-/// The next possible key: the same one with a zero byte more.
+/// The next possible key: `key` with a zero byte appended.
 fn successor_of(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// The keys from `start` on, before `end`.
+/// The half-open range of keys from `start` to `end`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// The first key.
+    /// The inclusive lower bound.
     pub start: Bytes,
-    /// The first key behind the range; `None`: the range is open.
+    /// The exclusive upper bound, if any.
     pub end: Option<Bytes>,
 }
 
 impl KeyRange {
-    /// The keys from `start` on, before `end`.
     pub fn new(start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
         Self { start: start.into(), end: Some(end.into()) }
     }
@@ -71,20 +70,20 @@ impl KeyRange {
         Self::new(key, end)
     }
 
-    /// The part of this range from `key` on: what is left after a page that named it as the next one.
+    /// The part of this range at or after `key`.
     #[must_use]
     pub fn resume_at(&self, key: Bytes) -> Self {
         Self { start: key.max(self.start.clone()), end: self.end.clone() }
     }
 
-    /// The part of this range behind `key`.
+    /// The part of this range after `key`.
     #[must_use]
     pub fn resume_behind(&self, key: &[u8]) -> Self {
         self.resume_at(successor_of(key))
     }
 
-    /// What is left of this range once it was read as far as `bound`, in that order: the keys from there on, or
-    /// those before it.
+    /// The unread part of this range after a scan up to `bound`: the keys at or above it if ascending, or below it if
+    /// descending.
     #[must_use]
     pub fn left_from(&self, bound: Bytes, order: Order) -> Self {
         match order {
@@ -96,12 +95,10 @@ impl KeyRange {
         }
     }
 
-    /// Holds no key at all.
     pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    /// The range holds the key.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start <= key && self.end.as_ref().is_none_or(|end| key < end)
     }
@@ -113,7 +110,7 @@ impl KeyRange {
     }
 }
 
-/// The least key behind all that begin with `prefix`; `None` if there is none.
+/// The lowest key above all keys with `prefix`. `None` if there is none.
 fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
     let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut end = prefix[..=last].to_vec();

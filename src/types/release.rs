@@ -1,55 +1,55 @@
-//! What a release of Starling speaks, and what it can store.
+//! The protocol versions and storage features that each release supports.
 //!
-//! Nodes of two releases work together. Each connection between them uses the newest version of the
-//! peer protocol that both speak. What is stored or passed on follows the cluster's
-//! [`FeatureLevel`], which rises once all nodes support it, and never falls.
+//! Nodes of two releases can work together. Each connection uses the newest protocol version that both support. The
+//! cluster's [`FeatureLevel`] determines which data may be stored or forwarded. It rises once all nodes support the new
+//! level, and never falls.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// What all nodes of a cluster can store and read. Level 0 is that of release 0.1.0.
+/// The set of features that all nodes of a cluster support. Level 0 corresponds to release 0.1.0.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct FeatureLevel(u8);
 
-/// The feature level from which on values can expire.
+/// From this level on, values can expire.
 pub const EXPIRY_SINCE: FeatureLevel = FeatureLevel(1);
 
-/// The feature level from which on the cluster knows who may do what.
+/// From this level on, the cluster has access control.
 pub const ACCESS_SINCE: FeatureLevel = FeatureLevel(1);
 
-/// The feature level from which on clients can wait for changes.
+/// From this level on, clients can wait for changes.
 pub const CHANGES_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// The feature level from which on nodes follow the starts, positions and addresses of their peers.
+/// From this level on, nodes track the starts, store positions and addresses of their peers.
 pub const STARTS_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// The feature level from which on two tokens can have one name.
+/// From this level on, two tokens can share a name.
 pub const RENEWAL_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// The feature level from which on a bucket can be exact.
+/// From this level on, a bucket can be exact.
 pub const EXACT_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// The feature level from which on nodes count the keys of buckets for one another.
+/// From this level on, nodes count the keys of buckets for one another.
 pub const CENSUS_SINCE: FeatureLevel = FeatureLevel(2);
 
-/// The feature level from which on exact buckets have eras, count their copies, and store what an operator has decided.
+/// From this level on, exact buckets have eras, count their copies, and store operators' decisions.
 pub const ERAS_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// The feature level from which on cursors and positions name the history that they come from.
+/// From this level on, cursors and positions identify the history that they come from.
 pub const WITNESSES_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// The feature level from which on a version says whether it may have replaced another attempt of its own write.
+/// From this level on, a version records whether it may have replaced another attempt of its own write.
 pub const ATTEMPTS_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// The feature level from which on buckets can be dropped and declared, and the cluster knows its last backup.
+/// From this level on, buckets can be dropped and declared, and the cluster records its last backup.
 pub const DROPS_SINCE: FeatureLevel = FeatureLevel(3);
 
-/// The feature level from which on values can be edited, and buckets can hold documents.
+/// From this level on, values can be edited, and buckets can hold documents.
 pub const DOCUMENTS_SINCE: FeatureLevel = FeatureLevel(3);
 
 /// From this level on, buckets can have indexes.
@@ -68,12 +68,10 @@ impl FeatureLevel {
     /// The oldest release that supports each level.
     const RELEASES: [&'static str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
-    /// Wraps a number that was counted elsewhere.
     pub const fn new(level: u8) -> Self {
         Self(level)
     }
 
-    /// The number.
     pub const fn get(self) -> u8 {
         self.0
     }
@@ -89,7 +87,7 @@ impl FeatureLevel {
         Self::RELEASES.get(usize::from(self.0)).copied()
     }
 
-    /// The oldest version of the peer protocol that can say everything at this level.
+    /// The oldest protocol version that can encode all messages of this level.
     pub const fn message_version(self) -> u8 {
         FIRST_MESSAGE_VERSION + self.0
     }
@@ -101,7 +99,7 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// The version of the peer protocol that release 0.1.0 speaks, and no other.
+/// The only protocol version that release 0.1.0 supports.
 pub const FIRST_MESSAGE_VERSION: u8 = 11;
 
 /// The versions of the peer protocol that a node speaks.
@@ -111,21 +109,20 @@ pub struct MessageVersions {
     newest: u8,
 }
 
-/// Why a text names no [`MessageVersions`].
+/// The text is not a valid [`MessageVersions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("versions are written as in 11-12")]
+#[error("expected a range of versions such as 11-12")]
 pub struct MessageVersionsError;
 
 impl MessageVersions {
     /// Only the version of release 0.1.0.
     pub const FIRST: Self = Self { oldest: FIRST_MESSAGE_VERSION, newest: FIRST_MESSAGE_VERSION };
 
-    /// The newest of them.
     pub const fn newest(self) -> u8 {
         self.newest
     }
 
-    /// Whether this version is among them.
+    /// Whether `version` is in the range.
     pub const fn include(self, version: u8) -> bool {
         self.oldest <= version && version <= self.newest
     }
@@ -154,36 +151,35 @@ impl FromStr for MessageVersions {
     }
 }
 
-/// A release, as far as other nodes and data directories are concerned.
+/// The properties of a release that matter for compatibility.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// Its version number.
     pub version: &'static str,
-    /// What it speaks with other nodes.
+    /// The supported versions of the peer protocol.
     pub messages: MessageVersions,
-    /// The highest feature level that it supports.
+    /// The highest supported feature level.
     pub level: FeatureLevel,
 }
 
 impl Release {
-    /// The one that this is.
+    /// The release of this build.
     pub const THIS: Self = Self::with_level(env!("CARGO_PKG_VERSION"), 3);
 
-    /// The next one. It knows nothing new, but upgrades can be tried with it.
+    /// A mock next release without new features, for testing upgrades.
     #[cfg(feature = "sim")]
     const NEXT: Self = Self::with_level("0.5.0", 4);
 
-    /// The first one, as a simulated node plays it.
+    /// Release 0.1.0, for simulated nodes.
     pub const FIRST: Self = Self::with_level("0.1.0", 0);
 
-    /// Release 0.2.0, as a simulated node plays it.
+    /// Release 0.2.0, for simulated nodes.
     pub const SECOND: Self = Self::with_level("0.2.0", 1);
 
-    /// Release 0.3.0, as a simulated node plays it.
+    /// Release 0.3.0, for simulated nodes.
     pub const THIRD: Self = Self::with_level("0.3.0", 2);
 
-    /// The one that this process claims to be. A build with the simulator takes itself for the next one if
-    /// `STARLING_CLAIMS` is `next`.
+    /// The release that this process reports. A build with the simulator poses as the next release if `STARLING_CLAIMS`
+    /// is `next`.
     pub fn claimed() -> Self {
         #[cfg(feature = "sim")]
         if std::env::var_os("STARLING_CLAIMS").is_some_and(|claims| claims == "next") {
@@ -221,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_read_as_they_are_written_and_nothing_else_is() {
+    fn version_ranges_round_trip_and_invalid_text_is_rejected() {
         assert_eq!(versions("11-12").to_string(), "11-12");
         for wrong in ["", "11", "12-11", "11-", "-12", "11-12-13", "a-b", "11-256"] {
             assert!(wrong.parse::<MessageVersions>().is_err(), "{wrong}");

@@ -1,4 +1,4 @@
-//! Positions on the ring and the sizes of what lies there.
+//! The ring's basic types: tokens, partitions, replication factors and vnode ids.
 
 use std::fmt;
 use std::num::NonZeroU8;
@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 pub struct Token(u64);
 
 impl Token {
-    /// The position.
     pub const fn new(raw: u64) -> Self {
         Self(raw)
     }
@@ -45,7 +44,7 @@ impl PartitionId {
         Self(index)
     }
 
-    /// Its index, counted from the ring's start.
+    /// The index, counted from the ring's start.
     pub const fn index(self) -> usize {
         self.0 as usize
     }
@@ -69,14 +68,14 @@ pub struct PartitionCount {
     bits: u32,
 }
 
-/// Why a number is no [`PartitionCount`].
+/// The number is not a valid [`PartitionCount`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} partitions: must be a power of two from 64 to 65536")]
 pub struct PartitionCountError(u32);
 
 impl PartitionCount {
-    /// Checks a count. Simulations and tests may go down to 1 partition; settings files may not
-    /// (`config` holds them to 64).
+    /// Validates a count. Simulations and tests may use as few as 1 partition; `config` enforces the minimum of 64 for
+    /// settings.
     ///
     /// # Errors
     /// [`PartitionCountError`] unless it is a power of two up to 65,536.
@@ -88,7 +87,6 @@ impl PartitionCount {
         }
     }
 
-    /// The count.
     pub const fn get(self) -> u32 {
         1 << self.bits
     }
@@ -137,7 +135,7 @@ impl From<PartitionCount> for u32 {
 #[serde(try_from = "u8", into = "u8")]
 pub struct ReplicationFactor(NonZeroU8);
 
-/// Why a number is no [`ReplicationFactor`].
+/// The number is not a valid [`ReplicationFactor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a replication factor of {0}: must be 1 to 16")]
 pub struct ReplicationFactorError(u8);
@@ -154,12 +152,11 @@ impl ReplicationFactor {
         }
     }
 
-    /// All there are.
+    /// All valid factors.
     pub fn all() -> impl Iterator<Item = Self> {
         (1..=16).filter_map(|n| Self::new(n).ok())
     }
 
-    /// The number.
     pub const fn get(self) -> u8 {
         self.0.get()
     }
@@ -191,13 +188,11 @@ impl fmt::Display for ReplicationFactor {
     }
 }
 
-/// One node's replica of one partition of one table. Actor, floor, hash tree and purge number
-/// belong to it.
+/// One node's replica of one partition of one table. Each vnode has its own actor, floor, hash tree and purge number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VnodeId {
-    /// Which table: there is one for each replication factor in use.
+    /// Identifies the table: there is one for each replication factor in use.
     pub table: ReplicationFactor,
-    /// Which partition of it.
     pub partition: PartitionId,
 }
 

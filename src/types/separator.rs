@@ -1,4 +1,4 @@
-//! What ends the group of a key.
+//! The separator that ends the common prefix of a key group.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,22 +7,21 @@ use memchr::memmem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The longest one, in bytes.
 const MAX_BYTES: usize = 8;
 
-/// What ends the group of a key: 1 to 8 bytes of text.
+/// The separator that ends the common prefix of a key group: 1 to 8 bytes of text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(inline)]
 pub struct Separator(Arc<str>);
 
-/// Why a text is no [`Separator`].
+/// The text is not a valid [`Separator`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("group_by has 1 to {MAX_BYTES} bytes, not {0}")]
 pub struct SeparatorError(usize);
 
 impl Separator {
-    /// Checks and takes a text.
+    /// Validates a separator.
     ///
     /// # Errors
     /// [`SeparatorError`] unless it has 1 to 8 bytes.
@@ -33,13 +32,12 @@ impl Separator {
         }
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The group that a key belongs to, or all keys with a prefix: up to and including the first separator. `None`
-    /// if there is none.
+    /// The key group of a key or key prefix: its bytes up to and including the first separator. `None` without a
+    /// separator.
     pub fn group_of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         memmem::find(key, self.0.as_bytes()).map(|at| &key[..at + self.0.len()])
     }

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// When a version was written: milliseconds since 1970 and a counter that orders events within one
-/// of them. Informative, except in `lww` buckets.
+/// The time of a write: milliseconds since 1970, and a counter that orders events within a millisecond. Only `lww`
+/// buckets use it to choose between different values.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -15,7 +15,6 @@ pub struct HlcStamp {
 }
 
 impl HlcStamp {
-    /// A stamp from its parts.
     pub const fn new(wall_ms: u64, logical: u32) -> Self {
         Self { wall_ms, logical }
     }

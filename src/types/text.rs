@@ -1,4 +1,4 @@
-//! Numbers and bytes as text, for what every request writes: the general formatting takes several times as long.
+//! Fast conversions between numbers, bytes and text, for the request path. `std::fmt` takes several times as long.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -8,8 +8,7 @@ use base64::engine::{DecodePaddingMode, Simd};
 use data_encoding::HEXLOWER;
 use serde::de::{self, Visitor};
 
-/// Standard base64, by the processor's vector instructions where it has them. Written with padding, read with or
-/// without.
+/// Standard base64, using SIMD where available. Encodes with padding, and decodes with or without it.
 pub static BASE64: LazyLock<Simd> = LazyLock::new(|| {
     let any_padding = GeneralPurposeConfig::with_decode_padding_mode;
     Simd::standard(any_padding(PAD, DecodePaddingMode::Indifferent))
@@ -20,7 +19,6 @@ pub static BASE64: LazyLock<Simd> = LazyLock::new(|| {
 pub struct Hex([u8; 32]);
 
 impl Hex {
-    /// Of this number.
     pub fn new(number: u128) -> Self {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut digits = [0; 32];
@@ -31,13 +29,13 @@ impl Hex {
         Self(digits)
     }
 
-    /// The last of its digits.
+    /// The last `count` digits.
     pub fn last(&self, count: usize) -> &str {
         str::from_utf8(&self.0[self.0.len() - count..]).expect("digits are ASCII")
     }
 }
 
-/// Deserializes a text with this function. `try_from = "String"` would copy the text once more.
+/// A serde visitor that parses a string with the given function. `try_from = "String"` would make an extra copy.
 pub(crate) struct Parsed<F>(pub F);
 
 impl<T, E: fmt::Display, F: FnOnce(&str) -> Result<T, E>> Visitor<'_> for Parsed<F> {
@@ -60,7 +58,7 @@ pub fn decode_hex<const N: usize>(digits: &str) -> Option<[u8; N]> {
     is_read.then_some(bytes)
 }
 
-/// Fills a place with the last decimal digits of a number, with zeros before them.
+/// Fills `place` with the last decimal digits of `number`, padded with leading zeros.
 pub fn fill_digits(place: &mut [u8], mut number: u32) {
     for digit in place.iter_mut().rev() {
         *digit = b'0' + (number % 10) as u8;
@@ -76,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digits_are_as_the_general_formatting_has_them() {
+    fn digits_match_std_formatting() {
         for number in [0, 1, 0xab, u128::MAX, 0x0123_4567_89ab_cdef_0f1e_2d3c_4b5a_6978] {
             assert_eq!(Hex::new(number).last(32), format!("{number:032x}"));
             assert_eq!(Hex::new(number).last(16), format!("{:016x}", number as u64));
@@ -89,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lower_case_digits_of_the_right_number_are_read() {
+    fn hex_must_be_lower_case_and_of_the_exact_length() {
         assert_eq!(decode_hex("00ab"), Some([0, 0xab]));
         for wrong in ["", "0ab", "00abc", "00ab0", "00AB", "+0ab", "00 ab", "0xab", "00äb"] {
             assert_eq!(decode_hex::<2>(wrong), None, "{wrong:?}");
@@ -97,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_the_usual_one() {
+    fn base64_matches_the_standard_encoding() {
         for len in 0..300 {
             let bytes: Vec<u8> = (0..len).map(|i| (i * 7 + len) as u8).collect();
             let text = STANDARD.encode(&bytes);

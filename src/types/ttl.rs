@@ -18,12 +18,12 @@ pub struct Ttl {
     unit: Unit,
 }
 
-/// Why a text is no [`Ttl`].
+/// The text is not a valid [`Ttl`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a duration such as 500ms, 1.5s, 1h30m or 7d, above 0 and at most 3650d")]
 pub struct TtlError;
 
-/// Why a text is no [`Lifespan`].
+/// The text is not a valid [`Lifespan`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("none, keep, or {0}")]
 pub struct LifespanError(#[from] TtlError);
@@ -64,7 +64,7 @@ impl Unit {
 }
 
 impl Ttl {
-    /// The longest, in ms: ten years.
+    /// The maximum: ten years.
     pub const MOST_MS: u64 = 3_650 * Unit::Days.ms();
 
     /// In milliseconds.
@@ -108,21 +108,21 @@ impl fmt::Display for Ttl {
     }
 }
 
-/// What a write says of how long its value lives: `ttl`, as a client sends it.
+/// The `ttl` parameter of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lifespan {
-    /// It was left out: the bucket's default.
+    /// Omitted: the bucket's default applies.
     #[default]
     OfBucket,
-    /// `none`: without end.
+    /// `none`: the value never expires.
     Endless,
-    /// `keep`: as long as what it replaces.
+    /// `keep`: the value inherits the expiry of the versions that it replaces.
     Kept,
-    /// This long.
+    /// The value expires after this duration.
     Limited(Ttl),
 }
 
-/// A stored version, as far as [`Lifespan::Kept`] needs to know it.
+/// Gives [`Lifespan::Kept`] access to a stored version's expiry.
 pub trait Expiring {
     /// The expiry in ms since 1970, with 0 for never. `None` if the version is deleted or has expired.
     fn live_until_ms(&self, now_ms: u64) -> Option<u64>;
@@ -138,12 +138,12 @@ impl Lifespan {
         replaced: impl Iterator<Item = impl Expiring>,
     ) -> u64 {
         let live = replaced.filter_map(|version| version.live_until_ms(now_ms));
-        // No expiry counts as the latest.
+        // The wrapping subtraction makes 0 (never) the latest expiry.
         let kept = (self == Self::Kept).then(|| live.max_by_key(|ms| ms.wrapping_sub(1)));
         kept.flatten().unwrap_or_else(|| self.first_end_ms(now_ms, of_bucket))
     }
 
-    /// The same for a value that replaces none.
+    /// Like `end_ms`, for a value that replaces no version.
     pub fn first_end_ms(self, now_ms: u64, of_bucket: Option<Ttl>) -> u64 {
         let after = |ttl: Ttl| now_ms.saturating_add(ttl.ms());
         match self {
@@ -167,7 +167,7 @@ impl FromStr for Lifespan {
 }
 
 impl fmt::Display for Lifespan {
-    /// As it was sent; nothing if it was left out.
+    /// Writes the parameter's value, or nothing if it was omitted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OfBucket => Ok(()),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_as_it_was_sent() {
+    fn a_lifespan_displays_as_it_was_sent() {
         for text in ["none", "keep", "90s"] {
             assert_eq!(text.parse::<Lifespan>().expect(text).to_string(), text);
         }

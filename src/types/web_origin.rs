@@ -1,32 +1,32 @@
-//! Where a page in a browser came from.
+//! The origin of a web page.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
-/// Ports that browsers leave out.
+/// Default ports, which browsers omit.
 const OWN_PORTS: [(&str, u16); 2] = [("http", 80), ("https", 443)];
 
-/// The text is no origin.
+/// The text is not a valid origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an origin is scheme://host or scheme://host:port, without a path")]
 pub struct WebOriginError;
 
-/// `scheme://host[:port]`, as browsers write it in the header `Origin` (RFC 6454, section 6.2): in lower
-/// case, and without the scheme's own port.
+/// `scheme://host[:port]`, as browsers write it in the `Origin` header (RFC 6454, section 6.2): in lower case, and
+/// without a default port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WebOrigin {
     text: String,
-    /// Where the host is in it.
+    /// The host's offset in `text`.
     host_at: usize,
     host_end: usize,
 }
 
 impl WebOrigin {
-    /// Reads an origin as people write it too: in any case, with any port, and with a slash at its end.
+    /// Parses and normalizes an origin. Accepts upper case, a default port and a trailing slash.
     ///
     /// # Errors
-    /// [`WebOriginError`] for anything else, such as `null`, `*`, and what has a path or a user.
+    /// [`WebOriginError`] for anything else, such as `null`, `*`, or a URL with a path or a user.
     pub fn new(text: &str) -> Result<Self, WebOriginError> {
         let (scheme, rest) = text.split_once("://").ok_or(WebOriginError)?;
         let (host, port) = host_and_port(rest.strip_suffix('/').unwrap_or(rest))?;
@@ -47,17 +47,17 @@ impl WebOrigin {
         &self.text
     }
 
-    /// The name or address in it; an IPv6 address has its brackets.
+    /// The host name or IP address. An IPv6 address includes its brackets.
     pub fn host(&self) -> &str {
         &self.text[self.host_at..self.host_end]
     }
 
-    /// Whether its host is an IP address.
+    /// Whether the host is an IP address.
     pub fn is_of_address(&self) -> bool {
         self.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
     }
 
-    /// Whether `Host: <host>` leads to this origin, if its scheme is the same.
+    /// Whether the header `Host: <host>` matches this origin, assuming the same scheme.
     pub fn is_at(&self, host: &str) -> bool {
         let scheme = &self.text[..self.host_at];
         Self::new(&format!("{scheme}{host}")).is_ok_and(|other| other == *self)
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_single_origin_is_refused() {
+    fn invalid_origins_are_rejected() {
         for bad in [
             "",
             "null",

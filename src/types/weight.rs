@@ -11,8 +11,8 @@ const THOUSANDTHS: u32 = 1_000;
 /// A node's share of the ring relative to the others': 0 to 1000, in steps of 0.001. Zero is a
 /// gateway, which serves clients and holds nothing.
 ///
-/// Fixed point, so that equal weights are equal bits on every node and states that hold them hash
-/// alike. Human-readable formats carry it as a number, binary ones as thousandths.
+/// Stored as fixed point, so that cluster states with equal weights have equal hashes on every node. Human-readable
+/// formats carry a decimal number; binary formats carry thousandths.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, JsonSchema)]
 #[schemars(
     with = "f64",
@@ -23,16 +23,16 @@ pub struct Weight {
     thousandths: u32,
 }
 
-/// Why a number is no [`Weight`].
+/// An invalid [`Weight`].
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
 pub enum WeightError {
-    /// Below 0, above 1000, or no number at all.
+    /// Below 0, above 1000, or NaN.
     #[error("a weight of {0}: must be 0 (a gateway that holds nothing) or 0.001 to 1000")]
     OutOfRange(f64),
     /// Above 0, but it would round to 0 and make the node a gateway.
     #[error("a weight of {0}: the smallest above 0 is 0.001")]
     TooSmall(f64),
-    /// No number.
+    /// The text is not a number.
     #[error("a weight is a number: 0 (a gateway that holds nothing) or 0.001 to 1000")]
     NotANumber,
 }
@@ -40,7 +40,7 @@ pub enum WeightError {
 impl Weight {
     /// The weight of a gateway.
     pub const ZERO: Self = Self { thousandths: 0 };
-    /// The weight of a node that names none.
+    /// The default weight.
     pub const ONE: Self = Self { thousandths: THOUSANDTHS };
     /// The greatest weight.
     pub const MAX: Self = Self { thousandths: 1_000 * THOUSANDTHS };
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn every_weight_comes_back_from_its_number_and_its_text() {
+    fn every_weight_round_trips_as_number_and_text() {
         for thousandths in (0..=1_000_000).step_by(7) {
             let weight = Weight::from_thousandths(thousandths).expect("in range");
             assert_eq!(Weight::new(weight.as_f64()), Ok(weight));
