@@ -1,6 +1,6 @@
-//! The tokens with which clients call: `starling_<id>_<secret>`, both in lower-case hex. The id is no secret, so that one
-//! that leaked can be found and revoked. Only hashes of secrets are kept. A secret is 32 random bytes, so a plain hash is
-//! as good as a slow one.
+//! Bearer tokens of clients: `starling_<id>_<secret>`, both parts in lower-case hex. The id is public, so that a leaked
+//! token can be identified and revoked. Only hashes of secrets are stored. A secret is 32 random bytes, so a fast hash
+//! is as safe as a slow one.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -11,62 +11,57 @@ use serde::{Deserialize, Serialize};
 use starling_types::TokenId;
 use starling_types::text::decode_hex;
 
-/// What every token begins with, for those who look for leaked ones.
+/// A fixed prefix lets secret scanners find leaked tokens.
 const PREFIX: &str = "starling_";
 
-/// How many digits an id has.
 const ID_DIGITS: usize = 16;
 
-/// How many bytes a secret has.
 pub const SECRET_BYTES: usize = 32;
 
-/// A token as its holder has it. Nothing but [`BearerToken::reveal`] shows the secret.
+/// A token including its secret. Only [`BearerToken::reveal`] exposes the secret.
 #[derive(Clone)]
 pub struct BearerToken {
     id: TokenId,
     secret: [u8; SECRET_BYTES],
-    /// Once it was asked for.
+    /// Computed on first use.
     hash: OnceLock<TokenHash>,
 }
 
-/// What is kept of a token.
+/// The hash that is stored in place of a token's secret.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenHash([u8; blake3::OUT_LEN]);
 
-/// A token with all rights, as others know it: each node has one.
+/// The id and hash of a token with all rights. Each node has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminToken {
-    /// Its id.
     pub id: TokenId,
-    /// What it is recognised by.
     pub hash: TokenHash,
 }
 
 impl BearerToken {
-    /// Takes random numbers.
+    /// The caller must supply a random id and secret.
     pub const fn new(id: TokenId, secret: [u8; SECRET_BYTES]) -> Self {
         Self { id, secret, hash: OnceLock::new() }
     }
 
-    /// Reads what [`BearerToken::reveal`] writes; `None` for anything else.
+    /// Parses the output of [`BearerToken::reveal`]. `None` for anything else.
     pub fn parse(text: &str) -> Option<Self> {
         let (id, secret) = text.strip_prefix(PREFIX)?.split_at_checked(ID_DIGITS)?;
         let secret = decode_hex(secret.strip_prefix('_')?)?;
         TokenId::parse_hex(id).map(|id| Self::new(id, secret))
     }
 
-    /// The whole text, for its holder alone.
+    /// The token's text, including the secret. Show it only to the token's owner.
     pub fn reveal(&self) -> String {
         format!("{PREFIX}{}_{}", self.id, HEXLOWER.encode(&self.secret))
     }
 
-    /// Its id.
     pub const fn id(&self) -> TokenId {
         self.id
     }
 
-    /// What is kept of it.
+    /// The hash of the id and the secret.
     pub fn hash(&self) -> TokenHash {
         *self.hash.get_or_init(|| {
             let mut hasher = blake3::Hasher::new_derive_key("starling access token, version 1");
@@ -75,7 +70,7 @@ impl BearerToken {
         })
     }
 
-    /// What others know of it, if it is a node's own.
+    /// The form in which a node shares its admin token with other nodes.
     pub fn as_admin(&self) -> AdminToken {
         AdminToken { id: self.id, hash: self.hash() }
     }
@@ -88,7 +83,7 @@ impl fmt::Debug for BearerToken {
 }
 
 impl TokenHash {
-    /// Whether this is the hash of a token. Takes the same time for all wrong ones.
+    /// Whether this is the hash of `token`. Compares in constant time.
     pub fn is_of(&self, token: &BearerToken) -> bool {
         blake3::Hash::from_bytes(self.0) == blake3::Hash::from_bytes(token.hash().0)
     }
@@ -109,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_read_as_it_was_written_and_nothing_else_is() {
+    fn tokens_round_trip_and_invalid_text_is_rejected() {
         let text = token(0xab, 7).reveal();
         assert_eq!(text, format!("starling_00000000000000ab_{}", "07".repeat(32)));
         let read = BearerToken::parse(&text).expect("as written");
@@ -125,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_is_of_one_id_and_one_secret() {
+    fn the_hash_covers_both_id_and_secret() {
         let hash = token(1, 7).hash();
         assert!(hash.is_of(&token(1, 7)));
         assert!(!hash.is_of(&token(1, 8)) && !hash.is_of(&token(2, 7)));

@@ -1,10 +1,10 @@
-//! What every replica must decide alike, without its effects.
+//! The logic that must give the same result on every replica, free of side effects.
 //!
 //! Everything here is pure and deterministic: equal arguments give equal results on every node and
 //! in every run.
 //!
-//! This crate must never contain async code, I/O, a clock, a global generator of random numbers, or a decision by the
-//! order of an unordered map. Of the other crates, it depends only on `types`.
+//! This crate must never contain async code, I/O, a clock, global randomness, or a dependence on a hash map's iteration
+//! order. Among Starling's crates, it depends only on `types`.
 
 pub mod bearer;
 pub mod causality;

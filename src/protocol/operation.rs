@@ -1,5 +1,5 @@
-//! The outcome of an operation, as it goes from the node that coordinated it to the client, and
-//! between nodes where a write is forwarded.
+//! The inputs and outcomes of operations. Coordinators return them to clients, and nodes exchange them for forwarded
+//! writes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,37 +9,36 @@ use crate::document::{Counters, DocumentError};
 use starling_types::text::Hex;
 use starling_types::{Bucket, Epoch, KeyPath, LevelError, NodeId};
 
-/// How a client wants a key to change. Goes as it is to the replica that mints the version.
+/// A client's write of one key. It is sent unchanged to the replica that mints the version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Mutation {
-    /// Which key.
     pub path: KeyPath,
     /// The value, or a tombstone.
     pub content: Content,
-    /// What the writer has seen.
+    /// The versions that the writer has seen.
     pub seen: Seen,
     /// All of these must hold.
     pub conditions: Vec<Condition>,
 }
 
-/// What a write may replace (correctness, section 2, "What a write has seen").
+/// The versions that a write may replace (correctness, section 2, "What a write has seen").
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seen {
-    /// No context came: what a read at the write's own level shows.
+    /// The request has no context: the versions that a read at the write's own level returns.
     OwnRead,
-    /// `Starling-Context: none`: nothing.
+    /// `Starling-Context: none`: no versions.
     Nothing,
-    /// What this token covers.
+    /// The versions that this token covers.
     Token(Context),
 }
 
 impl Seen {
-    /// Whether the writer told what it has seen.
+    /// Whether the writer sent a context token.
     pub const fn is_told(&self) -> bool {
         matches!(self, Self::Token(_))
     }
 
-    /// What is known to be seen without a look at any replica.
+    /// The context that is known without reading any replica.
     pub fn without_a_read(&self) -> Context {
         match self {
             Self::Token(context) => context.clone(),
@@ -48,7 +47,7 @@ impl Seen {
     }
 }
 
-/// A condition on the versions that a write finds; compared by the set of versions.
+/// A write's precondition on the key's current set of versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// `If-None-Match: *`.
@@ -62,7 +61,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Whether it holds for a key with this set of versions. `is_live`: a reader is shown a value.
+    /// Evaluates the condition for a key with this set of versions. `is_live` says whether readers see a value.
     pub fn holds(&self, is_live: bool, set: EtagSet) -> bool {
         match self {
             Self::NothingLive => !is_live,
@@ -86,72 +85,71 @@ impl std::fmt::Display for EtagSet {
 /// `Starling-Acks`: how many replicas answered, how many the level needs, and how many there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acks {
-    /// Answers that count.
+    /// Responses that count towards the level.
     pub got: u8,
-    /// What the level needs.
+    /// Responses that the level requires.
     pub required: u8,
     /// The size of the replica set.
     pub n: u8,
 }
 
-/// What a write did.
+/// The result of a successful write.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WriteAnswer {
-    /// The version that it made.
+    /// The new version.
     pub version: Dot,
     /// How many siblings the key has now.
     pub siblings: usize,
-    /// The ETag of the set of versions, if it has exactly one.
+    /// The ETag, if the key now has exactly one version.
     pub set: Option<EtagSet>,
     /// The sealed context token.
     pub context: String,
     /// How many replicas acknowledged.
     pub acks: Acks,
-    /// The epoch it was done in.
+    /// The epoch in which the write ran.
     pub epoch: Epoch,
-    /// The write had been done before, and was not done again. Told between nodes beside this.
+    /// The write was a retry, and was not applied again. Sent separately between nodes.
     #[serde(skip)]
     pub is_replay: bool,
-    /// From when on the key reads as deleted, in ms since 1970; `None`: never, or it is deleted. Told between
-    /// nodes beside this.
+    /// When the key expires, in ms since 1970. `None` if it never does, or is deleted. Sent separately between nodes.
     #[serde(skip)]
     pub expires_ms: Option<u64>,
     /// In an exact bucket: the revision of the write.
     #[serde(skip)]
     pub revision: Option<u64>,
-    /// The numbers that an edit has incremented. Told between nodes beside this.
+    /// The numbers that an edit has incremented. Sent separately between nodes.
     #[serde(skip)]
     pub counters: Counters,
-    /// The session's next token. Told between nodes beside this.
+    /// The session's next token. Sent separately between nodes.
     #[serde(skip)]
     pub session: Option<String>,
 }
 
-/// How one replica answered.
+/// How one replica responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
 pub enum ReplicaOutcome {
-    /// It answered the read, or has the write durably.
+    /// The replica served the read, or stored the write durably.
     Ok,
-    /// Known to be down: not asked.
+    /// The replica is known to be down, and was not asked.
     Down,
-    /// No answer in time.
+    /// The replica did not respond in time.
     Timeout,
-    /// It failed.
+    /// The request to the replica failed.
     Error,
-    /// It is at another epoch.
+    /// The replica is at another epoch.
     Stale,
-    /// It may lack acknowledged data and counts towards no R.
+    /// The replica may lack acknowledged data, and does not count towards a read's level.
     Incomplete,
-    /// Its disk is full.
+    /// The replica's disk is full.
     DiskFull,
-    /// Nothing was sent to it.
+    /// Nothing was sent to the replica.
     NotSent,
 }
 
 impl std::fmt::Display for ReplicaOutcome {
-    /// As the API names it.
+    /// Writes the name that the API uses.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
     }
@@ -160,40 +158,38 @@ impl std::fmt::Display for ReplicaOutcome {
 /// One replica's part in an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaReport {
-    /// Which node.
     pub node: NodeId,
-    /// How it answered.
     pub outcome: ReplicaOutcome,
 }
 
 /// How far an operation got.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
-    /// Counts of answers.
+    /// Counts of responses.
     pub acks: Acks,
     /// Each replica of the set.
     pub replicas: Vec<ReplicaReport>,
 }
 
-/// Why an operation did not do what was asked.
+/// The failure of an operation.
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum OperationError {
     /// The level doesn't fit the key's replica set. Nothing was sent; a retry does not help.
     #[error("{0}")]
     Level(String),
-    /// No node makes this error. It keeps its place, because variants are numbered between nodes.
+    /// Unused. Kept because variants are encoded by their index.
     #[error("{0}")]
     NotImplemented(String),
     /// The version named in `?version=` is no longer there.
-    #[error("the version {version} is not there any more; read the key to see what is")]
+    #[error("the version {version} no longer exists; read the key to see its current versions")]
     VersionNotFound {
-        /// What was asked for.
+        /// The requested version.
         version: String,
         /// The sealed context of the key.
         context: String,
         /// How far the read got.
         reached: Reached,
-        /// The epoch it was answered in.
+        /// The epoch in which the operation ran.
         epoch: Epoch,
     },
     /// A condition failed. Nothing was written.
@@ -205,7 +201,7 @@ pub enum OperationError {
         context: String,
         /// How far the read got.
         reached: Reached,
-        /// The epoch it was answered in.
+        /// The epoch in which the operation ran.
         epoch: Epoch,
     },
     /// The write would leave too many siblings, or siblings that are too large together. Nothing was
@@ -215,13 +211,13 @@ pub enum OperationError {
          read the key, and write the resolved value with the context of that read"
     )]
     TooManySiblings {
-        /// Versions there are.
+        /// The current number of siblings.
         count: usize,
         /// The sealed context that covers them.
         context: String,
         /// How far the read before the write got.
         reached: Reached,
-        /// The epoch it was answered in.
+        /// The epoch in which the operation ran.
         epoch: Epoch,
     },
     /// The disk of a replica has less free space than `min_free_bytes`. Nothing was written.
@@ -229,10 +225,9 @@ pub enum OperationError {
         "the disk of {node} is nearly full, and no other replica could take the write; free some space or add a node"
     )]
     DiskFull {
-        /// Whose disk.
         node: NodeId,
     },
-    /// This node can't serve yet, or any more. Nothing was sent.
+    /// This node is not yet, or no longer, serving. Nothing was sent.
     #[error("{0}")]
     NotReady(String),
     /// Too few replicas are up. Nothing was sent; a retry helps once they are back.
@@ -244,42 +239,42 @@ pub enum OperationError {
     /// Copies of the key are damaged, and without them the level can't be reached.
     #[error(
         "damaged copies of this key keep the level from being reached: they are replaced as soon as \
-         another replica has an undamaged one. If none has, write the key anew with the context \
-         none, or give up what was lost with `starling cluster repair --accept-loss`"
+         another replica has an undamaged one. If none has, write the key again with the context \
+         none, or accept the loss with `starling cluster repair --accept-loss`"
     )]
     Damaged(Reached),
     /// The level was not reached in time.
     #[error("{}", unreached("the level was not reached before the deadline", .reached, *.maybe_applied))]
     Timeout {
-        /// How far it got.
+        /// How far the operation got.
         reached: Reached,
-        /// Whether the write may be there.
+        /// Whether the write may have been applied.
         maybe_applied: bool,
-        /// For a write that was minted: a retry with this replaces it.
+        /// Set if the write was minted. A retry with this context replaces that version.
         context: Option<String>,
     },
     /// So many replicas failed that the level can't be reached any more.
     #[error("{}", unreached("the level can no longer be reached", .reached, *.maybe_applied))]
     LevelNotReached {
-        /// How far it got.
+        /// How far the operation got.
         reached: Reached,
-        /// Whether the write may be there.
+        /// Whether the write may have been applied.
         maybe_applied: bool,
-        /// For a write that was minted: a retry with this replaces it.
+        /// Set if the write was minted. A retry with this context replaces that version.
         context: Option<String>,
     },
     /// A bug, or a disk that fails.
     #[error("{message}")]
     Internal {
-        /// For the log and the answer.
+        /// The text for the log and the response.
         message: String,
-        /// Whether the write may be there.
+        /// Whether the write may have been applied.
         maybe_applied: bool,
     },
     /// Another write of this key came with the same `Idempotency-Key`. Nothing was written.
     #[error(
         "another write of this key came with the same Idempotency-Key; use a new one for each write, and \
-         the same only to send that very write again"
+         reuse one only to retry the same write"
     )]
     KeyReused,
     /// An edit or a document was refused. Nothing was written. Since feature level 3.
@@ -287,24 +282,23 @@ pub enum OperationError {
     Document(#[from] DocumentError),
     /// Nothing was written. Since feature level 3.
     #[error(
-        "no replica in reach has what this session has seen, so nothing was done; retry with the same token, or give up \
+        "no reachable replica has the writes that this session has seen, so nothing was done; retry with the same token, or give up \
          its guarantees and begin again with `new`"
     )]
     SessionAhead(Reached),
-    /// Not all nodes support what was asked for. Nothing was sent. Never sent to another node: like the next
-    /// one, it stays behind those that are.
+    /// Not all nodes support the requested feature. Nothing was sent. This and the following variants are never sent to
+    /// another node, and must stay after all variants that are.
     #[error("{0} only once the upgrade of the cluster is finished: see `starling cluster status`")]
     #[serde(skip)]
     LevelTooLow(String),
-    /// Requests hold as many bytes as this node lets them. Nothing was written. Never sent to another
-    /// node.
+    /// This node's memory budget for requests is exhausted. Nothing was written. Never sent to another node.
     #[error(
-        "requests hold all the memory that this node gives them (max_in_flight_bytes); retry after a \
+        "this node's memory budget for requests is used up (max_in_flight_bytes); retry after a \
          pause, or through another node"
     )]
     #[serde(skip)]
     Overloaded,
-    /// What only happens in exact buckets. Never sent to another node.
+    /// A failure specific to exact buckets. Never sent to another node.
     #[error(transparent)]
     #[serde(skip)]
     Exact(#[from] ExactFailure),
@@ -317,7 +311,7 @@ pub enum OperationError {
     Undeclared(Bucket),
 }
 
-/// Why a request failed that needs an exact bucket.
+/// The failure of a request that needs an exact bucket.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ExactFailure {
     /// The bucket is an ordinary one. Nothing was sent.
@@ -344,12 +338,12 @@ pub enum ExactFailure {
          it was done; send fewer operations in one batch"
     )]
     TooManyTerms,
-    /// No leader has taken the request. Nothing was written.
+    /// No leader accepted the request. Nothing was written.
     #[error(
         "{}. Nothing was done; retry, and see `starling cluster status`", without_leader(.0)
     )]
     NoMajority(Reached),
-    /// A leader may have taken the write.
+    /// A leader may have accepted the write.
     #[error(
         "no leader of this exact bucket has confirmed the write in time, and it may still take effect; send it again \
          with the same Idempotency-Key, or read the key"
@@ -376,9 +370,8 @@ impl From<LevelError> for OperationError {
 }
 
 impl OperationError {
-    /// Turns the error of a read that was part of a write into one of the write. Every failure
-    /// after something was sent counts as a write that may have been applied (correctness, section
-    /// 3).
+    /// Converts the error of a write's preliminary read into the write's error. Once anything was sent, a failed write
+    /// counts as possibly applied (correctness, section 3).
     #[must_use]
     pub fn of_a_write(mut self) -> Self {
         if let Self::Timeout { maybe_applied, .. } | Self::LevelNotReached { maybe_applied, .. } =
@@ -419,7 +412,7 @@ fn without_leader(reached: &Reached) -> String {
 fn unreached(what: &str, reached: &Reached, maybe_applied: bool) -> String {
     let Acks { got, required, n } = reached.acks;
     let advice = if maybe_applied {
-        "the write may have been applied; retry it with the context of this answer, if there is \
+        "the write may have been applied; retry it with the context of this response, if there is \
          one, or read the key"
     } else {
         "retry, or ask for a lower level"

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{Bucket, ClusterId, RecoveryNumber};
 
-/// A puller that fails for so long hands the pull to the next node, whose link to the other site may work.
+/// After failing for this long, a node hands the pull to the next node, whose link to the other site may work.
 const HAND_OVER_AFTER_MS: u64 = 10_000;
 
-/// Names the pull of one bucket from one site. After a loss of data the pull has another name, so no earlier note applies.
+/// Identifies the pull of one bucket from one site. The id changes after data loss, which invalidates earlier notes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId {
     /// The shared bucket.
@@ -16,14 +16,14 @@ pub struct PullId {
     pub cluster: ClusterId,
     /// See [`crate::cluster::sites::Site::copies`].
     pub copies: u64,
-    /// A forced recovery can go back to an earlier count of copies.
+    /// Needed because a forced recovery can reset `copies` to an earlier value.
     pub recovery: RecoveryNumber,
 }
 
-/// A state of a pull that an operator may have to end.
+/// A problem with a pull that may need an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PullTrouble {
-    /// The other site does not name this one.
+    /// The other site does not list this site for the bucket.
     Waiting,
     /// The last attempt has failed with this error.
     Failing(String),
@@ -45,22 +45,23 @@ pub struct PullNote {
     pub position: Option<String>,
     /// The age of the running copy.
     copy_ms: Option<u64>,
-    /// This site has all writes that the other one had acknowledged so long ago. `None` until the first copy ends.
+    /// The replication lag: this site has all writes that the other site acknowledged at least this long ago. `None`
+    /// until the first copy ends.
     pub behind_ms: Option<u64>,
-    /// The present trouble, and the time since the pull last had none.
+    /// The current problem, and how long the pull has had problems.
     pub trouble: Option<(PullTrouble, u64)>,
 }
 
 /// A page whose records are merged.
 #[derive(Clone, Debug)]
 pub struct PulledPage {
-    /// The position after it.
+    /// The position after this page.
     pub next: String,
-    /// It began a copy.
+    /// The page started a full copy.
     pub is_reset: bool,
-    /// The copy goes on.
+    /// The copy is not finished.
     pub is_copying: bool,
-    /// No write is missing that was acknowledged before the page was asked for.
+    /// The pull now has every write that was acknowledged before the page was requested.
     pub is_caught_up: bool,
     /// Both sites have the same list of sites.
     pub has_same_sites: bool,
@@ -72,7 +73,7 @@ impl PullNote {
         self.copy_ms.is_some() || self.behind_ms.is_none()
     }
 
-    /// Orders the notes of a pull. Every note is safe to go on from; an older one only repeats work.
+    /// Orders the notes of a pull. Resuming from any note is safe; an older one only repeats work.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         (self.pages, self.failures) > (other.pages, other.failures)
     }
@@ -91,7 +92,7 @@ impl PullNote {
         self
     }
 
-    /// The note after a page. The ages of both notes count up to the moment when the page was asked for.
+    /// The note after a page. Ages in `self` and in the result are relative to the time the page was requested.
     #[must_use]
     pub fn after_page(mut self, page: PulledPage) -> Self {
         (self.pages, self.failures, self.position) = (self.pages + 1, 0, Some(page.next));

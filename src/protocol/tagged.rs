@@ -1,5 +1,4 @@
-//! Fields that a document may have or lack. Each has a number. A reader skips those that it does
-//! not know, and writes them again as they were.
+//! Optional fields, identified by number. A reader ignores unknown fields, and writes them back unchanged.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +6,21 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// See the module.
+/// Encoded field values, by field number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Tagged(BTreeMap<u32, Bytes>);
 
 impl Tagged {
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// A field's value; `None` if the field is absent, or holds something else.
+    /// A field's value. `None` if the field is absent or does not decode as `T`.
     pub fn get<T: DeserializeOwned>(&self, number: u32) -> Option<T> {
         postcard::from_bytes(self.0.get(&number)?).ok()
     }
 
-    /// Sets a field.
     pub fn set<T: Serialize>(&mut self, number: u32, value: &T) {
         let bytes = postcard::to_stdvec(value).expect("plain data always encodes");
         self.0.insert(number, bytes.into());

@@ -12,9 +12,9 @@ use crate::operation::EtagSet;
 /// The way a bucket shows concurrent versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPolicy {
-    /// Some or all of them, as they were written.
+    /// Some or all versions, as they were written.
     Versions(Resolve),
-    /// One document, which joins them.
+    /// One document that joins all versions.
     Document,
 }
 
@@ -31,13 +31,13 @@ pub struct RecordView<'a> {
     pub current: Cow<'a, Record>,
     /// The versions that a reader gets.
     pub shown: Shown,
-    /// From when on the key reads as deleted, in ms since 1970; `None`: never, or it has no value.
+    /// When the key expires, in ms since 1970. `None` if it never does, or has no value.
     pub expires_ms: Option<u64>,
     is_missing_document: bool,
 }
 
 impl<'a> RecordView<'a> {
-    /// Shows a record at a time, in ms since 1970. A document needs the bodies of all versions, also of expired ones.
+    /// The view of a record at `now_ms`. A document needs the bodies of all versions, including expired ones.
     pub fn of(record: &'a Record, policy: ReadPolicy, now_ms: u64) -> Self {
         let current = record.at(now_ms);
         let (resolve, is_document) = match policy {
@@ -48,7 +48,7 @@ impl<'a> RecordView<'a> {
         let is_missing_document = is_document && !current.has_live_value();
         let document =
             (is_document && !is_missing_document).then(|| joined(record, expires_ms, now_ms));
-        // Values that are no states are shown as they are, so that nothing is hidden.
+        // Values that are not document states are shown unchanged, so that nothing is hidden.
         let shown = document.flatten().map_or_else(|| current.shown(resolve), Shown::One);
         Self { current, shown, expires_ms, is_missing_document }
     }
@@ -68,7 +68,7 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// The JSON of a document, under the name of its latest version.
+/// The joined JSON of a document, with the dot of its latest version.
 fn joined(record: &Record, expires_ms: Option<u64>, now_ms: u64) -> Option<Version> {
     let latest = record.heads().max_by_key(|head| (head.stamp, head.dot))?;
     let body = DocumentState::of_record(record, now_ms).ok()?.to_json().into();

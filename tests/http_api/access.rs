@@ -226,10 +226,10 @@ async fn wrong_tokens_are_not_made_and_the_error_says_why() {
     let authorization = format!("Bearer {}", token(6).reveal());
     let headers = [("Content-Type", "application/json"), ("Authorization", &authorization)];
     for (body, part) in [
-        (json!({"name": "a", "rights": [], "buckets": ["b"]}), "names none"),
+        (json!({"name": "a", "rights": [], "buckets": ["b"]}), "is empty"),
         (json!({"name": "a", "rights": ["own"], "buckets": ["b"]}), "`admin`"),
-        (json!({"name": "a", "rights": ["read"]}), "names none"),
-        (json!({"name": "a", "rights": ["admin"], "buckets": ["b"]}), "holds for all buckets"),
+        (json!({"name": "a", "rights": ["read"]}), "is empty"),
+        (json!({"name": "a", "rights": ["admin"], "buckets": ["b"]}), "applies to all buckets"),
         (json!({"name": "a", "rights": ["read"], "buckets": ["b*c"]}), "logs-*"),
         (json!({"name": "a\nb", "rights": ["read"], "buckets": ["b"]}), "control characters"),
         (json!({"name": "a", "rights": ["read"], "buckets": ["b"], "until": "x"}), "until"),

@@ -11,24 +11,24 @@ use super::version::{Origin, VersionHead};
 #[cfg(test)]
 mod tests;
 
-/// A surviving version of a write of which another attempt was replaced.
+/// A surviving attempt of a retried write, where another attempt was already replaced.
 struct LateAttempt {
     head: VersionHead,
     receipt: Receipt,
-    /// The places among the receipts: its own, and those of the first and the last attempt that were replaced.
+    /// Indexes into the receipts: of this attempt, and of the first and last replaced attempts.
     place: usize,
     first_replaced: usize,
     last_replaced: usize,
 }
 
 impl LateAttempt {
-    /// Whether it may be the very version that has replaced an attempt. Hiding it would then lose a write.
+    /// Whether this version may itself have replaced an attempt. Hiding it would then lose a write.
     fn may_have_replaced_one_of(&self, all: &[Self]) -> bool {
         // A client may repeat a write with the context of its own failed attempt.
         if self.head.origin != Origin::Plain && !self.head.knew_replaced {
             return true;
         }
-        // X and Y were repeated as Y and X. The last attempt of the last write stands for both.
+        // Writes X and Y were retried in the order Y, X. The last attempt must stay visible, or both would be hidden.
         let is_replaced_earlier = |other: &Self| {
             other.receipt.intent != self.receipt.intent && other.first_replaced < self.place
         };
@@ -37,7 +37,7 @@ impl LateAttempt {
 }
 
 impl<E: Entry> Survivors<E> {
-    /// The surviving versions that no reader is shown. They are never all versions.
+    /// The surviving versions that are hidden from readers. At least one version stays visible.
     pub(super) fn hidden_attempts(&self) -> Vec<Dot> {
         if self.versions.len() < 2 || self.receipts.all().len() < 2 {
             return Vec::new();

@@ -1,20 +1,19 @@
-//! Records as bytes: they are sent as they are stored.
+//! The binary encoding of records, used both on disk and on the wire.
 //!
-//! - A *state* is the canonical context, the number of versions, and for each of them, by dot: actor
-//!   (8 bytes), counter, the stamp's two numbers, checksum (8 bytes), and 1 for a tombstone or 0.
-//!   Digests are taken over it.
-//! - Format 2 is for states that say more: that last byte then has more bits (4 for an expiry, whose date
-//!   follows; 8 times what the writer knew), and receipts follow the versions. A state that says no more
-//!   stays in format 1, with its digest, whichever release writes it.
-//! - Format 3 is for states in which a version has the bit 2: its minter knew all that it replaced.
-//! - A record is the format number (1 byte), the state, the values in the order of their versions, and
-//!   xxh3-64 (8 bytes) over all of that. So a record's summary is read without touching a value. Every
-//!   later format keeps the first byte and the last eight as they are, so that a newer format and a
-//!   damaged record are told apart.
+//! - A *state* is the canonical context, the number of versions, and the versions in dot order. Each version has: actor
+//!   (8 bytes), counter, the stamp's two numbers, checksum (8 bytes), and a flags byte (1 for a tombstone, otherwise
+//!   0). Digests are computed over the state.
+//! - Format 2 adds flags (4 for an expiry, whose date follows; 8 times the version's origin), and receipts after the
+//!   versions. A state that uses none of these stays in format 1, so that every release computes the same digest for
+//!   it.
+//! - Format 3 adds flag 2: the version's minter knew all the versions that it replaced.
+//! - A record is the format number (1 byte), the state, the values in the order of their versions, and xxh3-64 (8
+//!   bytes) over all of that. So a summary can be decoded without decoding any value. Later formats must keep the first
+//!   byte and the last eight, so that a newer format can be told from a damaged record.
 //! - A summary is sent as the format number and the state.
 //!
-//! Each has exactly one encoding; fixed numbers are big-endian, all others varints. Decoders accept
-//! only what an encoder writes, allocate at most a small multiple of their input, and never panic.
+//! Each of these has exactly one encoding. Fixed-width numbers are big-endian, all others varints. Decoders accept only
+//! canonical input, allocate at most a small multiple of its size, and never panic.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -34,13 +33,13 @@ use starling_types::{ActorId, HlcStamp};
 #[cfg(test)]
 mod tests;
 
-/// The format of states that release 0.1.0 knows too.
+/// The oldest format, which release 0.1.0 can also read.
 pub const FORMAT: u8 = 1;
 
-/// The format of states that releases 0.2.0 and 0.3.0 know too.
+/// The newest format that releases 0.2.0 and 0.3.0 can read.
 const SECOND_FORMAT: u8 = 2;
 
-/// The format of all others, and the newest that this release reads.
+/// The newest format that this release reads. Written only for states that need it.
 pub const NEWEST_FORMAT: u8 = 3;
 
 /// Bits of a version's last byte.
@@ -54,7 +53,7 @@ const CHECKSUM_BYTES: usize = 8;
 /// Actor, counter, stamp (2), checksum, kind.
 const MIN_HEAD_BYTES: usize = 8 + 1 + 2 + 8 + 1;
 
-/// Why bytes are no record or summary. Trying again does not help.
+/// The bytes are not a valid record or summary. Retrying does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Intact, but written by a later release.
@@ -63,7 +62,7 @@ pub enum DecodeError {
         /// The format's number.
         found: u8,
     },
-    /// Damaged since it was stored: not to be served.
+    /// The record is corrupt and must not be served.
     #[error("the checksum does not match: the record is damaged")]
     Checksum,
     /// Never written by any release.
@@ -80,24 +79,24 @@ impl Survivors<Version> {
     /// Reads a stored record. The values share the given bytes.
     ///
     /// # Errors
-    /// [`DecodeError`]; [`DecodeError::Checksum`] for whatever was damaged.
+    /// [`DecodeError`]. Corruption is reported as [`DecodeError::Checksum`].
     pub fn from_stored_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         Ok(decode_with_digest(&bytes)?.0)
     }
 }
 
 impl Survivors<VersionHead> {
-    /// Reads the summary of a stored record; checks the checksum of the whole, copies no value.
+    /// Decodes the summary of a stored record. Verifies the record's checksum, but copies no value.
     ///
     /// # Errors
-    /// [`DecodeError`]; [`DecodeError::Checksum`] for whatever was damaged.
+    /// [`DecodeError`]. Corruption is reported as [`DecodeError::Checksum`].
     pub fn from_stored_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (mut reader, format) = formatted(checked_whole(bytes)?)?;
         Ok(decode_state(&mut reader, format)?)
     }
 }
 
-/// The bytes of a summary that is sent by itself.
+/// Encodes a standalone summary.
 pub fn encode_summary(summary: &Summary) -> Bytes {
     let mut out = Vec::with_capacity(64);
     out.push(format_of(summary));
@@ -105,7 +104,7 @@ pub fn encode_summary(summary: &Summary) -> Bytes {
     out.into()
 }
 
-/// Reads a summary that was sent by itself.
+/// Decodes a standalone summary.
 ///
 /// # Errors
 /// [`DecodeError::NewerFormat`], [`DecodeError::Malformed`].
@@ -116,8 +115,7 @@ pub fn decode_summary(bytes: &[u8]) -> Result<Summary, DecodeError> {
     Ok(summary)
 }
 
-/// The bytes of [`Record::to_stored_bytes`] and the record's digest, which is cheap to compute
-/// along with them.
+/// Like [`Record::to_stored_bytes`], but also returns the digest, which is cheap to compute here.
 pub fn encode_with_digest(record: &Record) -> (Bytes, u64) {
     let values = || record.versions().iter().filter_map(Version::value);
     let state = record.context().encoded_len() + 40 * record.versions().len();
@@ -132,13 +130,12 @@ pub fn encode_with_digest(record: &Record) -> (Bytes, u64) {
     (out.into(), digest)
 }
 
-/// The record of [`Record::from_stored_bytes`] and its digest, which is cheap to compute along with
-/// it.
+/// Like [`Record::from_stored_bytes`], but also returns the digest, which is cheap to compute here.
 ///
 /// # Errors
-/// Those of [`Record::from_stored_bytes`].
+/// See [`Record::from_stored_bytes`].
 pub fn decode_with_digest(bytes: &Bytes) -> Result<(Record, u64), DecodeError> {
-    // The checksum of the whole covers the values, so they are not hashed a second time.
+    // The record's checksum covers the values, so they are not hashed a second time.
     let whole = bytes.slice(..checked_whole(bytes)?.len());
     let (mut reader, format) = formatted(&whole)?;
     let Summary { context, versions: heads, receipts } = decode_state(&mut reader, format)?;
@@ -178,7 +175,7 @@ pub(super) fn put_state<E: Entry>(out: &mut Vec<u8>, state: &Survivors<E>) {
     }
 }
 
-/// In which format a state is written.
+/// The oldest format that can hold the state.
 fn format_of<E: Entry>(state: &Survivors<E>) -> u8 {
     let says_no_more =
         state.receipts().is_empty() && state.heads().all(|head| head.is_of_first_format());
@@ -189,7 +186,7 @@ fn format_of<E: Entry>(state: &Survivors<E>) -> u8 {
     }
 }
 
-/// Splits off the checksum, having checked it.
+/// Verifies and removes the trailing checksum.
 fn checked_whole(bytes: &[u8]) -> Result<&[u8], DecodeError> {
     let (whole, stored) = bytes.split_last_chunk().ok_or(Malformed::Truncated)?;
     if xxh3_64(whole) == u64::from_be_bytes(*stored) {

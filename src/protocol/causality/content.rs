@@ -1,4 +1,4 @@
-//! What a client stores: a value with its metadata, or a tombstone.
+//! The content of a version: a value with its metadata, or a tombstone.
 
 use std::fmt;
 use std::ops::Deref;
@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::wire::{Malformed, Reader, put_varint};
 
-/// A text that shares its bytes, as [`Bytes`] do: cheap to clone, and decoded without a copy.
+/// A UTF-8 string backed by [`Bytes`]: cheap to clone, and decoded without a copy.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Text(Bytes);
@@ -29,15 +29,14 @@ impl From<Text> for Bytes {
 }
 
 impl Text {
-    /// A text known when compiling.
     pub const fn from_static(text: &'static str) -> Self {
         Self(Bytes::from_static(text.as_bytes()))
     }
 
-    /// Takes bytes that are UTF-8.
+    /// Validates and wraps the bytes.
     ///
     /// # Errors
-    /// [`Malformed::Text`] where they are not.
+    /// [`Malformed::Text`] if the bytes are not UTF-8.
     pub fn from_utf8(bytes: Bytes) -> Result<Self, Malformed> {
         match std::str::from_utf8(&bytes) {
             Ok(_) => Ok(Self(bytes)),
@@ -45,9 +44,8 @@ impl Text {
         }
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
-        std::str::from_utf8(&self.0).expect("checked when it was made")
+        std::str::from_utf8(&self.0).expect("validated by the constructor")
     }
 }
 
@@ -92,11 +90,10 @@ pub struct Value {
     pub content_encoding: Option<Text>,
     /// Names and values of `Starling-Meta-*`, in the order that the caller chose.
     pub meta: Vec<(Text, Text)>,
-    /// The bytes.
     pub body: Bytes,
 }
 
-/// What a write leaves under its dot.
+/// The content that a write stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     /// A PUT.
@@ -105,16 +102,14 @@ pub enum Content {
     Tombstone,
 }
 
-/// Far above what 4 KiB of metadata in one request can hold; bounds what a decoder allocates.
+/// Bounds a decoder's allocation. Far more entries than fit into a request's 4 KiB of metadata.
 const MAX_META_ENTRIES: usize = 8_192;
 
 impl Content {
-    /// Whether this is a tombstone.
     pub fn is_tombstone(&self) -> bool {
         matches!(self, Self::Tombstone)
     }
 
-    /// The value, if this is one.
     pub fn value(&self) -> Option<&Value> {
         match self {
             Self::Value(value) => Some(value),
@@ -122,8 +117,8 @@ impl Content {
         }
     }
 
-    /// xxh3-64 over all of it. Lengths are part of what is hashed, so no two different contents
-    /// are hashed as the same bytes. It guards against accidents, not against attackers.
+    /// xxh3-64 over all fields. Lengths are included, so different contents never give the same hash input. Guards
+    /// against accidents, not against attackers.
     pub fn checksum(&self) -> u64 {
         let Self::Value(value) = self else {
             return xxh3_64(b"tombstone");
@@ -136,7 +131,7 @@ impl Content {
 }
 
 impl Value {
-    /// What its type, encoding and metadata take in the head of an answer, in bytes.
+    /// The size of the response headers for the value's type, encoding and metadata.
     pub fn header_bytes(&self) -> usize {
         let line = |name: &str, value: &str| name.len() + ": ".len() + value.len() + "\r\n".len();
         let content_type = self.content_type.iter().map(|text| line("content-type", text));
@@ -157,9 +152,9 @@ impl Value {
         put_sized(out, &self.body);
     }
 
-    /// Everything but the body.
+    /// Encodes everything except the body.
     fn encode_head(&self, out: &mut Vec<u8>) {
-        debug_assert!(self.meta.len() <= MAX_META_ENTRIES, "the API lets 4 KiB of metadata in");
+        debug_assert!(self.meta.len() <= MAX_META_ENTRIES, "the API allows at most 4 KiB of metadata");
         put_optional(out, self.content_type.as_ref());
         put_optional(out, self.content_encoding.as_ref());
         put_varint(out, self.meta.len() as u64);
@@ -169,7 +164,7 @@ impl Value {
         }
     }
 
-    /// Reads one; its texts and its body share the source's bytes.
+    /// Decodes a value. Its strings and body are slices of `source`.
     pub(super) fn decode_from(reader: &mut Reader<'_>, source: &Bytes) -> Result<Self, Malformed> {
         let content_type = optional(reader, source)?;
         let content_encoding = optional(reader, source)?;
@@ -191,7 +186,7 @@ fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// 0 for none, else the length plus one.
+/// The prefix is 0 for `None`, otherwise the length plus one.
 fn put_optional(out: &mut Vec<u8>, text: Option<&Text>) {
     match text {
         None => put_varint(out, 0),
@@ -221,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_tells_apart_what_differs_only_in_where_it_stands() {
+    fn moving_bytes_between_fields_changes_the_checksum() {
         let with = |content_type: Option<&str>, content_encoding: Option<&str>, body: &str| {
             Content::Value(Value {
                 content_type: content_type.map(Text::from),

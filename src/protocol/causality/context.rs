@@ -1,4 +1,4 @@
-//! A context: the set of write events that something has seen.
+//! A context: the set of write events that a record or a client has seen.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ mod bytes;
 #[cfg(test)]
 mod tests;
 
-/// Consecutive dots of one actor: first to last, both included, from 1 up.
+/// An inclusive range of one actor's counters. Counters start at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Run {
     actor: ActorId,
@@ -26,7 +26,7 @@ impl Run {
         Self { actor: dot.actor(), first: dot.counter(), last: dot.counter() }
     }
 
-    /// Whether this one ends before the other begins, with a dot between them that is in neither.
+    /// Whether this run precedes `other` and is not adjacent to it.
     fn ends_apart_before(&self, other: &Self) -> bool {
         (self.actor, self.last + 1) < (other.actor, other.first)
     }
@@ -38,12 +38,10 @@ impl Run {
 
 /// A set of dots: a version vector and the single dots that it does not cover.
 ///
-/// It is kept as the longest possible runs of consecutive counters, sorted by actor and counter. A
-/// run that starts at 1 is the actor's entry in the version vector; the others are the single dots
-/// above it, folded together where they adjoin. That form is unique, so equal sets are equal
-/// values with equal bytes, and a long chain of single dots takes no more room than one of them.
-/// (Intervals in place of vectors: Mukund, Shenoy R., Suresh, *Optimized OR-Sets Without Ordering
-/// Constraints*, 2014, section 4.)
+/// Stored as maximal runs of consecutive counters, sorted by actor and counter. A run that starts at 1 is the actor's
+/// entry in the version vector; the other runs hold the single dots above it. This form is canonical, so equal sets
+/// have equal bytes, and a long chain of dots takes only one run. (Intervals in place of vectors: Mukund, Shenoy R.,
+/// Suresh, *Optimized OR-Sets Without Ordering Constraints*, 2014, section 4.)
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Context {
@@ -56,7 +54,7 @@ impl Context {
         Self::default()
     }
 
-    /// The same as [`Context::new`], for where "seen nothing" is what is meant.
+    /// An alias of [`Context::new`] that stresses that nothing was seen.
     pub fn empty() -> Self {
         Self::default()
     }
@@ -71,12 +69,12 @@ impl Context {
         self.run_up_to(dot).is_some_and(|at| self.runs[at].contains(&Run::of(dot)))
     }
 
-    /// Adds one event; says whether it was new.
+    /// Adds a dot. Returns whether it was new.
     pub fn insert(&mut self, dot: Dot) -> bool {
         self.add(Run::of(dot))
     }
 
-    /// Removes one event; says whether it was there.
+    /// Removes a dot. Returns whether it was present.
     pub fn remove(&mut self, dot: Dot) -> bool {
         let Some(at) = self.run_up_to(dot).filter(|at| self.runs[*at].contains(&Run::of(dot)))
         else {
@@ -89,7 +87,7 @@ impl Context {
         true
     }
 
-    /// Adds all that the other has seen; says whether anything was new.
+    /// Adds all dots of `other`. Returns whether any was new.
     pub fn join(&mut self, other: &Self) -> bool {
         if self.covers(other) {
             return false;
@@ -119,7 +117,7 @@ impl Context {
     pub fn covers(&self, other: &Self) -> bool {
         let mut ours = self.runs.iter().peekable();
         other.runs.iter().all(|theirs| {
-            // Runs are maximal, so one of theirs lies within one of ours or is not covered.
+            // Runs are maximal, so a covered run of `other` lies within a single run of `self`.
             while ours.next_if(|run| (run.actor, run.last) < (theirs.actor, theirs.last)).is_some()
             {
             }
@@ -139,9 +137,8 @@ impl Context {
         dots.filter(|dot| self.contains(*dot)).collect()
     }
 
-    /// Whether the context `elsewhere` has seen a later write of this actor than the actor's own
-    /// vnode knows of, by this context and by `floor`. If so, the vnode has lost history or was
-    /// sent a false context: the actor is retired, and an alarm is raised.
+    /// Whether `elsewhere` has a counter of `actor` above both this context and `floor`. If so, the actor's vnode has
+    /// lost history or was sent a false context: the caller retires the actor and raises an alarm.
     pub fn lacks_history_of(&self, actor: ActorId, floor: u64, elsewhere: &Self) -> bool {
         elsewhere.max_counter(actor) > floor.max(self.max_counter(actor))
     }
@@ -158,25 +155,24 @@ impl Context {
         }
     }
 
-    /// The actors of which something was seen, in ascending order.
+    /// The actors that have a dot in the context, in ascending order.
     pub fn actors(&self) -> impl Iterator<Item = ActorId> {
         self.groups().map(|runs| runs[0].actor)
     }
 
-    /// How many entries the canonical form has: those of the vector, and the runs of single dots
-    /// above them. The size of tokens and records grows with it.
+    /// The number of runs, including the entries of the vector. Tokens and records grow with it.
     pub fn entries(&self) -> usize {
         self.runs.len()
     }
 
-    /// Its dot, if it has exactly one.
+    /// The context's dot, if it has exactly one.
     pub fn only_dot(&self) -> Option<Dot> {
         let [run] = &self.runs[..] else { return None };
         let dot = Dot::new(run.actor, self.max_counter(run.actor)).ok()?;
         (*run == Run::of(dot)).then_some(dot)
     }
 
-    /// Index of the last run that begins at or before this dot, of whatever actor.
+    /// Index of the last run that begins at or before this dot. The run may belong to another actor.
     fn run_up_to(&self, dot: Dot) -> Option<usize> {
         let up_to = |run: &Run| (run.actor, run.first) <= (dot.actor(), dot.counter());
         self.runs.partition_point(up_to).checked_sub(1)

@@ -1,18 +1,18 @@
-//! What a context token given to a client stands for.
+//! Chooses the *cover*: the dots that go into a client's context token.
 //!
-//! A token may name any superseded version, whether or not this client has seen it: a write that
-//! had seen it has removed it already, and naming it keeps the token small. A token must never name
-//! a surviving version that the client has not seen: the next write would remove it unseen.
+//! A token may name any superseded version, even one that the client has not seen: that version is already gone, and
+//! naming it keeps the token small. A token must never name a surviving version that the client has not seen, because
+//! the client's next write would silently remove it.
 //!
-//! # What is left out
-//! A record's context grows with every actor that ever wrote the key, and tokens travel in heads,
-//! which many proxies limit to 4 KiB. Where the whole cover takes more than its [`TokenRoom`], a
-//! token names first the surviving versions that its client has seen, which is what the next write
-//! replaces; then what the client's last token named and its write replaced; then whatever fits.
+//! # Truncation
+//! A record's context grows with every actor that ever wrote the key, but many proxies limit headers to 4 KiB. A cover
+//! that exceeds its [`TokenRoom`] is truncated. Dots are kept in this order:
+//! 1. the surviving versions that the client has seen, which its next write replaces;
+//! 2. the dots in the client's last token, and the versions that its write replaced;
+//! 3. any others that fit.
 //!
-//! Only superseded versions are left out. Replica C was away and holds `old`; `new`, which had seen
-//! it, is on A and B. A client reads `new` and writes `next` through C, with a token that names
-//! `new` and not `old`:
+//! So only superseded versions are omitted. For example, replica C was down and holds `old`, while A and B hold `new`,
+//! which replaced `old`. A client reads `new` and writes `next` through C, with a token that names `new` but not `old`:
 //!
 //! ```text
 //!            A              B              C
@@ -21,28 +21,26 @@
 //! sent to A  next           new            old, next     A has: its context contains `old`
 //! ```
 //!
-//! - *No false sibling in a quorum read.* What a quorum read shows is held by a write quorum. Each
-//!   replica of that quorum has `old` in its context and not among its versions, so a merge with
-//!   any of them drops `old`. Every later quorum read asks one of them: B and C above give `next`
-//!   alone.
-//! - *No false sibling lasts.* C drops `old` when it merges with A or B, by a read repair or by
-//!   anti-entropy. Until then a read of C alone shows `old` beside `next`, and a write through C
-//!   counts it as a sibling.
-//! - *Writes that no quorum holds.* A client that writes `b` over `a` and gets a 504 may have
-//!   reached one replica; the others hold `a`. So the token of a write names what it replaced and
-//!   what the token before it named, and a retry through another replica replaces `a` as well.
-//! - *Nothing unseen is covered*, as a token that names less covers less.
+//! - *A quorum read shows no false sibling.* The result of a quorum read is held by a write quorum. Each replica of
+//!   that quorum has `old` in its context but not among its versions, so a merge with any of them drops `old`. Every
+//!   later quorum read includes one of them: B and C above yield only `next`.
+//! - *False siblings are temporary.* C drops `old` when it merges with A or B, by read repair or anti-entropy. Until
+//!   then a read of C alone shows both `old` and `next`, and a write through C counts `old` as a sibling.
+//! - *Failed writes can be retried.* A client that writes `b` over `a` and gets a 504 may have reached one replica,
+//!   while the others hold `a`. A write's token includes the replaced versions and the previous token's dots, so a
+//!   retry through another replica replaces `a` too.
+//! - *No unseen version is removed*, because truncation never adds a dot.
 //!
-//! Where a shortened token does less than a whole context would:
-//! - A client reads `new` at a level below a quorum, or with `read_repair` other than `blocking`,
-//!   from the only replica that has it. Its next write, through another replica, leaves `old`
-//!   standing until that one replica is back; if its disk is lost, until a client resolves it.
-//! - A write without a token reads at its level first, without a read repair. It ends in a 504 and
-//!   reaches one replica, the only one that held the version it replaced. A retry with its token
-//!   through another replica leaves `old` standing, as above.
-//! - A client reads a husk, which no longer says which of its dots was the tombstone. Its next
-//!   write, through a replica that has not stripped it yet, may leave the tombstone as a sibling
-//!   until that replica merges with one that has.
+//! A truncated token is weaker than the full context in three cases:
+//! - A client reads `new` from the only replica that has it, at a level below a quorum or with `read_repair` other than
+//!   `blocking`. Its next write, through another replica, does not remove `old`. `old` survives until the first replica
+//!   is back or, if that disk is lost, until a client resolves the siblings.
+//! - A write without a token first reads at its level, without read repair. Suppose that it ends in a 504 and reaches
+//!   only the one replica that held the replaced version. A retry with its token through another replica does not
+//!   remove `old`, as above.
+//! - A client reads a husk, which no longer records which dot was the tombstone. Its next write goes through a replica
+//!   that still has the tombstone. The tombstone may remain as a sibling until that replica merges with one that has
+//!   stripped it.
 
 use super::context::Context;
 use super::dot::Dot;
@@ -54,32 +52,32 @@ use super::version::Version;
 #[cfg(test)]
 mod tests;
 
-/// The heads of answers stay below this many bytes, token included.
+/// The size limit of a response's headers, including the token.
 const HEAD_BYTES: usize = 4 * 1024;
 
-/// What an answer's head holds at most beside the token and what the user stored as headers.
+/// The space reserved for all headers except the token and the user's stored headers.
 const OTHER_HEADERS_BYTES: usize = 800;
 
-/// The longest token that is handed out, in characters: after a write.
+/// The length limit of an issued token. Only tokens returned by writes get this long.
 pub const MAX_NEW_TOKEN_CHARS: usize = HEAD_BYTES - OTHER_HEADERS_BYTES;
 
-/// The longest token of a read. A client that only writes, each time with the token of the write
-/// before, can go on from there through some forty new actors before its own history is cut.
+/// The length limit of a token returned by a read. The remainder lets a client chain writes, each with the previous
+/// write's token, through about forty new actors before its history is truncated.
 const USUAL_CHARS: usize = MAX_NEW_TOKEN_CHARS - 512;
 
 /// The length of a session's header without its token.
 const SESSION_HEADER_BYTES: usize = "Starling-Session: \r\n".len();
 
-/// How long a token may be in any case, even if the user's headers leave no room.
+/// A token may always be this long, even if the user's headers leave no space.
 const LEAST_CHARS: usize = 1024;
 
-/// How much room tokens have for superseded versions. The surviving ones that a client has seen are
-/// always named: a hundred of them, each by another actor, take some 1,400 characters.
+/// A token's size budget for superseded versions. Surviving versions that the client has seen are always included: a
+/// hundred of them, by different actors, take about 1,400 characters.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenRoom {
-    /// Up to which length, in canonical bytes, a context is named whole.
+    /// Contexts up to this many encoded bytes are not truncated.
     usual: usize,
-    /// How far the client's own history may go beyond that.
+    /// The higher limit that applies to the client's own history.
     most: usize,
 }
 
@@ -90,14 +88,14 @@ impl Default for TokenRoom {
 }
 
 impl TokenRoom {
-    /// The room beside headers of the user that take so many bytes.
+    /// Reduces the budget to leave `users_bytes` for the user's headers.
     #[must_use]
     pub fn beside(self, users_bytes: usize) -> Self {
         let left = MAX_NEW_TOKEN_CHARS.saturating_sub(users_bytes).max(LEAST_CHARS);
         Self { usual: self.usual.min(context_bytes(left)), ..self }
     }
 
-    /// The room that is left beside a session token.
+    /// Reduces the budget to leave space for a session token.
     #[must_use]
     pub fn beside_session(self, token: Option<&str>) -> Self {
         let Some(token) = token else { return self };
@@ -107,15 +105,14 @@ impl TokenRoom {
         Self { usual: less(self.usual), most: less(self.most) }
     }
 
-    /// A smaller room, for tests: contexts of up to `usual` bytes are named whole. With 0, tokens
-    /// name no more than they must.
+    /// A smaller budget, for tests: contexts above `usual` bytes are truncated. With 0, tokens are minimal.
     #[must_use]
     pub fn of(usual: usize) -> Self {
         Self { usual, ..Self::default() }
     }
 
-    /// The part of a cover that has room: first the surviving versions that the client has seen,
-    /// then its history, the latest first, then the rest.
+    /// Truncates a cover. Keeps first the surviving versions that the client has seen, then its history (latest first),
+    /// then the rest.
     fn fit(self, cover: &Context, surviving: &Context, history: &[&Context]) -> Context {
         let mut fitting = Context::new();
         fitting.take_runs(cover, surviving, MAX_CONTEXT_BYTES);
@@ -129,8 +126,8 @@ impl TokenRoom {
     }
 }
 
-/// For a GET that shows the whole record (in an `lww` bucket too: the next write removes the
-/// losers): all of its context.
+/// The cover for a GET of the whole record: its full context. This also applies to `lww` buckets, where the next write
+/// removes the losing versions.
 pub fn token_cover_for_get<E: Entry>(shown: &Survivors<E>, room: TokenRoom) -> Context {
     let cover = shown.context().clone();
     if room.is_enough_for(&cover) {
@@ -139,8 +136,8 @@ pub fn token_cover_for_get<E: Entry>(shown: &Survivors<E>, room: TokenRoom) -> C
     room.fit(&cover, &shown.dots().collect(), &[])
 }
 
-/// For a GET of one version: the context less the siblings that are not shown. Twins of that
-/// version count as shown. `None` if it does not survive.
+/// The cover for a GET of one version: the context minus the siblings that are not shown. Duplicates of that version
+/// count as shown. `None` if the version no longer exists.
 pub fn token_cover_for_version(record: &Record, shown: Dot, room: TokenRoom) -> Option<Context> {
     let version = record.version(shown)?;
     let (seen, hidden): (Vec<&Version>, Vec<&Version>) =
@@ -152,14 +149,12 @@ pub fn token_cover_for_version(record: &Record, shown: Dot, room: TokenRoom) -> 
     Some(room.fit(&cover, &seen.into_iter().map(Version::dot).collect(), &[]))
 }
 
-/// For a PUT or DELETE: what is in the record after it, less the surviving versions that this
-/// client has not seen. It has seen what its own token names, what its write replaced, and its
-/// write.
+/// The cover for a PUT or DELETE: the resulting context, minus the surviving versions that the client has not seen. The
+/// client has seen the dots in its token, the versions that it replaced, and its own write.
 ///
-/// So the entry of an actor ends just below the lowest of its surviving versions that the client
-/// has not seen. Above that, the cover names the client's own dots and all that is superseded
-/// there. Otherwise the cover of a client that keeps writing beside a sibling it never reads would
-/// gain an entry with every write.
+/// So an actor's vector entry ends just below its lowest unseen surviving version. Above that, the cover includes the
+/// client's own dots and all superseded dots. Without the superseded dots, a client that keeps writing next to an
+/// unread sibling would gain an entry with every write.
 pub fn token_cover_after_write<E: Entry>(
     record_after: &Survivors<E>,
     seen_by_client: &Context,

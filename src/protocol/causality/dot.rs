@@ -7,13 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::ActorId;
 
-/// The greatest counter of a dot. What arrives with a greater one is refused, so that counting on
-/// from anything that was accepted cannot overflow.
+/// The greatest valid counter. Larger ones are rejected on input, so that incrementing a counter cannot overflow.
 pub const MAX_COUNTER: u64 = (1 << 62) - 1;
 
 /// One write event: the counter-th write of an actor. Ordered by actor, then counter.
 ///
-/// Its text, `<actor in hex>-<counter>`, is the version id of the client API.
+/// A dot's text form, `<actor in hex>-<counter>`, is the version id of the client API.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "(ActorId, u64)", into = "(ActorId, u64)")]
 pub struct Dot {
@@ -21,13 +20,13 @@ pub struct Dot {
     counter: u64,
 }
 
-/// Why something is no [`Dot`].
+/// An invalid [`Dot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DotError {
-    /// Counters are counted from 1.
+    /// The counter is 0 or too large.
     #[error("the counter {0} is not in 1 to 2^62 - 1")]
     Counter(u64),
-    /// Not what `Display` prints.
+    /// The text is not in the format that `Display` prints.
     #[error("a version id is 16 hex digits, a hyphen and a number from 1")]
     Text,
 }
@@ -44,12 +43,11 @@ impl Dot {
         }
     }
 
-    /// The actor that minted it.
     pub const fn actor(self) -> ActorId {
         self.actor
     }
 
-    /// The number of this write among the actor's, from 1.
+    /// The write's sequence number within its actor, starting at 1.
     pub const fn counter(self) -> u64 {
         self.counter
     }
@@ -75,7 +73,7 @@ impl FromStr for Dot {
     fn from_str(text: &str) -> Result<Self, DotError> {
         let (actor, counter) = text.split_once('-').ok_or(DotError::Text)?;
         let actor = ActorId::parse_hex(actor).ok_or(DotError::Text)?;
-        // One event has one name: no leading zeros and no sign, which `parse` would take.
+        // Each dot has one spelling: reject leading zeros and signs, which `parse` would accept.
         if counter.starts_with('0') || !counter.bytes().all(|b| b.is_ascii_digit()) {
             return Err(DotError::Text);
         }
@@ -110,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_go_from_one_to_the_last_that_can_be_counted_on_from() {
+    fn counters_range_from_one_to_max_counter() {
         let actor = ActorId::new(1);
         assert_eq!(Dot::new(actor, 0), Err(DotError::Counter(0)));
         assert!(Dot::new(actor, MAX_COUNTER).is_ok());

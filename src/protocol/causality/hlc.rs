@@ -3,28 +3,24 @@
 use super::modified::is_dated_later;
 use starling_types::HlcStamp;
 
-/// How far ahead of the local wall clock, in milliseconds, a peer's stamp may be and still move the
-/// local one.
+/// A peer's stamp advances the local clock only if it is at most this far ahead of local wall time.
 pub const MAX_DRIFT_MS: u64 = 500;
 
-/// How many milliseconds wall time may go back while stamps still rise. If it goes back further, it
-/// was wrong before: stamps that went on from there would win over those of all other nodes in
-/// `lww` buckets, for as long as the clock had been ahead.
+/// Stamps keep rising if wall time goes back by at most this much. A larger step means that the clock was wrong, so
+/// stamps go back too. Otherwise this node's writes would beat all others in `lww` buckets until wall time caught up.
 pub const MAX_STEP_BACK_MS: u64 = 60_000;
 
-/// A node's clock: its stamps stay close to wall time, come after every stamp observed, and rise, unless
-/// wall time goes back by more than `MAX_STEP_BACK_MS`. Wall time is handed in, in milliseconds since
-/// 1970.
+/// A node's clock. Its stamps stay close to wall time, follow every observed stamp, and increase unless wall time goes
+/// back by more than `MAX_STEP_BACK_MS`. Callers pass in the wall time, in ms since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hlc {
     last: HlcStamp,
 }
 
-/// A peer's stamp was too far ahead, and not adopted: to be counted, logged and shown.
+/// A peer's stamp was too far ahead and was not adopted. The caller should count, log and report this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a peer's clock is {ahead_ms} ms ahead of this node's")]
 pub struct Drift {
-    /// By how much, in milliseconds.
     pub ahead_ms: u64,
 }
 
@@ -39,16 +35,15 @@ impl Hlc {
         self.last
     }
 
-    /// The time by this clock, in ms since 1970: wall time, or that of a later stamp that was given out or adopted.
-    /// Changes nothing.
+    /// Reads the clock without advancing it, in ms since 1970: the wall time, or the last stamp's time if that is
+    /// later.
     pub const fn now_ms(&self, wall_ms: u64) -> u64 {
         let last_ms = self.last.wall_ms();
         let is_back = last_ms.saturating_sub(wall_ms) > MAX_STEP_BACK_MS;
         if last_ms > wall_ms && !is_back { last_ms } else { wall_ms }
     }
 
-    /// The stamp of an event that happens now: greater than any before, also where wall time
-    /// stands still or goes back a little.
+    /// Stamps an event. The stamp is greater than all earlier ones, even if wall time stalls or goes back a little.
     pub fn tick(&mut self, wall_ms: u64) -> HlcStamp {
         let now_ms = self.now_ms(wall_ms);
         self.last = match now_ms == self.last.wall_ms() {
@@ -58,8 +53,8 @@ impl Hlc {
         self.last
     }
 
-    /// The stamp of a change of a key whose last change has this date, in seconds since 1970. Its logical part says
-    /// whether it is dated a second later ([`super::Modified`]).
+    /// Stamps an update of a key that was last modified at `before_s`, in seconds since 1970. An odd logical part dates
+    /// the update a second later ([`super::Modified`]).
     pub fn tick_after(&mut self, wall_ms: u64, before_s: Option<u64>) -> HlcStamp {
         let stamp = self.tick(wall_ms);
         let is_later = before_s.is_some_and(|before_s| is_dated_later(stamp, before_s));
@@ -72,8 +67,7 @@ impl Hlc {
     /// Adopts a peer's stamp: later stamps of this clock come after it.
     ///
     /// # Errors
-    /// [`Drift`] where it is more than [`MAX_DRIFT_MS`] ahead of wall time; nothing has changed
-    /// then.
+    /// [`Drift`] if the stamp is more than [`MAX_DRIFT_MS`] ahead of wall time. The clock is then unchanged.
     pub fn observe(&mut self, remote: HlcStamp, wall_ms: u64) -> Result<(), Drift> {
         let ahead_ms = remote.wall_ms().saturating_sub(wall_ms);
         if ahead_ms > MAX_DRIFT_MS {
@@ -100,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn stamps_rise_and_come_after_all_that_was_adopted(
+        fn stamps_increase_and_follow_all_adopted_stamps(
             steps in vec((any::<bool>(), 0u64..2_000, 0u32..4), 1..60),
         ) {
             let mut clock = Hlc::default();
@@ -131,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_far_ahead_is_not_followed_when_it_is_right_again() {
+    fn stamps_return_to_wall_time_after_a_large_step_back() {
         let mut clock = Hlc::default();
         let ahead = clock.tick(MAX_STEP_BACK_MS + 1_000);
         assert_eq!(clock.tick(1_000), HlcStamp::new(ahead.wall_ms(), 1));

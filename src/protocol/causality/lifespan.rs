@@ -22,7 +22,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_takes_the_latest_expiry_of_what_is_live() {
+    fn keep_takes_the_latest_expiry_of_the_live_values() {
         let minute = "1m".parse::<Ttl>().ok();
         let kept =
             |heads: &[VersionHead]| Lifespan::Kept.end_ms(1_000, minute, heads.iter().copied());

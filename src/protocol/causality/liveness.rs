@@ -1,4 +1,4 @@
-//! What of a state reads as a value, and until when.
+//! Decides whether a key has a value, and when that value expires.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use super::shown::{Resolve, rank};
 use super::survivors::{Entry, Survivors};
 use super::version::VersionHead;
 
-/// What of a state reads as a value. Times are in ms since 1970.
+/// Queries about the values and expiries of a key's state. Times are in ms since 1970.
 pub trait Liveness: Clone {
     /// Whether some version is a value, expired or not.
     fn has_live_value(&self) -> bool;
@@ -15,21 +15,21 @@ pub trait Liveness: Clone {
     /// Whether a reader is shown a value.
     fn shows_value(&self, policy: Resolve) -> bool;
 
-    /// The state as it reads at this time: with tombstones in place of expired values, and without late attempts of
-    /// writes that were replaced. Only to be shown: it is neither stored nor sent.
+    /// The state as readers see it at `now_ms`: expired values become tombstones, and late attempts of replaced writes
+    /// are hidden. The result must not be stored or sent to peers.
     fn at(&self, now_ms: u64) -> Cow<'_, Self>;
 
-    /// Whether some value counts as deleted at the second of these times, and not yet at the first.
+    /// Whether some value has expired at `now_ms` but not at `then_ms`.
     fn expires_between(&self, then_ms: u64, now_ms: u64) -> bool;
 
-    /// From when on the key reads as deleted; `None` if it has no value, or one that lives without end.
+    /// When the key starts to read as deleted. `None` if it has no value, or a value that never expires.
     fn expires_ms(&self, policy: Resolve) -> Option<u64>;
 
-    /// The date of the last change. A value that has expired was changed then. `None`: nothing is known of the key.
+    /// The date of the last modification. An expiry counts as one. `None` if nothing is known of the key.
     fn modified(&self, now_ms: u64) -> Option<Modified>;
 
-    /// From when on the record may be purged; 0 if it may be at any time, `None` while some value lives without end.
-    /// Until then a value is alive, or a write with an `Idempotency-Key` is remembered.
+    /// The earliest time at which the record may be purged: once all values and idempotency receipts have expired. 0
+    /// means at any time; `None` means that some value never expires.
     fn may_go_from(&self) -> Option<u64>;
 }
 

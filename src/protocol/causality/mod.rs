@@ -1,22 +1,19 @@
-//! Which write has seen which: dots, contexts, records, and how replicas join them.
+//! Causality tracking: dots, contexts, records, and how replicas merge them.
 //!
-//! What holds here, and is checked by the properties in `tests`:
-//! - Every version of a [`Record`] has a [`Dot`] of its own, and the record's [`Context`] contains
-//!   that dot.
-//! - [`Record::merge`] is commutative, associative and idempotent, and a version disappears in it
-//!   only where the other side has seen that version's dot and no longer holds it.
+//! Invariants, checked by the property tests in `tests`:
+//! - Every version of a [`Record`] has a unique [`Dot`], and the record's [`Context`] contains that dot.
+//! - [`Record::merge`] is commutative, associative and idempotent. It drops a version only if the other side has seen
+//!   that version's dot and no longer holds it.
 //! - [`Record::update`] removes exactly the versions that the write has seen.
-//! - Equal states have equal bytes: contexts and records have one canonical encoding, so digests
-//!   and "is a write needed?" compare bytes.
+//! - Contexts and records have one canonical encoding, so states can be compared by their bytes or digests.
 //!
-//! No clock is read and no random number drawn; actors, floors and stamps are handed in.
+//! This module uses no clock and no randomness. Callers pass in actors, floors and stamps.
 //!
-//! Sources: Preguiça, Baquero, Almeida et al., *Dotted Version Vectors* (2012); Almeida et al.,
-//! *Scalable and Accurate Causality Tracking for Eventually Consistent Stores* (2014, sections 4
-//! and 5: update and sync on sets of dots); Almeida, Shoker, Baquero, *Delta State Replicated Data
-//! Types* (2018, section 7.2: causal contexts); Kulkarni et al., *Logical Physical Clocks* (2014,
-//! section 3). Retired actors and the floor close what Riak's kv679 showed: a vnode that lost
-//! history must not count on from what it remembers.
+//! Sources: Preguiça, Baquero, Almeida et al., *Dotted Version Vectors* (2012); Almeida et al., *Scalable and Accurate
+//! Causality Tracking for Eventually Consistent Stores* (2014, sections 4 and 5: update and sync on sets of dots);
+//! Almeida, Shoker, Baquero, *Delta State Replicated Data Types* (2018, section 7.2: causal contexts); Kulkarni et al.,
+//! *Logical Physical Clocks* (2014, section 3). Retired actors and the floor prevent Riak's bug kv679: a vnode that
+//! lost history must not reuse counters.
 
 mod attempts;
 mod codec;

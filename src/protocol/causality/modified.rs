@@ -1,9 +1,9 @@
-//! When a key was changed last, in whole seconds, as HTTP dates it.
+//! A key's last-modified date, in whole seconds as in HTTP.
 //!
-//! A client may guard a write by the date that it was shown (`If-Unmodified-Since`). So no later change may have that date,
-//! even one in the same second. A version that replaces another one of its second is therefore dated a second later, and
-//! readers are shown that date only once the second has begun. Until then they are shown the second of the write, which is
-//! too early: a write that is guarded by it fails, though nothing may have changed.
+//! A client may make a write conditional on the date that it read (`If-Unmodified-Since`). So no later update may have
+//! that date, even within the same second. A version that replaces one from the same second is therefore dated a second
+//! later. Readers see that date only once its second has begun. Until then they see the actual second of the write, and
+//! a write conditional on that date fails even if nothing has changed.
 
 use super::version::VersionHead;
 use starling_types::HlcStamp;
@@ -11,14 +11,14 @@ use starling_types::HlcStamp;
 /// The date of a key's last change, in seconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Modified {
-    /// What readers are shown. Every later change has a later `dated_s`.
+    /// The date shown to readers. Every later update has a greater `dated_s`.
     pub shown_s: u64,
-    /// What a date in a condition is compared with.
+    /// The date that conditions are compared with.
     pub dated_s: u64,
 }
 
 impl Modified {
-    /// The date of the latest of these changes.
+    /// The latest of the given dates.
     pub(super) fn latest(changes: impl Iterator<Item = Self>) -> Option<Self> {
         changes.reduce(|one, other| Self {
             shown_s: one.shown_s.max(other.shown_s),
@@ -28,7 +28,7 @@ impl Modified {
 }
 
 impl VersionHead {
-    /// The date of this version alone, as it reads at this time, in ms since 1970.
+    /// This version's date as seen at `now_ms`, in ms since 1970.
     pub fn modified(&self, now_ms: u64) -> Modified {
         if (self.has_expired(now_ms) || self.is_expired_value()) && !self.is_deletion() {
             let dated_s = self.expires_ms / 1_000 + 1;
@@ -45,7 +45,7 @@ fn dated_s(stamp: HlcStamp) -> u64 {
     stamp.wall_ms() / 1_000 + u64::from(stamp.logical() % 2)
 }
 
-/// Whether a version with this stamp has to be dated a second later, after a change with this date.
+/// Whether a version with this stamp must be dated a second later, given the previous date `before_s`.
 pub(super) fn is_dated_later(stamp: HlcStamp, before_s: u64) -> bool {
     before_s >= stamp.wall_ms() / 1_000
 }
@@ -60,8 +60,8 @@ mod tests {
     use starling_types::ActorId;
 
     proptest! {
-        /// A key is written and read at random times. Whatever a reader was shown, a write that is guarded by it fails
-        /// after the next change.
+        /// Writes and reads a key at random times. A write conditional on any date that was shown must fail after the
+        /// next update.
         #[test]
         fn no_later_change_has_a_date_that_was_shown(
             steps in vec((any::<bool>(), 0u64..1_500, 0u64..2_000), 1..40),

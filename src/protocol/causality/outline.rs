@@ -1,4 +1,4 @@
-//! A record without the bodies of its values: all that a HEAD shows.
+//! A record without the bodies of its values, which is enough for a HEAD request.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use super::version::Version;
 pub struct BodyLengths(Vec<(Dot, u64)>);
 
 impl BodyLengths {
-    /// The length of a version's body, in bytes; `None`: it was not left out.
+    /// The length of a version's omitted body. `None` if no body was omitted for this dot.
     pub fn of(&self, dot: Dot) -> Option<u64> {
         self.0.iter().find(|(of, _)| *of == dot).map(|(_, bytes)| *bytes)
     }
@@ -35,8 +35,8 @@ impl FromIterator<(Dot, u64)> for BodyLengths {
 }
 
 impl Record {
-    /// The same record with empty bodies, and how long they are. Its versions keep their checksums,
-    /// so it is compared and merged like the whole one; it must never be stored.
+    /// Returns a copy with empty bodies, and the bodies' lengths. The copy keeps its checksums, so it compares and
+    /// merges like the full record. It must never be stored.
     pub fn without_bodies(&self) -> (Self, BodyLengths) {
         let mut bare = self.clone();
         let lengths = drop_bodies(&mut bare.versions);

@@ -1,8 +1,7 @@
-//! What a record remembers of writes that came with an `Idempotency-Key`: a write that is sent again is
-//! found here, and has no second effect.
+//! Receipts of writes that had an `Idempotency-Key`. A retry finds its receipt in the record, and has no second effect.
 //!
-//! Receipts are merged like versions are, but none is ever removed because it is old: replicas would then
-//! differ for ever. The latest [`MOST`] are kept. Whoever looks one up judges its age.
+//! Receipts are merged between replicas, and the latest [`MOST`] are kept. They are never removed by age, because
+//! replicas would then never converge. Look-ups ignore expired receipts instead.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,16 +10,16 @@ use super::dot::Dot;
 use super::wire::{Malformed, Reader, put_varint};
 use starling_types::{ActorId, HlcStamp};
 
-/// How many a record keeps.
+/// The maximum number of receipts per record.
 pub const MOST: usize = 128;
 
-/// For how long after a write its receipt is needed, in ms: 24 h.
+/// How long a receipt stays valid: 24 h.
 pub const REMEMBERED_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Stamp (2), actor, counter, key, request.
 const MIN_BYTES: usize = 2 + 8 + 1 + 16 + 8;
 
-/// The name of a write to one key, and what it asked for.
+/// Identifies a write to one key, by hashes of its `Idempotency-Key` and its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
     /// The hash of the `Idempotency-Key`.
@@ -32,11 +31,10 @@ pub struct Intent {
 /// One write that took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// When it was minted, and later than all that the record remembered then.
+    /// When the write was minted, raised if necessary above the record's earlier receipts.
     pub stamp: HlcStamp,
-    /// The version that it made.
+    /// The version that the write created.
     pub dot: Dot,
-    /// What it was.
     pub intent: Intent,
 }
 
@@ -46,17 +44,16 @@ impl Receipt {
     }
 }
 
-/// The receipts of a record, by stamp and dot.
+/// The receipts of a record, sorted by stamp and dot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Receipts(Vec<Receipt>);
 
 impl Receipts {
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The first write with this key that is remembered at this time, in ms since 1970.
+    /// The oldest receipt with this idempotency key that is still valid at `now_ms`.
     pub fn find(&self, key: u128, now_ms: u64) -> Option<&Receipt> {
         let is_old =
             |receipt: &Receipt| now_ms.saturating_sub(receipt.stamp.wall_ms()) >= REMEMBERED_MS;
@@ -69,28 +66,28 @@ impl Receipts {
         Self(self.0.iter().filter(|receipt| context.contains(receipt.dot)).copied().collect())
     }
 
-    /// All of them, the earliest first.
+    /// All receipts, oldest first.
     pub(super) fn all(&self) -> &[Receipt] {
         &self.0
     }
 
-    /// What a version was written as.
+    /// The intent of the write that created a version.
     pub(super) fn intent_of(&self, dot: Dot) -> Option<Intent> {
         self.0.iter().find(|receipt| receipt.dot == dot).map(|receipt| receipt.intent)
     }
 
-    /// When the last one was minted; `None` without any.
+    /// The stamp of the newest receipt.
     pub fn latest(&self) -> Option<HlcStamp> {
         self.0.last().map(|receipt| receipt.stamp)
     }
 
-    /// Until when one of them is needed, in ms since 1970.
+    /// When the newest receipt expires, in ms since 1970.
     pub(super) fn remembered_until_ms(&self) -> Option<u64> {
         self.latest().map(|stamp| stamp.wall_ms().saturating_add(REMEMBERED_MS))
     }
 
-    /// Adds that of a new write. It counts as the latest, whatever the clocks of other nodes have said: else it might be
-    /// the first to be forgotten.
+    /// Adds a new write's receipt as the newest, even if other nodes' clocks are ahead. Otherwise it might be evicted
+    /// first.
     pub(super) fn add(&mut self, receipt: Receipt) {
         let after = |latest: HlcStamp| match latest.logical().checked_add(1) {
             Some(logical) => HlcStamp::new(latest.wall_ms(), logical),
@@ -101,7 +98,7 @@ impl Receipts {
         self.settle();
     }
 
-    /// Adds another replica's; says whether anything was new.
+    /// Adds another replica's receipts. Returns whether anything changed.
     pub(super) fn merge(&mut self, other: &Self) -> bool {
         let has = |receipt: &Receipt| {
             self.0.binary_search_by_key(&receipt.order(), Receipt::order).is_ok()
@@ -115,7 +112,7 @@ impl Receipts {
         self.0 != before
     }
 
-    /// Brings them into their one form.
+    /// Sorts, deduplicates and truncates.
     fn settle(&mut self) {
         self.0.sort_by_key(Receipt::order);
         self.0.dedup();
@@ -207,7 +204,7 @@ mod tests {
         }
 
         #[test]
-        fn they_come_back_and_have_one_form(receipts in any_receipts(), at in any::<usize>(), new in any::<u8>()) {
+        fn receipts_round_trip_and_have_one_encoding(receipts in any_receipts(), at in any::<usize>(), new in any::<u8>()) {
             let mut bytes = Vec::new();
             receipts.encode_into(&mut bytes);
             assert_eq!(Receipts::decode_from(&mut Reader::new(&bytes)).as_ref(), Ok(&receipts));

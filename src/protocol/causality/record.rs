@@ -1,4 +1,4 @@
-//! A record: what a replica stores for a key.
+//! A record: a replica's stored state of one key.
 
 use super::context::Context;
 use super::dot::{Dot, MAX_COUNTER};
@@ -7,7 +7,7 @@ use super::survivors::Survivors;
 use super::version::{New, Version};
 use starling_types::{ActorId, HlcStamp};
 
-/// What a replica stores for a key: all that was seen of it, and the versions that survive.
+/// A replica's stored state of one key: its context and its surviving versions.
 pub type Record = Survivors<Version>;
 
 impl Survivors<Version> {
@@ -19,14 +19,13 @@ impl Survivors<Version> {
     /// Mints a write that has seen `seen` (Almeida et al. 2014, section 5, `update`), and returns
     /// its dot.
     ///
-    /// `actor` is the current actor of the minting vnode. `floor` is that actor's highest counter
-    /// in any record that the vnode purged. The caller must have checked, under the key's lock,
-    /// that the actor's history is whole, by [`Context::lacks_history_of`] for `seen` too: else a
-    /// dot could be minted twice.
+    /// `actor` is the current actor of the minting vnode. `floor` is that actor's highest counter in any record that
+    /// the vnode purged. Under the key's lock, the caller must check that the actor's history is complete, including by
+    /// [`Context::lacks_history_of`] for `seen`. Otherwise a dot could be minted twice.
     ///
     /// # Panics
-    /// If the actor's counters are used up. Real ones never are. A false one, from a peer or a
-    /// token, is ahead of the actor's history, which the caller has checked.
+    /// If the actor's counters are exhausted. Real writes never get that far, and the caller's history check catches a
+    /// false counter from a peer or a token.
     pub fn update(
         &mut self,
         seen: &Context,
@@ -56,8 +55,8 @@ impl Survivors<Version> {
         dot
     }
 
-    /// The husk that is left when the versions, all tombstones, are stripped. `None` for anything
-    /// else: a record that holds a live value is never purged.
+    /// Strips the tombstones and returns the husk. `None` unless all versions are tombstones: a record with a live
+    /// value is never purged.
     pub fn stripped(&self) -> Option<Self> {
         self.all_tombstones().then(|| self.husk())
     }

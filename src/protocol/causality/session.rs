@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{Context, Entry, Survivors, TokenKey};
 use starling_types::{Bucket, ClusterId, GroupId, Key, KeyPath};
 
-/// Its base64url begins with `A`, never with [`EXACT_MARK`].
+/// Makes the base64url of a token begin with `A`, never with [`EXACT_MARK`].
 const VERSION: u8 = 1;
 
 const EXACT_MARK: char = 'x';
@@ -25,7 +25,7 @@ const REVISION_DIGITS: usize = 14;
 /// The writes that a client has seen, and that its next request must not miss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Session {
-    /// It has seen nothing yet.
+    /// The client has seen nothing yet.
     New,
     /// In an ordinary bucket.
     OfKey(KeySession),
@@ -36,13 +36,13 @@ pub enum Session {
 /// The session of one key in an ordinary bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySession {
-    /// The dots of all versions that the last request ended with, tombstones too.
+    /// The dots of all versions in the last request's result, including tombstones.
     pub dots: Context,
     /// The newest stamp of those versions, in ms since 1970.
     pub newest_ms: u64,
-    /// The time by which the request judged expiry, in ms since 1970.
+    /// The time against which the request checked expiries, in ms since 1970.
     pub time_ms: u64,
-    /// How many drops of buckets had finished.
+    /// The number of bucket drops that had finished by then.
     pub finished_drops: u64,
 }
 
@@ -72,7 +72,7 @@ pub struct SessionSeal {
 }
 
 impl SessionSeal {
-    /// Derives the key from that of contexts.
+    /// Derives the signing key from the key of context tokens.
     pub fn new(key: &TokenKey, cluster: ClusterId) -> Self {
         Self { key: key.for_purpose("starling 2026 session tokens"), cluster }
     }
@@ -88,7 +88,8 @@ impl SessionSeal {
         format!("{EXACT_MARK}{digits}{}", self.seal(&self.owner(bucket, None, &digits), &group))
     }
 
-    /// Opens a token, or the word `new`. A list has no key. `None` if the token was not sealed for this place.
+    /// Parses a token, or the word `new`. `key` is `None` for a listing. Returns `None` if the token was not sealed for
+    /// this bucket and key.
     pub fn open(&self, text: &str, bucket: &Bucket, key: Option<&Key>) -> Option<Session> {
         if text == "new" {
             return Some(Session::New);

@@ -1,4 +1,4 @@
-//! What a reader is shown of a record.
+//! Decides which versions of a record a reader sees.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +9,29 @@ use super::receipts::Intent;
 use super::survivors::{Entry, Survivors};
 use super::version::{Origin, Version, VersionHead};
 
-/// What a bucket does with concurrent versions when it is read. Merging is the same in all.
+/// How a bucket presents concurrent versions to readers. Replicas merge in the same way with either setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 pub enum Resolve {
-    /// They are all shown.
+    /// All concurrent versions are returned.
     #[default]
     Siblings,
-    /// The one with the greatest (stamp, actor, counter) is shown alone.
+    /// Only the version with the greatest (stamp, actor, counter) is returned.
     Lww,
 }
 
-/// What a reader is shown. Its context covers all of the record in every case.
+/// A reader's view of a record. The accompanying context always covers the whole record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
     /// No value.
     Nothing {
-        /// Whether that is because of a tombstone.
+        /// Whether the key has a tombstone.
         deleted: bool,
     },
     /// One value and nothing else.
     One(Version),
-    /// At least two, by dot, a value among them; tombstones are siblings too.
+    /// Two or more versions in dot order, including at least one value. Tombstones count as siblings.
     Siblings(Vec<Version>),
 }
 
@@ -45,12 +45,12 @@ impl Shown {
         }
     }
 
-    /// The total length of their values, in bytes.
+    /// The total size of the shown values.
     pub fn body_bytes(&self) -> usize {
         self.versions().iter().filter_map(Version::value).map(|value| value.body.len()).sum()
     }
 
-    /// `Starling-Siblings`: how many versions are shown as different.
+    /// The number of distinct versions shown, for `Starling-Siblings`.
     pub fn sibling_count(&self) -> usize {
         match self {
             Self::Nothing { deleted } => usize::from(*deleted),
@@ -61,7 +61,7 @@ impl Shown {
 }
 
 impl Survivors<Version> {
-    /// What a reader of a bucket with this policy is shown.
+    /// The reader's view under this policy.
     pub fn shown(&self, policy: Resolve) -> Shown {
         match policy {
             Resolve::Siblings => shown_of(self.distinct()),
@@ -69,8 +69,8 @@ impl Survivors<Version> {
         }
     }
 
-    /// The versions that are shown as different, by dot. Of those that are shown as one the one with the
-    /// greatest stamp and dot stands for all; a value does before one that has expired.
+    /// The distinct versions, in dot order. Among duplicates, prefers a value that has not expired, then the greatest
+    /// stamp and dot.
     fn distinct(&self) -> Vec<&Version> {
         let versions = self.versions();
         let is_same = |a: usize, b: usize| versions[a].content() == versions[b].content();
@@ -80,7 +80,7 @@ impl Survivors<Version> {
         distinct
     }
 
-    /// Whether two of its versions are shown as one.
+    /// Whether two of the record's versions count as duplicates.
     pub(super) fn shows_as_one(&self, one: &Version, other: &Version) -> bool {
         let intent = |version: &Version| self.receipts().intent_of(version.dot());
         let checksum = |version: &Version| version.head().content_checksum();
@@ -97,7 +97,7 @@ impl Survivors<Version> {
     }
 }
 
-/// Orders versions where one has to count as the latest.
+/// The sort key that decides which version is the latest.
 pub(super) fn rank(head: &VersionHead) -> impl Ord + use<> {
     (head.stamp, head.dot)
 }
@@ -112,11 +112,11 @@ fn shown_of(mut versions: Vec<&Version>) -> Shown {
     }
 }
 
-/// A version, and what it was written as, if it had an `Idempotency-Key`.
+/// A version, and its intent if it had an `Idempotency-Key`.
 type Keyed = (VersionHead, Option<Intent>);
 
-/// Whether an update would be lost unseen if two equal versions were shown as one: each may have been
-/// computed from what both replaced. A write that was merely sent twice left the others.
+/// Whether collapsing two equal versions could hide a lost update, because each may have been computed from the value
+/// that both replaced. Other equal versions are treated as one write that was sent twice.
 fn hides_an_update((one, intent): Keyed, (other, other_intent): Keyed) -> bool {
     let are_two_requests = intent.zip(other_intent).is_some_and(|(mine, theirs)| mine != theirs);
     let have_contexts = one.origin == Origin::Context && other.origin == Origin::Context;
@@ -125,9 +125,8 @@ fn hides_an_update((one, intent): Keyed, (other, other_intent): Keyed) -> bool {
         || (have_contexts && are_two_requests)
 }
 
-/// The places of the versions that are shown as different. Versions of one write that was done twice
-/// are one, and so are equal ones, unless that hides an update. `is_same` compares the contents of versions with equal
-/// checksums.
+/// The indexes of the distinct versions. Attempts of the same write are collapsed. So are equal versions, unless that
+/// would hide an update. `is_same` compares the contents of versions with equal checksums.
 pub(super) fn distinct<E: Entry>(
     state: &Survivors<E>,
     is_same: impl Fn(usize, usize) -> bool,
@@ -138,15 +137,15 @@ pub(super) fn distinct<E: Entry>(
     let heads: Vec<Keyed> =
         state.heads().map(|head| (head, state.receipts().intent_of(head.dot))).collect();
     let rank = |at: usize| (heads[at].0.stamp, heads[at].0.dot);
-    // Of a write that was done twice one copy may have expired before the other, which then stands for both. It has to
-    // be known before versions are compared: else the expired copy would take a tombstone, or another such write, along.
+    // If one attempt of a write has expired, a live attempt represents the write. Choose it before comparing contents.
+    // Otherwise the expired attempt would match, and so hide, a tombstone or another partly expired write.
     let best = |of: &[usize]| {
         let best = of.iter().copied().max_by_key(|at| (!heads[*at].0.deleted, rank(*at)));
         best.expect("each write has a version")
     };
-    // The versions that are shown as one.
+    // Each entry is a set of versions that are shown as one.
     let mut places: Vec<Vec<usize>> = Vec::new();
-    // Those of them that a write may be one with.
+    // Indexes into `places`, by content: the sets that a write might join.
     let mut by_content: BTreeMap<(u64, bool), Vec<usize>> = BTreeMap::new();
     for write in writes(&heads) {
         let at = best(&write);
@@ -169,7 +168,7 @@ pub(super) fn distinct<E: Entry>(
     places.iter().map(|of| best(of)).collect()
 }
 
-/// The places of the versions of each write. One that was done twice has several.
+/// The indexes of each write's versions. A retried write may have several.
 fn writes(heads: &[Keyed]) -> Vec<Vec<usize>> {
     let mut writes: Vec<Vec<usize>> = Vec::new();
     let mut by_intent = BTreeMap::new();

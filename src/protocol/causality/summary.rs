@@ -7,7 +7,7 @@ use super::version::{Version, VersionHead};
 
 /// A [`Record`] without the contents of its versions.
 ///
-/// Summing up and merging commute: the summary of a merge is the merge of the summaries.
+/// Summarizing and merging commute: the summary of a merge is the merge of the summaries.
 pub type Summary = Survivors<VersionHead>;
 
 impl From<&Record> for Summary {
@@ -21,8 +21,8 @@ impl From<&Record> for Summary {
 }
 
 impl Survivors<VersionHead> {
-    /// How many siblings a client is shown: versions that differ in nothing but dot and stamp
-    /// count as one, tombstones too. Told apart by checksum.
+    /// The number of siblings that a client sees. Duplicate values or tombstones count once; contents are compared by
+    /// checksum.
     pub fn sibling_count(&self) -> usize {
         distinct(self, |_, _| true).len()
     }

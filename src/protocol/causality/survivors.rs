@@ -9,22 +9,21 @@ use super::dot::Dot;
 use super::receipts::Receipts;
 use super::version::VersionHead;
 
-/// What stands for one version in a state: [`super::Version`] or [`VersionHead`].
+/// One version in a state: a [`super::Version`] or a [`VersionHead`].
 pub trait Entry: Clone {
     /// The version without its content.
     fn head(&self) -> VersionHead;
 
-    /// The tombstone that the version counts as once it has expired.
+    /// The tombstone that represents this version after it expires.
     fn expired(&self) -> Self;
 
-    /// The version's write.
     fn dot(&self) -> Dot {
         self.head().dot
     }
 }
 
-/// All that was seen of a key, and what survives of it: a [`super::Record`] with the contents of
-/// the versions, a [`super::Summary`] without. A husk has only receipts besides its context.
+/// A key's context and surviving versions. A [`super::Record`] includes the contents of the versions; a
+/// [`super::Summary`] does not. A husk has only a context and receipts.
 ///
 /// The versions are sorted by dot, and the context contains every one of their dots. The default
 /// state is *absent*: nothing was seen.
@@ -35,11 +34,11 @@ pub struct Survivors<E> {
     pub(super) receipts: Receipts,
 }
 
-/// What a merge did.
+/// The outcome of a merge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "alarms are to be counted and shown"]
 pub struct Merge {
-    /// Whether the result differs from what was there before.
+    /// Whether the merge changed the state.
     pub changed: bool,
     /// Dots that stand for two different versions: some actor minted twice.
     pub alarms: Vec<Dot>,
@@ -57,17 +56,17 @@ impl<E: Entry> Survivors<E> {
         Self::default()
     }
 
-    /// All that was seen of the key.
+    /// All dots that were seen for the key.
     pub fn context(&self) -> &Context {
         &self.context
     }
 
-    /// The surviving versions, by dot.
+    /// The surviving versions, in dot order.
     pub fn versions(&self) -> &[E] {
         &self.versions
     }
 
-    /// What is remembered of writes with an `Idempotency-Key`.
+    /// The receipts of writes with an `Idempotency-Key`.
     pub fn receipts(&self) -> &Receipts {
         &self.receipts
     }
@@ -77,7 +76,7 @@ impl<E: Entry> Survivors<E> {
         find(&self.versions, dot).ok().map(|at| &self.versions[at])
     }
 
-    /// The surviving versions without their contents, by dot.
+    /// The surviving versions without their contents, in dot order.
     pub fn heads(&self) -> impl ExactSizeIterator<Item = VersionHead> {
         self.versions.iter().map(Entry::head)
     }
@@ -92,7 +91,8 @@ impl<E: Entry> Survivors<E> {
         self.context.is_empty()
     }
 
-    /// A context and no versions: what is left of a deleted key from *strip* to *delete*.
+    /// Whether the state has a context but no versions, as a deleted key does between the purge steps *strip* and
+    /// *delete*.
     pub fn is_husk(&self) -> bool {
         !self.is_absent() && self.versions.is_empty()
     }
@@ -102,16 +102,15 @@ impl<E: Entry> Survivors<E> {
         !self.versions.is_empty() && self.heads().all(|head| head.deleted)
     }
 
-    /// xxh3-64 over the canonical context and the versions' dots, stamps, checksums and kinds. Two
-    /// states of a key have equal digests exactly if they are equal (but for collisions in 64
-    /// bits). A record and its summary have the same digest.
+    /// xxh3-64 over the canonical context and the versions' dots, stamps, checksums and kinds. Except for hash
+    /// collisions, equal digests mean equal states. A record and its summary have the same digest.
     pub fn digest(&self) -> u64 {
         let mut hashed = Vec::with_capacity(128);
         put_state(&mut hashed, self);
         xxh3_64(&hashed)
     }
 
-    /// Names the set of versions, for `ETag`: changes when that set does, or when one of them has expired
+    /// A hash of the set of versions, for `ETag`. It changes when the set changes or a version expires
     /// ([`super::Liveness::at`]).
     pub fn etag_set(&self) -> u128 {
         let mut hashed = Vec::with_capacity(64);
@@ -149,7 +148,7 @@ impl<E: Entry> Survivors<E> {
         merge.changed |= self.versions.len() < before;
     }
 
-    /// Adds the other's versions that were never seen here, by the context before the join.
+    /// Adds the versions of `other` that this state has not seen. Must run before the contexts are joined.
     fn take_theirs(&mut self, other: &Self, merge: &mut Merge) {
         for theirs in &other.versions {
             if self.context.contains(theirs.dot()) {
@@ -166,8 +165,8 @@ fn find<E: Entry>(versions: &[E], dot: Dot) -> Result<usize, usize> {
     versions.binary_search_by_key(&dot, Entry::dot)
 }
 
-/// One dot must stand for one version. If it stands for two, both sides keep the same one: that
-/// with the greater checksum (then stamp, then the tombstone, then the rest).
+/// Resolves a dot that wrongly names two versions. Both sides keep the same version: the one with the greater checksum,
+/// with the other fields as tie-breakers.
 fn settle<E: Entry>(mine: &mut E, theirs: &E, merge: &mut Merge) {
     let rank = |head: VersionHead| {
         (head.checksum, head.stamp, head.deleted, head.origin, head.expires_ms, head.knew_replaced)

@@ -29,8 +29,8 @@ pub(super) fn put(record: &mut Record, seen: &Context, by: u64, text: &str, at_m
     record.update(seen, value(text), HlcStamp::new(at_ms, 0), actor(by), 0)
 }
 
-/// The records of so many replicas after a random history: they write (with or without having seen
-/// what they hold) and merge each other's records. So any two of them share parts of their history.
+/// The replicas' records after a random history of writes (with or without a context) and merges. So the records share
+/// parts of their history.
 pub(super) fn histories(replicas: usize) -> impl Strategy<Value = Vec<Record>> {
     let step = (0..replicas, 0..replicas, 0u8..5);
     proptest::collection::vec(step, 0..24).prop_map(move |steps| {
@@ -43,7 +43,7 @@ pub(super) fn histories(replicas: usize) -> impl Strategy<Value = Vec<Record>> {
             };
             let content = match kind {
                 2 => Content::Tombstone,
-                // Some values repeat, so that there are twins.
+                // Some values repeat, so that there are duplicate siblings.
                 _ => value(&format!("value {}", time % 7)),
             };
             if kind < 4 {

@@ -1,7 +1,7 @@
-//! Context tokens: a context, sealed for one key, in the hands of a client.
+//! Context tokens: a context that is signed for one key and given to a client.
 //!
-//! A token is the base64url, without padding, of: the version (1 byte), the canonical bytes of the
-//! context, and 16 bytes of a keyed BLAKE3 over the key's path and all that stands before.
+//! A token is unpadded base64url of: the version (1 byte), the canonical context, and a 16-byte keyed BLAKE3 tag over
+//! the key's path and the preceding bytes.
 
 use std::fmt;
 
@@ -17,11 +17,10 @@ use starling_types::{ClusterId, KeyPath};
 #[cfg(test)]
 mod tests;
 
-/// The longest token that is accepted, in characters. Those that are handed out have at most
-/// [`super::MAX_NEW_TOKEN_CHARS`].
+/// The longest token that is accepted. Issued tokens have at most [`super::MAX_NEW_TOKEN_CHARS`] characters.
 pub const MAX_TOKEN_CHARS: usize = 8 * 1024;
 
-/// The shortest token, in characters, as the API promises. The empty context makes 24.
+/// The minimum token length that the API documents. An empty context takes 24 characters.
 const MIN_TOKEN_CHARS: usize = 16;
 
 /// The largest context that a token can hold, in canonical bytes.
@@ -39,7 +38,7 @@ pub(super) const fn context_bytes(token_chars: usize) -> usize {
 #[derive(Clone)]
 pub struct TokenKey(SmallVec<[[u8; blake3::KEY_LEN]; 1]>);
 
-/// Why a text is not a token for this key. The client reads again to get one.
+/// The text is not a valid token for this key. The client can read the key again to get one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Shorter than 16 or longer than 8,192 characters.
@@ -72,7 +71,7 @@ impl TokenKey {
         Self::one(blake3::derive_key("starling 2026 context tokens from the cluster id", &id))
     }
 
-    /// The key for another kind of token: neither is ever taken for the other.
+    /// Derives a key for another kind of token, so that the two kinds can't be confused.
     pub(crate) fn for_purpose(&self, purpose: &str) -> Self {
         Self(self.0.iter().map(|key| blake3::derive_key(purpose, key)).collect())
     }
@@ -81,20 +80,20 @@ impl TokenKey {
         Self(smallvec![key])
     }
 
-    /// Accepts what another one accepts, too.
+    /// Also accepts tokens that `other` accepts.
     #[must_use]
     pub fn or(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Appends the tag that binds a payload to what it belongs to.
+    /// Appends a tag that binds `payload` to `owner`.
     pub(crate) fn sign(&self, owner: &[u8], payload: &mut Vec<u8>) {
         let tag = tag(&self.0[0], owner, payload);
         payload.extend_from_slice(&tag);
     }
 
-    /// The payload of what [`TokenKey::sign`] has signed for this owner; `None` for anything else.
+    /// Verifies a tag from [`TokenKey::sign`] and returns the payload. `None` if the tag is invalid for `owner`.
     pub(crate) fn check<'p>(&self, owner: &[u8], signed: &'p [u8]) -> Option<&'p [u8]> {
         let (payload, tag) = signed.split_last_chunk()?;
         let is_of =
@@ -105,7 +104,7 @@ impl TokenKey {
 
 fn tag(key: &[u8; blake3::KEY_LEN], owner: &[u8], payload: &[u8]) -> [u8; TAG_BYTES] {
     let mut hasher = blake3::Hasher::new_keyed(key);
-    // The length keeps the end of the owner and the start of the payload apart.
+    // The length prefix makes the boundary between owner and payload unambiguous.
     hasher.update(&(owner.len() as u64).to_be_bytes()).update(owner).update(payload);
     let mut tag = [0; TAG_BYTES];
     hasher.finalize_xof().fill(&mut tag);
@@ -126,8 +125,8 @@ impl ContextToken {
     /// Seals a context for the readers and writers of one key: 24 to [`MAX_TOKEN_CHARS`]
     /// characters.
     ///
-    /// The covers of this module always fit. Of any other context, what does not fit is left out:
-    /// the token then covers less, which may leave siblings standing and never removes one unseen.
+    /// Covers computed by this module always fit. A larger context is truncated, which may leave extra siblings but
+    /// never removes an unseen one.
     pub fn seal(context: &Context, path: &KeyPath, key: &TokenKey) -> String {
         if context.encoded_len() > MAX_CONTEXT_BYTES {
             let mut fitting = Context::new();
@@ -140,8 +139,7 @@ impl ContextToken {
     /// Opens a token that was sealed for this key.
     ///
     /// # Errors
-    /// [`TokenError`] for anything that [`ContextToken::seal`] never returned for this path and
-    /// this key.
+    /// [`TokenError`] unless [`ContextToken::seal`] produced the text for this path and signing key.
     pub fn open(text: &str, path: &KeyPath, key: &TokenKey) -> Result<Context, TokenError> {
         if !(MIN_TOKEN_CHARS..=MAX_TOKEN_CHARS).contains(&text.len()) {
             return Err(TokenError::Length(text.len()));

@@ -1,4 +1,4 @@
-//! A version: one write's content under its dot, and the same without the content.
+//! A version is one write's dot, metadata and content. Its head is the version without the content.
 
 use super::content::{Content, Value};
 use super::dot::Dot;
@@ -7,37 +7,37 @@ use super::survivors::Entry;
 use starling_types::HlcStamp;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The expiry of a deleted document. It has passed on every clock, so no reader needs the value to know of the deletion.
+/// The expiry of a deleted document. It is in the past on every clock, so readers detect the deletion without reading
+/// the value.
 pub const EXPIRED_AT_ONCE_MS: u64 = 1;
 
-/// What its writer knew of the key. Below feature level 1 every write counts as plain.
+/// The kind of write that created a version. Below feature level 1 every write counts as plain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// It had neither a context nor a condition.
+    /// The write had neither a context nor a condition.
     #[default]
     Plain,
-    /// It had a context.
+    /// The write had a context.
     Context,
-    /// It had a condition: it may have been computed from what it replaced.
+    /// The write had a condition, so its value may have been computed from the replaced one.
     Condition,
 }
 
-/// What a write makes.
+/// The input for minting a version.
 #[derive(Clone, Debug)]
 pub struct New {
     /// The value, or a tombstone.
     pub content: Content,
-    /// What its writer knew.
     pub origin: Origin,
-    /// From when on it counts as deleted, in ms since 1970; 0: never.
+    /// The expiry in ms since 1970, or 0 for none.
     pub expires_ms: u64,
-    /// What it was sent as, if it had an `Idempotency-Key`.
+    /// Set if the write had an `Idempotency-Key`.
     pub intent: Option<Intent>,
-    /// The date of the key's last change before it ([`super::Modified`]).
+    /// The key's previous modification date ([`super::Modified`]).
     pub after_s: Option<u64>,
     /// See [`VersionHead::knew_replaced`].
     pub knew_replaced: bool,
-    /// The receipts of the versions that it replaces, as far as only other replicas have them.
+    /// Receipts of the replaced versions that only other replicas have.
     pub replaced_receipts: Receipts,
 }
 
@@ -55,35 +55,33 @@ impl From<Content> for New {
     }
 }
 
-/// What one write left.
+/// The stored result of one write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     head: VersionHead,
     content: Content,
 }
 
-/// All of a version but its content.
+/// A version without its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionHead {
-    /// Its write.
     pub dot: Dot,
-    /// When that was, by the minting node's hybrid logical clock.
+    /// The time of the write, by the minter's hybrid logical clock.
     pub stamp: HlcStamp,
-    /// Of the content and the expiry.
+    /// Checksum of content and expiry.
     pub checksum: u64,
-    /// Whether it is a tombstone.
+    /// Whether the version is a tombstone.
     pub deleted: bool,
-    /// What its writer knew.
     pub origin: Origin,
-    /// From when on it counts as deleted, in ms since 1970; 0: never.
+    /// The expiry in ms since 1970, or 0 for none.
     pub expires_ms: u64,
-    /// Its minter knew all versions that the writer had seen, so none of them was an attempt of the same write. Set only
-    /// for a write with an `Idempotency-Key` that is not plain.
+    /// The minter knew all versions that the writer had seen, so none of them was an attempt of the same write. Set
+    /// only for writes that have an `Idempotency-Key` and a context or condition.
     pub knew_replaced: bool,
 }
 
 impl VersionHead {
-    /// Whether it is a value that counts as deleted from this time on, or since earlier.
+    /// Whether this is a value that expired at or before `now_ms`.
     pub fn has_expired(&self, now_ms: u64) -> bool {
         !self.deleted && self.expires_ms > 0 && self.expires_ms <= now_ms
     }
@@ -93,19 +91,18 @@ impl VersionHead {
         (self.deleted && self.expires_ms == 0) || self.expires_ms == EXPIRED_AT_ONCE_MS
     }
 
-    /// The head of the tombstone that an expired value counts as. It keeps its date, which no real tombstone
-    /// has.
+    /// The tombstone that represents an expired value. Unlike a real tombstone, it keeps the expiry.
     fn expired(self) -> Self {
         let checksum = with_expiry(Content::Tombstone.checksum(), self.expires_ms);
         Self { checksum, deleted: true, ..self }
     }
 
-    /// Of the content alone.
+    /// Checksum of the content, without the expiry.
     pub(super) fn content_checksum(&self) -> u64 {
         with_expiry(self.checksum, self.expires_ms)
     }
 
-    /// Whether it is an expired value, seen as the tombstone that it counts as.
+    /// Whether this tombstone represents an expired value.
     pub(super) fn is_expired_value(&self) -> bool {
         self.deleted && self.expires_ms > 0
     }
@@ -116,13 +113,13 @@ impl VersionHead {
     }
 }
 
-/// The checksum of a content with an expiry, from that of the content; and the reverse.
+/// XORs the expiry's hash into a checksum. Applying it again removes the expiry.
 fn with_expiry(checksum: u64, expires_ms: u64) -> u64 {
     if expires_ms == 0 { checksum } else { checksum ^ xxh3_64(&expires_ms.to_be_bytes()) }
 }
 
 impl Version {
-    /// A version; takes the checksum of what was written.
+    /// Creates a version and computes its checksum.
     pub fn new(dot: Dot, stamp: HlcStamp, new: impl Into<New>) -> Self {
         let New { content, origin, expires_ms, knew_replaced, .. } = new.into();
         let checksum = with_expiry(content.checksum(), expires_ms);
@@ -131,32 +128,29 @@ impl Version {
         Self { head, content }
     }
 
-    /// A version with this head, whose checksum is not compared with the content.
+    /// Assembles a version without verifying its checksum.
     pub(super) fn from_parts(head: VersionHead, content: Content) -> Self {
         Self { head, content }
     }
 
-    /// Its write.
     pub fn dot(&self) -> Dot {
         self.head.dot
     }
 
-    /// When that was, by the minting node's hybrid logical clock.
+    /// The time of the write, by the minter's hybrid logical clock.
     pub fn stamp(&self) -> HlcStamp {
         self.head.stamp
     }
 
-    /// Of the content and the expiry.
+    /// Checksum of content and expiry.
     pub fn checksum(&self) -> u64 {
         self.head.checksum
     }
 
-    /// What was written.
     pub fn content(&self) -> &Content {
         &self.content
     }
 
-    /// What was written, taken out.
     pub fn into_content(self) -> Content {
         self.content
     }
@@ -166,17 +160,16 @@ impl Version {
         self.content.value()
     }
 
-    /// Whether this is a tombstone.
     pub fn is_tombstone(&self) -> bool {
         self.content.is_tombstone()
     }
 
-    /// From when on a value counts as deleted, in ms since 1970; `None`: never.
+    /// The value's expiry in ms since 1970, if it has one.
     pub fn expires_ms(&self) -> Option<u64> {
         Some(self.head.expires_ms).filter(|expires_ms| *expires_ms > 0 && !self.head.deleted)
     }
 
-    /// All but the content.
+    /// The version without its content.
     pub fn head(&self) -> VersionHead {
         self.head
     }

@@ -1,12 +1,12 @@
-//! Reading and writing bytes: numbers in one form only, lengths checked before anything is taken.
+//! Encoding primitives. Numbers have one canonical form, and lengths are checked before use.
 
-/// Why bytes are not what an encoder here would have written. Trying again does not help.
+/// The bytes are not a valid encoding. Retrying does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// They end within something, or a length points beyond their end.
+    /// The input ends inside a field, or a length points past its end.
     #[error("the bytes end too early")]
     Truncated,
-    /// Something follows the end.
+    /// Bytes remain after the last field.
     #[error("bytes are left over")]
     TrailingBytes,
     /// A number of more than 64 bits, or not in its shortest form.
@@ -15,7 +15,7 @@ pub enum Malformed {
     /// A counter of 0, or above [`super::MAX_COUNTER`].
     #[error("a counter is out of range")]
     Counter,
-    /// Unsorted, repeated, or not folded: there is another form for the same thing.
+    /// Entries are unsorted or repeated, or adjacent runs are not joined.
     #[error("not in the canonical form")]
     NotCanonical,
     /// A kind of content that this format does not have.
@@ -27,12 +27,12 @@ pub enum Malformed {
     /// More metadata than any client can send.
     #[error("too many metadata entries")]
     TooManyMeta,
-    /// A version whose dot its record's context lacks.
+    /// A version's dot is missing from its record's context.
     #[error("a version is not in its context")]
     UncoveredVersion,
 }
 
-/// Seven bits to a byte, the lowest first; the top bit says that more follow.
+/// Writes seven bits per byte, lowest first. The top bit marks that more bytes follow.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -47,7 +47,7 @@ pub(super) fn varint_len(number: u64) -> usize {
     bits.div_ceil(7)
 }
 
-/// Takes things off the front of some bytes.
+/// A cursor over a byte slice.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
         Ok(u64::from_be_bytes(bytes))
     }
 
-    /// What [`put_varint`] wrote; no other form of the same number.
+    /// Reads the output of [`put_varint`]. Rejects overlong encodings.
     pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
@@ -101,8 +101,8 @@ impl<'a> Reader<'a> {
         Err(Malformed::Number)
     }
 
-    /// Reads how many items follow, each of at least `min_bytes_each`. Fails if the bytes left
-    /// cannot hold them, so that nothing is allocated for them.
+    /// Reads an item count. Fails if the remaining input can't hold that many items of `min_bytes_each`, so that a
+    /// false count causes no allocation.
     pub(crate) fn count(&mut self, min_bytes_each: usize) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| Malformed::Truncated)?;
         match count.checked_mul(min_bytes_each) {
@@ -111,7 +111,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a length and as many bytes.
+    /// Reads length-prefixed bytes.
     pub(crate) fn sized(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.count(1)?;
         self.take(len)
@@ -126,7 +126,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_come_back_and_their_length_is_known(number in any::<u64>(), shift in 0u32..64) {
+        fn varints_round_trip_and_have_the_predicted_length(number in any::<u64>(), shift in 0u32..64) {
             let number = number >> shift;
             let mut bytes = Vec::new();
             put_varint(&mut bytes, number);

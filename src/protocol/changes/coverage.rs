@@ -1,4 +1,4 @@
-//! Whether the lists of some nodes stand for all changes of a bucket: they have to be a majority in each partition.
+//! Checks whether some nodes' lists cover all changes of a bucket. The nodes must be a majority in each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,11 @@ use starling_types::VnodeId;
 /// The replicas of a partition or of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holders {
-    /// First the present replicas, then those that only the running transition brings.
+    /// The current replicas, followed by the replicas that the running transition adds.
     pub places: SmallVec<[(DiskId, VnodeId); 3]>,
-    /// How many of them are present replicas.
+    /// The number of current replicas.
     pub present: usize,
-    /// A majority of the present replicas.
+    /// The size of a majority of the current replicas.
     pub majority: usize,
 }
 
@@ -24,27 +24,27 @@ impl Holders {
     }
 }
 
-/// The lists that nodes have sent, and the partitions that they are to cover.
+/// The lists that nodes have sent, and the partitions that the lists must cover.
 #[derive(Clone, Copy, Debug)]
 pub struct Coverage<'a> {
     /// The replicas of each partition.
     pub partitions: &'a [Holders],
-    /// The nodes that have answered.
+    /// The lists of the nodes that responded.
     pub lists: &'a BTreeMap<DiskId, ListedChanges>,
 }
 
 impl Coverage<'_> {
-    /// Whether the nodes for which `is` holds are a majority in each partition.
+    /// Whether the nodes that satisfy the predicate are a majority in each partition.
     pub fn has_majority(self, is: impl Fn(DiskId) -> bool) -> bool {
         let counts = |disk, vnode| is(disk) && self.counts(disk, vnode);
         self.partitions.iter().all(|holders| holders.count(counts) >= holders.majority)
     }
 
-    /// The nodes whose lists a position must not move on in. `None` if the position is lost: in some partition it can't
-    /// have reached the limits of a majority.
+    /// The nodes in whose lists the position must not advance. `None` if the position is lost, because in some
+    /// partition it can't have reached the limits of a majority.
     ///
-    /// A position that passes a limit looks as if it had always reached it. So it may pass one only while a majority of
-    /// that partition shows that the reader has missed nothing.
+    /// Once a position passes a limit, nothing shows that it was ever below it. So it may pass a limit only while a
+    /// majority of that partition proves that the reader has missed nothing.
     pub fn left_out(self, position: &Stamps) -> Option<BTreeSet<DiskId>> {
         let mut left_out = BTreeSet::new();
         if !self.has_unreached_limits(position) {

@@ -1,8 +1,8 @@
-//! The decisions behind following a bucket (correctness, section 13).
+//! The logic of a bucket's change feed (correctness, section 13).
 //!
-//! Each node lists the latest change of each key of its own replicas, in the order of its *stamps*. A reader's
-//! *position* says how far it has read each node's list. A *round* holds what the nodes have listed and what a quorum read
-//! shows of those keys. From a round and a position follow a page and the next position.
+//! Each node lists the latest change of each key that it holds, ordered by the node's *stamps*. A reader's *position*
+//! says how far it has read each node's list. A *round* holds the nodes' list entries and the results of quorum reads
+//! of those keys. A round and a position determine a page and the next position.
 
 mod coverage;
 mod position;
@@ -28,24 +28,24 @@ pub struct FeedEntry {
     pub stamp: ChangeStamp,
     /// The vnode that holds the record.
     pub vnode: VnodeId,
-    /// Which key.
     pub key: Key,
 }
 
 /// A part of one node's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedChanges {
-    /// In the order of their stamps.
+    /// Sorted by stamp.
     pub entries: Vec<FeedEntry>,
     /// The list was read up to this stamp. No other entry up to it will ever appear.
     pub until: ChangeStamp,
     /// More entries follow.
     pub is_cut: bool,
-    /// A batch that is still open hides the entries of finished ones.
+    /// An unfinished batch is holding back the entries of later, finished batches.
     pub is_held_up: bool,
-    /// The limits that lie after the stamp from which the list was read, sorted by vnode.
+    /// The vnode limits above the stamp from which the list was read, sorted by vnode. Below its limit, a vnode's list
+    /// may lack entries.
     pub limits: Vec<(VnodeId, ChangeStamp)>,
-    /// The vnodes whose lists may lack changes, sorted. They count in no majority.
+    /// The vnodes whose lists may lack changes, sorted. They do not count towards a majority.
     pub uncounted: Vec<VnodeId>,
 }
 
@@ -58,20 +58,20 @@ pub struct KeyState {
     pub expired_ms: u64,
 }
 
-/// What a replica holds of a key.
+/// One replica's state of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldKey {
     /// The record without its values; `None` if there is none.
     pub heads: Option<Bytes>,
     /// The length of the stored record.
     pub bytes: u32,
-    /// The record with its mark.
+    /// The record's digest and expiry mark.
     pub state: KeyState,
     /// The replica has had this state since this stamp. `None` if that is unknown, or if the key is purged.
     pub since: Option<ChangeStamp>,
 }
 
-/// Which values of a record have expired at some time. Dates are in ms since 1970.
+/// A record's expiries, relative to some point in time. Dates are in ms since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiries {
     /// The *mark*: the date of the value that expired last; 0 if none has.

@@ -1,7 +1,7 @@
-//! How far a reader has read the changes of a bucket: an opaque text in the hands of a client.
+//! A reader's position in a bucket's change feed. Clients see it as opaque text.
 //!
-//! A position is not signed, so that it outlives a change of the cluster's secret, and so that a cluster restored from a
-//! backup can tell it from a mistyped one. A forged position only misleads its own reader.
+//! Positions are not signed. So they survive a change of the cluster's secret, and a restored cluster can tell an old
+//! position from a mistyped one. A forged position only misleads its own reader.
 
 use std::collections::BTreeMap;
 
@@ -36,11 +36,11 @@ impl ChangeStamp {
     }
 }
 
-/// Names a bucket from when `changes` is switched on until it is switched off.
+/// Identifies a bucket's feed. It gets a new id each time `changes` is switched on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FeedId(pub [u8; 8]);
 
-/// Names a node's data directory in few bytes.
+/// A short id of a node's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskId([u8; 8]);
 
@@ -85,24 +85,24 @@ impl Stamps {
         self.of(DiskId::LOG).count
     }
 
-    /// A disk that is not named is read from its first entry.
+    /// The stamp for a disk. An unknown disk is read from its first entry.
     pub fn of(&self, disk: DiskId) -> ChangeStamp {
         self.0.get(&disk).copied().unwrap_or_default()
     }
 
-    /// Goes back to the other position wherever that one is behind.
+    /// Lowers each disk's stamp to its stamp in `other`, if that is earlier.
     pub fn lower_to(&mut self, other: &Self) {
         self.0.iter_mut().for_each(|(disk, stamp)| *stamp = other.of(*disk).min(*stamp));
     }
 }
 
-/// How far a node's disk had got when a reader got a page. If the disk no longer has that much, all disks were put
+/// A disk's write position at the time a reader got a page. If the disk is later found behind it, all disks were rolled
 /// back, and the reader may hold writes that the cluster has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
     /// The number of the node's start.
     pub start: u64,
-    /// The end of that start's nonce: a restored disk uses the number again.
+    /// The last bytes of that start's nonce. Needed because a restored disk reuses start numbers.
     pub nonce: [u8; 4],
     /// The sequence number of an fsynced write.
     pub sequence: u64,
@@ -118,32 +118,31 @@ impl Witness {
 /// The witnesses of a position, by disk.
 pub type Witnesses = BTreeMap<DiskTag, Witness>;
 
-/// What a reader gets next.
+/// Determines the content of a reader's next page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedPhase {
     /// Changes. The last page had `caught_up`.
     CaughtUp,
     /// Changes. The reader has yet to get a page with `caught_up`.
     Behind,
-    /// The rest of a copy, from this cursor of a list.
+    /// The rest of the initial copy, from this listing cursor.
     Copying(String),
 }
 
-/// See the module's head.
+/// A decoded position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedPosition {
     /// The history that the stamps belong to.
     pub origin: FeedOrigin,
     /// How far each list was read.
     pub stamps: Stamps,
-    /// What comes next.
     pub phase: FeedPhase,
     /// Empty below feature level 3.
     #[serde(skip)]
     pub witnesses: Witnesses,
 }
 
-/// A text is no position for this bucket and prefix.
+/// The text is not a valid position for this bucket and prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "since is neither now, beginning, nor a position of this bucket and prefix; send `next` of the last page unchanged"
@@ -192,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_comes_back_for_its_own_bucket_and_prefix_only() {
+    fn a_position_is_valid_only_for_its_bucket_and_prefix() {
         let [bucket, other] = ["b", "c"].map(|name| Bucket::new(name).expect("valid"));
         let stamp = ChangeStamp { start: 7, count: 50_000_000 };
         let stamps = (0..5).map(|disk| (DataIncarnation::new(disk).into(), stamp)).collect();

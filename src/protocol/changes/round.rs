@@ -1,4 +1,4 @@
-//! What a reader gets of a round, and how far its position moves.
+//! Computes a reader's page and next position from a round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,18 +6,18 @@ use std::sync::Arc;
 use super::{Coverage, DiskId, FeedEntry, HeldKey, Holders, KeyState, ListedChanges, Stamps};
 use starling_types::Key;
 
-/// What one replica has said of a listed key.
+/// One replica's report on a listed key.
 #[derive(Clone, Debug, Default)]
 pub struct KeyReplica {
-    /// What it held after the lists were read; `None` if it did not say.
+    /// The replica's state after the lists were read. `None` if it did not report one.
     pub held: Option<HeldKey>,
-    /// Whether the key's read includes that record, and shows as expired what the replica has marked.
+    /// Whether the key's quorum read includes the replica's record and every expiry that the replica has marked.
     pub is_in_read: bool,
     /// Whether the read shows a value that the replica has marked as expired. The reading node's clock is behind then.
     pub has_later_mark: bool,
 }
 
-/// How the quorum read of a listed key has ended.
+/// The outcome of the quorum read of a listed key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRead {
     /// The round did not read the key.
@@ -31,11 +31,9 @@ pub enum KeyRead {
 /// A key that some node has listed.
 #[derive(Clone, Debug)]
 pub struct RoundKey {
-    /// Its replicas.
     pub holders: Holders,
-    /// For each of the holders' places.
+    /// One entry for each of `holders.places`.
     pub replicas: Vec<KeyReplica>,
-    /// Its read.
     pub read: KeyRead,
 }
 
@@ -46,7 +44,7 @@ impl RoundKey {
         Self { holders, replicas, read: KeyRead::Skipped }
     }
 
-    /// The place of the replica that has listed an entry; `None` if the node no longer holds the key there.
+    /// The index of the replica that listed an entry. `None` if that vnode no longer holds the key.
     pub fn place_of(&self, disk: DiskId, entry: &FeedEntry) -> Option<usize> {
         self.holders.places.iter().position(|place| *place == (disk, entry.vnode))
     }
@@ -59,7 +57,8 @@ impl RoundKey {
         }
     }
 
-    /// Whether a majority had this record before the position, with this mark or a later one. The reader knows it then.
+    /// Whether the reader already knows this state: a majority had the record before `position`, with this expiry mark
+    /// or a later one.
     pub fn is_known(&self, state: KeyState, position: &Stamps) -> bool {
         let present = self.holders.places.iter().zip(&self.replicas).take(self.holders.present);
         let had_it = present.filter(|((disk, _), replica)| {
@@ -72,7 +71,7 @@ impl RoundKey {
     }
 }
 
-/// See the module's head.
+/// The nodes' lists, and the reads of the listed keys. Several readers may share a round.
 #[derive(Clone, Debug)]
 pub struct FeedRound {
     partitions: Arc<[Holders]>,
@@ -86,15 +85,15 @@ pub struct FeedRound {
 /// One reader's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoundPage {
-    /// The keys whose reads the reader gets.
+    /// The keys to return to the reader.
     pub keys: Vec<Key>,
     /// The next position.
     pub stamps: Stamps,
     /// The round has more for this reader than fits into the page.
     pub is_full: bool,
-    /// Another round or page would get further at once.
+    /// Another round or page would make progress without waiting.
     pub has_more: bool,
-    /// Some list can't be read on now, but perhaps in a moment.
+    /// The position can't advance in some list now, but a retry may succeed soon.
     pub is_stuck: bool,
     /// A key that holds the position back, because its read has failed.
     pub unread: Option<Key>,
@@ -102,15 +101,15 @@ pub struct RoundPage {
     pub caught_up: bool,
 }
 
-/// What an entry means for a reader.
+/// The effect of a list entry on a reader's position.
 enum EntryFate {
-    /// The position passes it.
+    /// The position passes the entry.
     Passed,
-    /// The position passes it if the key is in the page.
+    /// The position passes the entry if the key is in the page.
     Told,
-    /// The position stays before it until the key is read.
+    /// The position stops before the entry until the key is read.
     Postponed,
-    /// The position stays before it.
+    /// The position stops before the entry.
     Stuck,
 }
 
@@ -193,7 +192,8 @@ impl FeedRound {
         Some(page)
     }
 
-    /// The reader may get a value whose expiry it has passed already. It then has to get that expiry again.
+    /// Rewinds the position if the page has a value whose expiry entry the reader has already passed, so that the
+    /// reader gets that expiry again.
     fn go_back_before_marks(&self, page: &mut RoundPage) {
         for key in page.keys.iter().map(|key| &self.keys[key]) {
             for ((disk, _), replica) in key.holders.places.iter().zip(&key.replicas) {
@@ -202,7 +202,7 @@ impl FeedRound {
                     && since <= page.stamps.of(*disk)
                 {
                     page.stamps.0.insert(*disk, since.previous());
-                    // This round has not listed that entry, so the next page needs another one.
+                    // This round did not list that entry, so the next page needs a new round.
                     (page.is_full, page.is_stuck) = (false, true);
                 }
             }

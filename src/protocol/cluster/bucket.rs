@@ -5,17 +5,17 @@ use serde::{Deserialize, Serialize};
 use crate::causality::Resolve;
 use starling_types::{Level, ReplicationFactor};
 
-/// A bucket's properties; for an absent one the node's default holds.
+/// A bucket's properties. An unset property uses the node's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketProperties {
-    /// How many replicas its keys have. A change moves data.
+    /// The number of replicas per key. Changing it moves data.
     pub n: Option<ReplicationFactor>,
-    /// R where a request names none.
+    /// The default consistency level of reads.
     pub r: Option<Level>,
-    /// W where a request names none.
+    /// The default consistency level of writes.
     pub w: Option<Level>,
-    /// What is done with concurrent versions when it is read.
+    /// How reads present concurrent versions.
     pub resolve: Option<Resolve>,
-    /// Whether fallbacks may stand in for replicas where a request does not say.
+    /// Whether fallbacks may stand in for replicas by default.
     pub sloppy: Option<bool>,
 }

@@ -1,5 +1,5 @@
-//! From one cluster state to the next: what an operator asks for becomes a transition, and a
-//! transition goes through its phases (correctness, section 7, rules 10 to 16).
+//! Derives the next cluster state: turns an operator's request into a transition, and moves the transition through its
+//! phases (correctness, section 7, rules 10 to 16).
 //!
 //! ```text
 //!            prepare                  switch                   finish
@@ -8,8 +8,8 @@
 //!    └─────── abort ───────┴──────── abort ───────┘
 //! ```
 //!
-//! Every function here only derives the state of the next epoch from the present one. The node
-//! finds out whether a phase may end, and the register decides which next state there is.
+//! These functions only compute the next epoch's state. The node determines when a phase may end, and the register
+//! chooses among proposed states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,14 +28,14 @@ use starling_types::{
     Bucket, DataIncarnation, LayoutVersion, NodeId, PartitionId, ReplicationFactor, Weight, Zone,
 };
 
-/// What an operator asks for; all of it in one transition.
+/// An operator's request, carried out as one transition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Nodes to take in.
+    /// Nodes to add.
     pub join: Vec<Joiner>,
-    /// Nodes to send away.
+    /// Nodes to remove.
     pub leave: BTreeSet<NodeId>,
-    /// Nodes to send away, each with the one that takes its exact place.
+    /// Nodes to remove, each with the node that takes its exact place.
     pub replace: BTreeMap<NodeId, Joiner>,
     /// Nodes whose process will never run again.
     pub dead: BTreeSet<NodeId>,
@@ -45,26 +45,24 @@ pub struct Change {
     pub zone: BTreeMap<NodeId, Zone>,
     /// New properties of buckets; `None` returns a bucket to the defaults.
     pub buckets: BTreeMap<Bucket, Option<BucketProperties>>,
-    /// Whether to go on although some partitions have too few surviving holders.
+    /// Whether to proceed even if some partitions have too few surviving holders.
     pub accept_loss: bool,
 }
 
 /// A node that is not in the cluster yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joiner {
-    /// Its name.
     pub id: NodeId,
-    /// Its data directory, which is empty.
+    /// The node's data directory, which is empty.
     pub incarnation: DataIncarnation,
-    /// `host:port` of its peer port.
+    /// `host:port` of the node's peer port.
     pub peer: String,
-    /// Its zone.
     pub zone: Zone,
-    /// Its share of the data.
+    /// The node's share of the data.
     pub weight: Weight,
 }
 
-/// Why a change can't be made. Nothing was changed.
+/// A rejected update of the cluster state. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Only one transition can run at a time.
@@ -73,22 +71,22 @@ pub enum ChangeError {
          `starling cluster abort` (POST /v1/cluster/abort)"
     )]
     TransitionRunning,
-    /// There is nothing to abort or to go on with.
+    /// There is no transition to abort or advance.
     #[error("no transition is running")]
     NoTransition,
     /// Former holders have yet to drop data that this change would move back to them.
     #[error(
-        "what bucket {0} held under its earlier n is still being dropped; try again when \
+        "the data that bucket {0} had under its earlier n is still being dropped; try again when \
          waiting_for in GET /v1/cluster is empty"
     )]
     StillDropping(Bucket),
     /// A table would come back into use while some of its former holders have yet to drop its data.
     #[error(
-        "what was held with n = {0} is still being dropped; try again when waiting_for in GET \
+        "the old data with n = {0} is still being dropped; try again when waiting_for in GET \
          /v1/cluster is empty"
     )]
     StillDroppingTable(ReplicationFactor),
-    /// Another change of the bucket's arrangement is under way.
+    /// Another update of the bucket's arrangement is in progress.
     #[error("group_by or exact of bucket {0} is being changed; try again in a moment")]
     Closed(Bucket),
     /// This bucket is being dropped.
@@ -97,7 +95,7 @@ pub enum ChangeError {
     /// A name that the cluster does not have.
     #[error("the cluster has no node {0}")]
     UnknownNode(NodeId),
-    /// A node to take in is in the cluster already.
+    /// A joining node is already in the cluster.
     #[error(
         "{0} is in the cluster already; if its disk was lost, replace it by itself: \"replace\": \
          {{\"{0}\": \"{0}\"}}"
@@ -109,29 +107,30 @@ pub enum ChangeError {
     /// No node with a weight would be left.
     #[error("no node with a weight would be left")]
     NobodyLeft,
-    /// It asks for nothing.
+    /// The request would change nothing.
     #[error("nothing would change")]
     Nothing,
-    /// A bucket can't have these properties; the sentence says why.
+    /// The bucket properties are invalid. The message says why.
     #[error("{0}")]
     Properties(String),
-    /// Some node may run a release that does not know it.
+    /// Some node may run a release that lacks the feature.
     #[error("the feature level of the cluster is too low")]
     LevelTooLow,
-    /// A token can't be changed so.
+    /// An invalid update of a token.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// A node can't be invited, or an invitation not be used.
+    /// An invitation can't be created or used.
     #[error(transparent)]
     Invitation(#[from] InvitationError),
-    /// A rule of sites is broken.
+    /// The update violates a rule about sites.
     #[error(transparent)]
     Site(#[from] super::sites::SiteError),
-    /// Each change of the cluster state sends all of them.
-    #[error("too many certificates are revoked; let the cluster have a new authority")]
+    /// The list of revoked certificates is full. It is limited because every update of the cluster state sends the
+    /// whole list.
+    #[error("too many certificates are revoked; give the cluster a new certificate authority")]
     TooManyRevoked,
-    /// It was made for another state.
-    #[error("the cluster state has changed meanwhile; look at it and ask again if it still fits")]
+    /// The request was based on a different cluster state.
+    #[error("the cluster state has changed meanwhile; review it, and retry if the request still applies")]
     EpochChanged,
     /// Too few holders survive.
     #[error(
@@ -140,9 +139,9 @@ pub enum ChangeError {
          --accept-loss (\"accept_loss\": true)"
     )]
     MayLose {
-        /// How many.
+        /// The number of affected partitions.
         partitions: usize,
-        /// One of them.
+        /// The first affected partition.
         first: PartitionId,
     },
 }
@@ -153,7 +152,7 @@ impl ClusterState {
         Self { epoch: self.epoch.next(), ..self.clone() }
     }
 
-    /// The state that other changes have made of this one, or the next epoch if they have changed nothing.
+    /// Returns `changed`, but turns `ChangeError::Nothing` into an unchanged next epoch, so that edits can be chained.
     pub(super) fn or_next(&self, changed: Result<Self, ChangeError>) -> Result<Self, ChangeError> {
         match changed {
             Err(ChangeError::Nothing) => Ok(self.next()),
@@ -164,7 +163,7 @@ impl ClusterState {
     /// Begins the switch phase: new replicas have the bulk of the data, and reads use both sets.
     ///
     /// # Errors
-    /// [`ChangeError::NoTransition`] unless one is in its first phase.
+    /// [`ChangeError::NoTransition`] unless a transition is in its prepare phase.
     pub fn switched(&self) -> Result<Self, ChangeError> {
         let mut next = self.next();
         match &mut next.transition {
@@ -180,7 +179,7 @@ impl ClusterState {
     /// are used.
     ///
     /// # Errors
-    /// [`ChangeError::NoTransition`] unless one is in its second phase.
+    /// [`ChangeError::NoTransition`] unless a transition is in its switch phase.
     pub fn finished(&self) -> Result<Self, ChangeError> {
         let mut next = self.next();
         let transition = match next.transition.take() {
@@ -261,8 +260,8 @@ impl ClusterState {
         if is_same { Err(ChangeError::Nothing) } else { Ok(next.without_strangers()) }
     }
 
-    /// The state with which a cluster goes on after a majority of its voters was lost for good:
-    /// only the survivors vote, and a running transition is aborted (rule 9).
+    /// The state after a majority of the voters was permanently lost: only the survivors vote, and a running transition
+    /// is aborted (rule 9).
     pub fn recovered(&self, lost: &BTreeSet<NodeId>) -> Self {
         let settled = match self.aborted() {
             Ok(aborted) => aborted,
@@ -356,8 +355,8 @@ impl ClusterState {
         factors.into_iter().map(compute).collect()
     }
 
-    /// The factor of a table that would come back into use while some of its former holders still
-    /// have its data, under purge numbers that the other nodes have forgotten. The dead are not waited for.
+    /// Finds a table that would come back into use before its former holders have dropped its data. That data has purge
+    /// numbers that the other nodes have forgotten. Dead holders are ignored.
     fn still_dropped_of(
         &self,
         tables: &[Table],
@@ -392,8 +391,7 @@ impl ClusterState {
         })
     }
 
-    /// Changes properties of buckets that move no data. That takes this one epoch, and is possible
-    /// during a transition too.
+    /// Updates bucket properties that move no data. This takes one epoch, and is also allowed during a transition.
     fn with_buckets(&self, change: &Change) -> Result<Self, ChangeError> {
         let mut next = self.next();
         for (bucket, properties) in &change.buckets {
@@ -410,8 +408,8 @@ impl ClusterState {
 }
 
 impl Change {
-    /// The state that begins this change. A change that moves no data and names no node is complete
-    /// with it.
+    /// Returns the state that starts this request. A request that moves no data and names no node needs no further
+    /// epoch.
     ///
     /// # Errors
     /// [`ChangeError`].

@@ -3,10 +3,10 @@
 use super::{ChangeError, ClusterState, Features};
 use starling_types::Bucket;
 
-/// The number of the field with the buckets that have the property `declared`.
+/// Field number: the buckets with the property `declared`.
 pub(super) const DECLARED: u32 = 24;
 
-/// The number of the field that says whether only buckets with properties take writes.
+/// Field number: whether only buckets with properties accept writes.
 pub(super) const DECLARED_ONLY: u32 = 25;
 
 impl Features {
@@ -38,7 +38,7 @@ impl Features {
     }
 }
 
-/// Sets or removes the property `declared` in the state that follows `state`. `next` has the other changes of that epoch.
+/// Sets or removes the property `declared` in the state after `state`. `next` holds that epoch's other edits.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::Nothing`] is returned only if `declared` does not change either.
@@ -57,9 +57,9 @@ pub fn with_declared(
 }
 
 impl ClusterState {
-    /// The buckets with properties of their own. A bucket may come more than once.
+    /// The buckets with properties of their own. May contain duplicates.
     pub fn buckets_with_properties(&self) -> impl Iterator<Item = &Bucket> {
-        // A bucket that gets its own `n` has its properties only in the transition at first.
+        // While a bucket moves to its own `n`, only the transition has its properties.
         let next = self.transition.iter().flat_map(|transition| transition.buckets.keys());
         let exact = self.features.exact_buckets().map(|(bucket, _)| bucket);
         self.buckets

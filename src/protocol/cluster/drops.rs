@@ -18,7 +18,7 @@ use super::{BucketProperties, Change, ChangeError, ClusterState, Features};
 use crate::exact::MOST_FIRST_REVISION;
 use starling_types::{Bucket, DROPS_SINCE};
 
-/// The number of the field with the drops.
+/// Field number: the drops.
 pub(super) const DROPS: u32 = 23;
 
 /// How many dropped names a state keeps.
@@ -29,7 +29,7 @@ const MOST_NAMES: usize = 1_000;
 pub struct Drops {
     /// How many drops have finished.
     finished: u64,
-    /// The bucket of the next drop, while that runs.
+    /// The bucket that is being dropped.
     running: Option<Bucket>,
     names: BTreeMap<Bucket, DroppedName>,
     /// The greatest number and revision among the names that are no longer kept.
@@ -38,7 +38,7 @@ pub struct Drops {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct DroppedName {
-    /// The number of its last finished drop; 0 during its first one.
+    /// The number of this name's last finished drop, or 0 during its first drop.
     number: u64,
     /// No exact bucket of this name has given out a greater revision.
     revision: u64,
@@ -132,15 +132,15 @@ pub fn begun(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Chan
     Ok(next)
 }
 
-/// The state that follows once all nodes have confirmed, in this very state, that they hold nothing of the bucket.
-/// `revision` is the greatest that the bucket may have given out.
+/// The next state, once all nodes have confirmed under `state` that they have no data of the bucket. `revision` is the
+/// greatest revision that the bucket may have issued.
 ///
-/// It removes the bucket's properties, and finishes the drop. If the bucket has its own `n`, it begins the transition to
-/// the cluster's table instead, and the drop goes on.
+/// Removes the bucket's properties and finishes the drop. If the bucket has its own `n`, starts the transition to the
+/// cluster's table instead, and the drop continues.
 ///
 /// # Errors
-/// [`ChangeError::Nothing`] if no drop runs. [`ChangeError::TransitionRunning`] until former holders have let go. The
-/// errors of [`Change::begin`].
+/// [`ChangeError::Nothing`] if no drop is running. [`ChangeError::TransitionRunning`] until former holders have dropped
+/// their data. Any error of [`Change::begin`].
 pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, ChangeError> {
     let bucket = state.features.drops.running().ok_or(ChangeError::Nothing)?;
     if state.transition.is_some() || !state.former.is_empty() {
@@ -168,7 +168,7 @@ pub fn confirmed(state: &ClusterState, revision: u64) -> Result<ClusterState, Ch
     Ok(next)
 }
 
-/// The state that gives up the running drop. Only a planted bug uses it: a stale replica may be all that is left.
+/// Cancels the running drop. This is unsafe, because only a stale replica may be left. Used only by a planted bug.
 #[doc(hidden)]
 pub fn abandoned(state: &ClusterState) -> ClusterState {
     let mut next = state.next();
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_becomes_exact_again_continues_above_its_revisions() {
+    fn a_recreated_exact_bucket_continues_above_its_old_revisions() {
         let least = |state: &ClusterState| {
             made_exact(state, "b").features.orders(&bucket("b")).expect("level 3").least_revision
         };

@@ -1,4 +1,4 @@
-//! What was added to the cluster state since release 0.1.0.
+//! The fields that were added to the cluster state after release 0.1.0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,31 +20,31 @@ use crate::index::DeclaredIndex;
 use crate::tagged::Tagged;
 use starling_types::{ACCESS_SINCE, Bucket, ERAS_SINCE, FeatureLevel, Limits, Separator, Ttl};
 
-/// The number of the field with the feature level.
+/// Field number: the feature level.
 const LEVEL: u32 = 1;
 
-/// The number of the field with what ends the group of a key, by bucket.
+/// Field number: each bucket's key group separator.
 const SEPARATORS: u32 = 2;
 
-/// The number of the field with the buckets' default expiries.
+/// Field number: the buckets' default expiries.
 const TTLS: u32 = 3;
 
-/// The number of the field with the buckets that take no writes now.
+/// Field number: the buckets that are closed to writes.
 const CLOSED: u32 = 4;
 
-/// The number of the field with the groups of exact buckets.
+/// Field number: the groups of exact buckets.
 const EXACT: u32 = 20;
 
-/// The number of the field with the operators' decisions about those groups.
+/// Field number: the operators' decisions about those groups.
 const GROUP_ORDERS: u32 = 21;
 
-/// The number of the field that says whether an operator has agreed to lose what the given-up nodes had.
+/// Field number: whether an operator has accepted losing the data of nodes that were declared dead.
 const LOSS_ACCEPTED: u32 = 22;
 
-/// The number of the field with the time of the last complete backup.
+/// Field number: the time of the last complete backup.
 const LAST_BACKUP: u32 = 26;
 
-/// The number of the field with the buckets that hold documents.
+/// Field number: the document buckets.
 const DOCUMENTS: u32 = 27;
 
 /// Tagged fields of the cluster state. At feature level 0 there are none, and the state is as release
@@ -53,7 +53,7 @@ const DOCUMENTS: u32 = 27;
 #[serde(from = "Tagged", into = "Tagged")]
 pub struct Features {
     fields: Tagged,
-    /// As in the fields; every request needs them.
+    /// This and the following members cache decoded `fields`, because every request needs them.
     pub(super) feeds: BTreeMap<Bucket, FeedId>,
     separators: BTreeMap<Bucket, Separator>,
     closed: BTreeSet<Bucket>,
@@ -102,7 +102,7 @@ impl Features {
         self.fields.is_empty()
     }
 
-    /// Sets a field. What requests need of it is kept beside the fields, too.
+    /// Sets a tagged field. The caller must also update its decoded copy, if there is one.
     pub(super) fn set<T: Serialize>(&mut self, number: u32, value: &T) {
         self.fields.set(number, value);
     }
@@ -112,17 +112,17 @@ impl Features {
         self.fields.get(number)
     }
 
-    /// What all nodes support: nothing beyond it is stored or passed on.
+    /// The feature level that all nodes support. Nothing that needs a higher level is stored or sent.
     pub fn level(&self) -> FeatureLevel {
         self.fields.get(LEVEL).unwrap_or_default()
     }
 
-    /// What ends the group of a key in this bucket; `None`: its keys lie each by itself.
+    /// The separator that ends a key group's prefix. `None` if the bucket places each key independently.
     pub fn separator(&self, bucket: &Bucket) -> Option<&Separator> {
         self.separators.get(bucket)
     }
 
-    /// The buckets that have groups.
+    /// The buckets that have key groups.
     pub fn grouped(&self) -> impl Iterator<Item = &Bucket> {
         self.separators.keys()
     }
@@ -168,7 +168,7 @@ impl Features {
         (self.level() >= ERAS_SINCE).then(|| self.orders.get(bucket).copied().unwrap_or_default())
     }
 
-    /// Changes these decisions.
+    /// Edits the operators' decisions about an exact bucket.
     ///
     /// # Errors
     /// [`ChangeError::LevelTooLow`]. [`ChangeError::Properties`] if the bucket is not exact.
@@ -187,13 +187,13 @@ impl Features {
         Ok(())
     }
 
-    /// Whether an operator has agreed to lose the writes that only the given-up nodes had. Below feature level 3 that
-    /// can't be stored, and giving a node up counts as agreeing.
+    /// Whether an operator has accepted losing the writes that only dead nodes had. Below feature level 3 this can't be
+    /// stored, so declaring a node dead implies acceptance.
     pub fn is_loss_accepted(&self) -> bool {
         self.level() < ERAS_SINCE || self.fields.get(LOSS_ACCEPTED).unwrap_or_default()
     }
 
-    /// Notes that nodes are given up. A consent also covers the nodes that were given up earlier, but no later ones.
+    /// Records that nodes are declared dead. `accepts_loss` also covers nodes declared dead earlier, but not later.
     pub(super) fn give_up_nodes(&mut self, accepts_loss: bool) {
         if self.level() >= ERAS_SINCE {
             self.fields.set(LOSS_ACCEPTED, &accepts_loss);
@@ -232,21 +232,21 @@ impl Features {
         self.fields.set(SEPARATORS, &self.separators);
     }
 
-    /// Returns whether it was open.
+    /// Returns whether the bucket was open.
     pub(super) fn close(&mut self, bucket: &Bucket) -> bool {
         let was_open = self.closed.insert(bucket.clone());
         self.fields.set(CLOSED, &self.closed);
         was_open
     }
 
-    /// Returns whether it was closed.
+    /// Returns whether the bucket was closed.
     pub(super) fn open(&mut self, bucket: &Bucket) -> bool {
         let was_closed = self.closed.remove(bucket);
         self.fields.set(CLOSED, &self.closed);
         was_closed
     }
 
-    /// How long values live that are written without a `ttl`, by bucket. In other buckets they live without end.
+    /// Each bucket's default `ttl`. In buckets without one, values do not expire by default.
     pub fn ttls(&self) -> BTreeMap<Bucket, Ttl> {
         self.fields.get(TTLS).unwrap_or_default()
     }
@@ -273,10 +273,10 @@ impl Features {
     }
 }
 
-/// The state that begins a change of one bucket's properties, its default `ttl` among them.
+/// The state that starts an update of one bucket's properties, including its default `ttl`.
 ///
 /// # Errors
-/// Those of [`Change::begin`].
+/// See [`Change::begin`].
 pub fn with_ttl(
     state: &ClusterState,
     change: &Change,
@@ -292,11 +292,11 @@ pub fn with_ttl(
     Ok(next)
 }
 
-/// The state with other features.
+/// The next state, with `edit` applied to its features.
 ///
 /// # Errors
-/// That of `edit`. [`ChangeError::LevelTooLow`] while some node may not know these features. [`ChangeError::Nothing`] if
-/// they are as before.
+/// Any error of `edit`. [`ChangeError::LevelTooLow`] while some node may not support these features.
+/// [`ChangeError::Nothing`] if the edit changes nothing.
 pub fn edited(
     state: &ClusterState,
     edit: impl FnOnce(&mut Features) -> Result<(), ChangeError>,
@@ -313,8 +313,8 @@ pub fn edited(
 /// cluster.
 ///
 /// # Errors
-/// [`ChangeError::TransitionRunning`]: it may bring in a node that does not support the level.
-/// [`ChangeError::Nothing`] if the level is not above the present one.
+/// [`ChangeError::TransitionRunning`], because a transition may add a node that does not support the level.
+/// [`ChangeError::Nothing`] if the level is not above the current one.
 pub fn raised(state: &ClusterState, level: FeatureLevel) -> Result<ClusterState, ChangeError> {
     if state.transition.is_some() {
         return Err(ChangeError::TransitionRunning);

@@ -1,14 +1,14 @@
-//! The buckets whose changes are listed.
+//! The buckets that have a change feed.
 
 use super::{ChangeError, ClusterState, Features};
 use crate::changes::FeedId;
 use starling_types::Bucket;
 
-/// The number of the field with them.
+/// Field number: the feed id of each such bucket.
 pub(super) const FEEDS: u32 = 40;
 
 impl Features {
-    /// The name of a bucket's list of changes; `None` if `changes` is off.
+    /// The id of a bucket's change feed. `None` if `changes` is off.
     pub fn feed(&self, bucket: &Bucket) -> Option<FeedId> {
         self.feeds.get(bucket).copied()
     }
@@ -29,10 +29,10 @@ impl Features {
     }
 }
 
-/// Switches `changes` on or off in the state that follows `state`. `next` has the other changes of that epoch.
+/// Switches `changes` on or off in the state after `state`. `next` holds that epoch's other edits.
 ///
 /// # Errors
-/// That of `next`. [`ChangeError::Nothing`] only if `changes` stays as it is too.
+/// The error in `next`. [`ChangeError::Nothing`] only if `changes` is also unchanged.
 pub fn with_changes(
     state: &ClusterState,
     next: Result<ClusterState, ChangeError>,
@@ -43,7 +43,7 @@ pub fn with_changes(
         return next;
     }
     let mut next = state.or_next(next)?;
-    // An epoch's number may come again after a forced recovery, or in a restored cluster. Its hash does not.
+    // Use the state's hash, because epoch numbers can repeat after a forced recovery or a restore.
     next.features.set_feed(bucket, is_on.then(|| FeedId(state.stamp().hash.to_be_bytes())));
     Ok(next)
 }

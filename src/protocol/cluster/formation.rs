@@ -6,9 +6,8 @@
 //!             ──▶ every listed node says that it promised the same hash ──▶ formed; serve
 //! ```
 //!
-//! A node that has formed always answers with the same promise, so one that was late, or crashed in
-//! between, can form later. All nodes can't confirm two different hashes, because each promises
-//! only one.
+//! A node that has formed keeps responding with the same promise, so a late or crashed node can still finish. Two
+//! different hashes can't both be confirmed, because each node promises only one.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +21,14 @@ use starling_types::{
     ReplicationFactor, Weight, Zone,
 };
 
-/// One founding node, as the list names it.
+/// An entry in the list of founding nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Founder {
-    /// Its name.
     pub id: NodeId,
-    /// `host:port` of its peer port.
+    /// `host:port` of the node's peer port.
     pub peer: String,
-    /// Its zone.
     pub zone: Zone,
-    /// Its share of the data.
+    /// The node's share of the data.
     pub weight: Weight,
 }
 
@@ -43,36 +40,34 @@ pub struct FoundingTerms {
     replication_factor: ReplicationFactor,
 }
 
-/// What a founding node tells the others.
+/// The message that founding nodes exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// The sender.
     pub from: NodeId,
-    /// Its data directory.
     pub incarnation: DataIncarnation,
-    /// Its settings.
     pub terms: FoundingTerms,
-    /// The formation it promised, or has formed.
+    /// The cluster that the sender has promised or formed.
     pub promised: Option<ClusterId>,
-    /// It has formed, and may be serving.
+    /// The sender has formed the cluster, and may be serving.
     pub is_formed: bool,
 }
 
-/// Why nodes can't form a cluster. Retrying does not help. If the cluster exists already, a node
-/// can wait until it is told the state.
+/// The nodes can't form a cluster, and retrying does not help. If the cluster already exists, a node can wait to be
+/// sent its state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
-    /// The lists differ.
+    /// The founding settings differ.
     #[error(
         "{0} was started with other initial_nodes, partitions or replication_factor, or its cluster has gone on without this \
          node. If {0} has ever served, keep its data directory, and start this node with --join. Otherwise give all \
          founding nodes the same settings, and start them again with empty data directories"
     )]
     OtherTerms(NodeId),
-    /// A name that is not on the list.
+    /// The sender is not a listed founder.
     #[error("{0} answers at the address of another node; correct initial_nodes")]
     Stranger(NodeId),
-    /// Promises differ: a data directory was exchanged while the cluster formed.
+    /// Promises differ: a data directory was replaced while the cluster formed.
     #[error(
         "{0} has promised another cluster than this node; if this cluster never served, empty the \
          data directories of all founding nodes and start them again"
@@ -82,12 +77,12 @@ pub enum FormationError {
     #[error(
         "{0} is in a cluster that was formed with another data directory of this node, which is \
          lost or was exchanged; put the right one back, or start this node with --rebuild, which \
-         takes everything in from the peers"
+         copies all data from the peers"
     )]
     FormedWithout(NodeId),
     /// The cluster that this node has promised exists already, but its ring has changed since, or a
     /// founder has lost its disk.
-    #[error("{0} is in the cluster that this node has promised, which has gone on since")]
+    #[error("{0} is in the cluster that this node has promised, but that cluster has changed since")]
     FormedSince(NodeId),
 }
 
@@ -107,9 +102,8 @@ impl FoundingTerms {
         &self.founders
     }
 
-    /// Epoch 1, once every incarnation is known. All nodes derive the same one. The cluster id is
-    /// the hash of all of it, tables included, so nodes whose software places replicas differently
-    /// can't form a cluster.
+    /// Derives epoch 1, once every incarnation is known. All nodes derive the same state. The cluster id is the hash of
+    /// that state, including its tables, so nodes whose software places replicas differently can't form a cluster.
     fn derive(
         &self,
         incarnations: &BTreeMap<NodeId, DataIncarnation>,
@@ -154,14 +148,14 @@ impl FoundingTerms {
     }
 }
 
-/// What is to be done next.
+/// The next step of the formation.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// Go on asking these nodes.
+    /// Keep polling these nodes.
     Ask(Vec<NodeId>),
-    /// Persist and fsync this promise, then tell [`Formation::promised`].
+    /// Persist and fsync this promise, then call [`Formation::promised`].
     Promise(ClusterId),
-    /// All have promised the same: this is epoch 1.
+    /// All founders made the same promise. Holds the state of epoch 1.
     Formed(Box<ClusterState>),
 }
 
@@ -173,7 +167,7 @@ pub struct Formation {
     /// The copied folders that the cluster begins with; usually none.
     folders: Folders,
     incarnations: BTreeMap<NodeId, DataIncarnation>,
-    /// The state that these incarnations make, once all are known.
+    /// The state of epoch 1, once all incarnations are known.
     derived: Option<Box<ClusterState>>,
     promises: BTreeMap<NodeId, ClusterId>,
     /// A node that has formed the cluster that this node has promised.
@@ -181,7 +175,7 @@ pub struct Formation {
 }
 
 impl Formation {
-    /// Begins, or goes on after a restart with what was `promised` before.
+    /// Starts the formation, or resumes it after a restart with the stored promise `promised`.
     pub fn new(
         me: NodeId,
         incarnation: DataIncarnation,
@@ -195,13 +189,13 @@ impl Formation {
         Self { me, terms, folders, incarnations, derived, promises, formed: None }
     }
 
-    /// Has the cluster begin with copied folders.
+    /// Makes the cluster start from copied folders.
     pub fn with_folders(self, folders: Folders) -> Self {
         let derived = self.terms.derive(&self.incarnations, &folders).map(Box::new);
         Self { folders, derived, ..self }
     }
 
-    /// What to tell the others.
+    /// This node's offer to the other founders.
     pub fn offer(&self) -> Offer {
         Offer {
             from: self.me.clone(),
@@ -218,10 +212,10 @@ impl Formation {
         self.formed.as_ref()
     }
 
-    /// Takes another node's offer.
+    /// Processes another node's offer.
     ///
     /// # Errors
-    /// [`FormationError`]: this cluster can't form, or not in this way any more.
+    /// [`FormationError`] if this formation can no longer succeed.
     pub fn take(&mut self, offer: &Offer) -> Result<(), FormationError> {
         if !self.terms.founders.iter().any(|founder| founder.id == offer.from) {
             return Err(FormationError::Stranger(offer.from.clone()));
@@ -254,7 +248,7 @@ impl Formation {
         self.promises.insert(self.me.clone(), promise);
     }
 
-    /// What is to be done next.
+    /// The caller's next step.
     pub fn next(&self) -> Next {
         let Some(state) = &self.derived else {
             return Next::Ask(self.others_without(|id| self.incarnations.contains_key(id)));
@@ -271,9 +265,8 @@ impl Formation {
         }
     }
 
-    /// All nodes can confirm a promise only if it is also this node's, and the hash of the present
-    /// incarnations: else it was made for a disk that is gone. This is checked before this node
-    /// promises, so that it does not promise in vain.
+    /// Every promise must match this node's promise and the hash of the current incarnations. Otherwise it was made for
+    /// a disk that is gone. Checking first keeps this node from wasting its only promise.
     fn check_promises(&self, offer: &Offer) -> Result<(), FormationError> {
         let derived = self.derived.as_ref().map(|state| state.cluster);
         let mine = self.promises.get(&self.me).copied();
@@ -293,8 +286,8 @@ impl Formation {
         }
     }
 
-    /// The nodes of a formed cluster may differ from its founders. If this node is one of them, its
-    /// promise tells whether they know its present data directory.
+    /// Handles an offer with different terms. A formed cluster's nodes may differ from its founders. If the offer lists
+    /// this node, this node's promise shows whether the cluster knows its current data directory.
     fn check_other_terms(&self, offer: &Offer) -> Result<(), FormationError> {
         let is_listed = offer.terms.founders.iter().any(|founder| founder.id == self.me);
         if !offer.is_formed || !is_listed {
@@ -436,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn another_list_is_refused() {
+    fn a_different_founder_list_is_rejected() {
         let mut a = formation("a", &terms(&["a", "b"]), 1);
         let b = formation("b", &terms(&["b"]), 2);
         assert_eq!(a.take(&b.offer()), Err(FormationError::OtherTerms(b.me.clone())));
@@ -452,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_goes_on_with_its_promise() {
+    fn a_restarted_node_keeps_its_promise() {
         let terms = terms(&["a", "b"]);
         let (mut a, mut b) = (formation("a", &terms, 1), formation("b", &terms, 2));
         a.take(&b.offer()).expect("same terms");

@@ -1,8 +1,8 @@
-//! Buckets whose keys lie together: in groups, each of which chooses its partition, or all of them in an exact bucket.
+//! Co-location of keys: the keys of a key group share a partition, and so do all keys of an exact bucket.
 //!
-//! That, and whether its values are documents, can only change while nobody holds a key of the bucket. So it takes two epochs. In the first one the bucket is
-//! *closed*: it takes no writes, and every node confirms that it holds nothing of it. The second one has the change.
-//! If it were enough to ask first and change then, what is written in between would be looked for in the wrong place.
+//! These settings, and `documents`, can change only while the bucket is empty. That takes two epochs. In the first, the
+//! bucket is *closed* to writes, and every node confirms that it has no data of the bucket. The second epoch applies
+//! the update. Without closing, a key written between the check and the update would end up in the wrong partition.
 
 use super::sites::refuse_other_kind;
 use super::{ChangeError, ClusterState};
@@ -13,7 +13,7 @@ use starling_types::{Bucket, GroupId, KeyPath, PartitionId, Separator, Token};
 /// The properties that only an empty bucket can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Arrangement {
-    /// What ends the group of a key.
+    /// The separator that ends a key group's prefix.
     pub separator: Option<Separator>,
     /// All keys lie in one partition, and share one history.
     pub is_exact: bool,
@@ -22,7 +22,7 @@ pub struct Arrangement {
 }
 
 impl Arrangement {
-    /// That of a bucket in a state.
+    /// The arrangement of `bucket` in `state`.
     pub fn of(state: &ClusterState, bucket: &Bucket) -> Self {
         let separator = state.features.separator(bucket).cloned();
         let has_documents = state.features.has_documents(bucket);
@@ -42,7 +42,7 @@ pub fn with_group(state: &ClusterState, bucket: &Bucket, group: ExactGroup) -> C
     next
 }
 
-/// Where a key lies on the ring: where its group or its exact bucket lies, if it has one.
+/// A key's token on the ring. All keys of a key group, or of an exact bucket, share one token.
 pub fn token_of(state: &ClusterState, path: &KeyPath) -> Token {
     if state.features.exact(&path.bucket).is_some() {
         return ring::token_of_key(&path.bucket, &[]);
@@ -54,7 +54,7 @@ pub fn token_of(state: &ClusterState, path: &KeyPath) -> Token {
     }
 }
 
-/// The partition of the one group to which all keys with a prefix belong; `None` if they may belong to several.
+/// The partition of the key group that contains all keys with `prefix`. `None` if they may span several key groups.
 pub fn partition_of_group(
     state: &ClusterState,
     bucket: &Bucket,
@@ -64,11 +64,11 @@ pub fn partition_of_group(
     Some(state.partitions.partition_of(ring::token_of_key(bucket, group)))
 }
 
-/// The state in which a bucket takes no writes.
+/// The next state, with the bucket closed to writes.
 ///
 /// # Errors
-/// [`ChangeError::TransitionRunning`]: nodes may come in that hold keys of it. [`ChangeError::Closed`] if it is closed
-/// already, and [`ChangeError::Dropping`].
+/// [`ChangeError::TransitionRunning`], because a transition may add nodes that hold keys of the bucket.
+/// [`ChangeError::Closed`] if it is already closed, and [`ChangeError::Dropping`] during its drop.
 pub fn closed(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
     if state.features.is_dropping(bucket) {
         return Err(ChangeError::Dropping(bucket.clone()));
@@ -80,20 +80,20 @@ pub fn closed(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, Cha
     if next.features.close(bucket) { Ok(next) } else { Err(ChangeError::Closed(bucket.clone())) }
 }
 
-/// The state in which a closed bucket takes writes again.
+/// The next state, with a closed bucket reopened.
 ///
 /// # Errors
-/// [`ChangeError::Nothing`] if it is not closed.
+/// [`ChangeError::Nothing`] if the bucket is not closed.
 pub fn opened(state: &ClusterState, bucket: &Bucket) -> Result<ClusterState, ChangeError> {
     let mut next = state.next();
     if next.features.open(bucket) { Ok(next) } else { Err(ChangeError::Nothing) }
 }
 
-/// The state in which a closed bucket has another arrangement, and takes writes again. All nodes have to have confirmed
-/// in this very state that they hold nothing of it.
+/// The next state, with a closed bucket rearranged and reopened. All nodes must have confirmed under `state` that they
+/// have no data of the bucket.
 ///
 /// # Errors
-/// [`ChangeError::Nothing`] if it is not closed, and [`ChangeError::Site`] if it is shared.
+/// [`ChangeError::Nothing`] if the bucket is not closed, and [`ChangeError::Site`] if it is shared.
 pub fn regrouped(
     state: &ClusterState,
     bucket: &Bucket,
@@ -104,7 +104,8 @@ pub fn regrouped(
     let mut next = opened(state, bucket)?;
     next.features.group(bucket, separator);
     next.features.set_documents(bucket, has_documents);
-    // The request that changes the kind drops these in its next step, and may end before that.
+    // Only exact buckets can have unique indexes. The request would drop them in its next step, but may be interrupted
+    // first.
     let mut indexes = state.features.indexes(bucket).to_vec();
     indexes.retain(|index| is_exact || !index.definition.is_unique());
     next.features.set_indexes(bucket, indexes);
@@ -131,7 +132,7 @@ mod tests {
     use starling_types::{FeatureLevel, Key};
 
     #[test]
-    fn groups_change_only_in_a_bucket_that_is_closed() {
+    fn key_groups_change_only_in_a_closed_bucket() {
         let bucket = Bucket::new("b").expect("valid");
         let path = |key: &str| {
             let key = Key::new(key.as_bytes().to_vec()).expect("valid");

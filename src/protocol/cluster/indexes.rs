@@ -1,4 +1,4 @@
-//! The indexes that buckets have.
+//! The index declarations in the cluster state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use super::{ChangeError, ClusterState, Features};
 use crate::index::{DeclaredIndex, IndexDefinition, IndexId, MOST_INDEXES};
 use starling_types::{Bucket, IndexName};
 
-/// The number of the field with them.
+/// Field number: each bucket's indexes.
 pub(super) const INDEXES: u32 = 41;
 
-/// A change of a bucket's indexes.
+/// An edit of a bucket's indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexChange {
-    /// Whether the indexes that it does not name are dropped.
+    /// Whether to drop the indexes that are not in `named`.
     pub drops_others: bool,
     /// `None` drops the index.
     pub named: BTreeMap<IndexName, Option<IndexDefinition>>,
-    /// The indexes whose builds have failed. If one is named, it is built again although its definition is the same.
+    /// The indexes whose builds failed. Naming one rebuilds it, even with an unchanged definition.
     pub failed: Vec<IndexId>,
 }
 
@@ -42,7 +42,7 @@ impl IndexChange {
             if let Some(definition) = definition.clone()
                 && all.iter().all(|it| it.name != *name)
             {
-                // An epoch's number may come again after a forced recovery. Its hash does not.
+                // Use the state's hash, because epoch numbers can repeat after a forced recovery.
                 let id = IndexId::new(name, &definition, state.stamp().hash);
                 all.push(DeclaredIndex { name: name.clone(), id, definition });
             }
@@ -88,10 +88,11 @@ impl Features {
     }
 }
 
-/// Changes a bucket's indexes in the state that follows `state`. `next` has the other changes of that epoch.
+/// Edits a bucket's indexes in the state after `state`. `next` holds that epoch's other edits.
 ///
 /// # Errors
-/// The error in `next`, and those of [`IndexChange::applied`]. [`ChangeError::Nothing`] only if the indexes stay too.
+/// The error in `next`, or any error of [`IndexChange::applied`]. [`ChangeError::Nothing`] only if the indexes are also
+/// unchanged.
 pub fn with_indexes(
     state: &ClusterState,
     next: Result<ClusterState, ChangeError>,

@@ -1,4 +1,4 @@
-//! Invitations: each lets one new node have its key certified, once.
+//! Single-use invitations. Each lets one new node obtain a certificate for its key.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,22 @@ use serde::{Deserialize, Serialize};
 use super::{ChangeError, Features};
 use starling_types::{InvitationId, NodeId};
 
-/// The number of the field with them.
+/// Field number: the invitations.
 const INVITATIONS: u32 = 7;
 
-/// How many there can be at a time.
 const MAX_INVITATIONS: usize = 1_000;
 
 /// For how long an invitation can be used, in ms.
 pub const INVITED_FOR_MS: u64 = 3_600_000;
 
-/// What the cluster knows of an invitation.
+/// An invitation, as stored in the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invited {
-    /// The node that it is for.
+    /// The invited node.
     pub node: NodeId,
-    /// The public half of its key.
+    /// The invitation's public key.
     pub key: [u8; 32],
-    /// Until when it can be used, in ms since 1970.
+    /// The expiry, in ms since 1970.
     pub expires_ms: u64,
     /// The hash of the key that was certified.
     pub used_for: Option<[u8; 32]>,
@@ -32,23 +31,23 @@ pub struct Invited {
 /// Why an invitation can't be made or used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvitationError {
-    /// It has certified another key.
+    /// The invitation was already used for another key.
     #[error("this invitation was used already; make a new one with: starling cluster invite")]
     Used,
-    /// It is unknown, or too old.
+    /// The invitation is unknown or has expired.
     #[error(
         "this invitation has expired: each is good for an hour; make a new one with: starling cluster invite"
     )]
     Expired,
-    /// Nobody needs so many.
+    /// The limit on invitations is reached.
     #[error(
-        "there are {MAX_INVITATIONS} invitations, which is the most; wait until some have expired"
+        "there are {MAX_INVITATIONS} invitations, which is the limit; wait until some have expired"
     )]
     TooMany,
 }
 
 impl Features {
-    /// The invitations, also those that were used.
+    /// All invitations, including used ones.
     pub fn invitations(&self) -> BTreeMap<InvitationId, Invited> {
         self.get(INVITATIONS).unwrap_or_default()
     }
@@ -73,7 +72,8 @@ impl Features {
         Ok(())
     }
 
-    /// Spends an invitation on one key. Whoever asks for the same key again has not heard the answer.
+    /// Uses up an invitation for one key. A retry with the same key succeeds, because the first response may have been
+    /// lost.
     ///
     /// # Errors
     /// [`InvitationError`].

@@ -1,6 +1,5 @@
-//! Data that nodes have left from earlier layouts. A node has to drop it before it may hold it
-//! again, unless a whole vnode comes back: that keeps its data (correctness, section 7, rules 14
-//! and 15).
+//! Leftover data from earlier layouts. A node must drop such data before it is assigned the same keys again. The
+//! exception is a whole vnode, which keeps its data when reassigned (correctness, section 7, rules 14 and 15).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use crate::ring::Table;
 use starling_types::{Bucket, DataIncarnation, NodeId, PartitionId, ReplicationFactor};
 
 impl ClusterState {
-    /// What nodes hold now and will not hold after a transition.
+    /// The data that nodes hold now and will not hold after the transition.
     pub(super) fn left_behind(&self, transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let mut left: BTreeMap<(NodeId, ReplicationFactor, Option<Bucket>), Former> =
@@ -51,11 +50,9 @@ impl ClusterState {
         left.into_values().collect()
     }
 
-    /// Records of buckets that move to another table, in vnodes that wait to be dropped whole, or
-    /// did until this transition. Such a vnode may be assigned again, for other buckets, before it
-    /// is dropped. Then it keeps its data, and the records of the moved buckets have to be dropped
-    /// separately. If the state did not list them, their keys would be purged elsewhere, and come
-    /// back from there.
+    /// Lists the records of moved buckets inside vnodes that are waiting to be dropped, or were until this transition.
+    /// If such a vnode is reassigned first, it keeps its data, so those records need their own entry to be dropped.
+    /// Without one, keys purged elsewhere could be resurrected from that vnode.
     pub(super) fn left_within(&self, former: &[Former], transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let of_bucket = |vnodes: &Former, bucket: &Bucket| Former {
@@ -70,8 +67,7 @@ impl ClusterState {
         left.collect()
     }
 
-    /// Records that an aborted transition has copied into vnodes that stay: those of buckets that
-    /// were to come from other tables.
+    /// The records of moving buckets that an aborted transition has copied into vnodes that stay.
     pub(super) fn brought_in_vain(&self, transition: &Transition) -> Vec<Former> {
         let mut brought = Vec::new();
         for (bucket, from) in Moves::of(self).buckets(transition) {
@@ -79,7 +75,7 @@ impl ClusterState {
             let (Some(present), Some(next)) = (self.table(to), transition.table(to)) else {
                 continue;
             };
-            debug_assert_ne!(from, to, "it was to move");
+            debug_assert_ne!(from, to, "a moved bucket changes its table");
             for node in self.nodes.iter().filter(|node| self.may_live(node)) {
                 let stays = transition.node(&node.id);
                 if stays.is_none_or(|after| after.incarnation != node.incarnation) {
@@ -102,8 +98,8 @@ impl ClusterState {
         brought
     }
 
-    /// Such records in vnodes that wait again to be dropped whole: they may be assigned again
-    /// before that.
+    /// Like `brought_in_vain`, for vnodes that are again waiting to be dropped. They may be reassigned before that
+    /// happens.
     pub(super) fn brought_to_resumed(&self, transition: &Transition) -> Vec<Former> {
         let moved = Moves::of(self).buckets(transition);
         let brought = transition.resumed.iter().flat_map(|vnodes| {

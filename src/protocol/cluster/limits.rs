@@ -3,7 +3,7 @@
 use super::{ChangeError, ClusterState, Features};
 use starling_types::{Bucket, Limit, Limits};
 
-/// The number of the field with the limits of buckets.
+/// Field number: each bucket's limits.
 pub(super) const LIMITS: u32 = 42;
 
 impl Features {
@@ -37,7 +37,7 @@ impl Features {
     }
 }
 
-/// Sets a bucket's limits in the state that follows `state`. `next` has the other changes of that epoch.
+/// Sets a bucket's limits in the state after `state`. `next` holds that epoch's other edits.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::Nothing`] is returned only if the limits do not change either.

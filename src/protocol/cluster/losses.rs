@@ -1,4 +1,4 @@
-//! What a change would lose with the nodes that it gives up.
+//! Checks whether declaring nodes dead could lose data.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ impl Change {
     }
 }
 
-/// Refuses the loss of these nodes if fewer than half of some partition's replicas are left and whole.
+/// Rejects the loss of these nodes if some partition would keep fewer than half of its replicas complete.
 ///
 /// # Errors
 /// [`ChangeError::MayLose`].

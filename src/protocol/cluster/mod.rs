@@ -1,10 +1,9 @@
 //! The cluster state: one versioned document that says who is in the cluster and who holds what
 //! (correctness, section 7).
 //!
-//! [`formation`] makes its first version, epoch 1, from a list that all founding nodes share.
-//! [`change`] derives possible next versions from the present one, and the [`register`] decides,
-//! once for each epoch, which of them it has. Messages carry a [`StateStamp`], so that nodes with
-//! different states never work together.
+//! [`formation`] creates epoch 1 from a list that all founding nodes share. [`change`] derives candidates for the next
+//! epoch, and the [`register`] chooses exactly one. Messages carry a [`StateStamp`], so that nodes with different
+//! states never work together.
 
 mod bucket;
 pub mod change;

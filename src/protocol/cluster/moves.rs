@@ -1,4 +1,4 @@
-//! What a transition moves.
+//! The data that a transition moves.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::state::{ClusterNode, ClusterState, Transition};
 use crate::ring::Table;
 use starling_types::{Bucket, ReplicationFactor};
 
-/// What moves from one set of tables to the next.
+/// The differences between the current tables and the next ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Moves<'a>(&'a ClusterState);
 

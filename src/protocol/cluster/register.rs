@@ -1,16 +1,15 @@
-//! Which state the next epoch has: one instance of single-decree Paxos for each (Lamport, *Paxos
-//! Made Simple*, 2001; correctness, section 7, rule 6).
+//! Decides each epoch's state with one instance of single-decree Paxos (Lamport, *Paxos Made Simple*, 2001;
+//! correctness, section 7, rule 6).
 //!
 //! ```text
 //! proposer                        voters of the present epoch
-//!   Prepare(ballot)       ─────▶  promise to take nothing lower; tell what was accepted
+//!   Prepare(ballot)       ─────▶  promise to reject lower ballots; report any accepted state
 //!   Accept(ballot, state) ─────▶  accept, unless a higher ballot was promised
-//!   a majority accepted: decided; told to everybody
+//!   a majority accepted: the state is decided, and sent to all nodes
 //! ```
 //!
-//! An instance is named by the stamp of the present state, so two nodes that vote in one agree on
-//! what the next state follows. A voter has its promise or acceptance on disk before it answers,
-//! and keeps it until the decided state is on disk.
+//! An instance is identified by the current state's stamp, so its voters agree on the preceding state. A voter persists
+//! its promise or acceptance before it responds, and keeps it until the decided state is on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,49 +24,47 @@ use starling_types::NodeId;
 pub struct Ballot {
     /// Higher than any that the proposer has seen.
     pub round: u64,
-    /// Who makes the attempt.
     pub proposer: NodeId,
-    /// Drawn at random for each attempt: a node may make several at once, and remembers none of
-    /// them when it is started again.
+    /// Random for each attempt, because a node may run several at once and forgets them on restart.
     pub attempt: u64,
 }
 
-/// What a proposer asks of a voter.
+/// A proposer's request to a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Promise to take nothing lower.
+    /// Promise to reject lower ballots.
     Prepare(Ballot),
     /// Accept this state.
     Accept(Ballot, Box<ClusterState>),
 }
 
-/// What a voter answers.
+/// A voter's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Vote {
-    /// It promises, and has accepted this before.
+    /// The voter promises, and reports any proposal that it accepted earlier.
     Promised(Option<(Ballot, Box<ClusterState>)>),
-    /// It has accepted.
+    /// The voter has accepted the state.
     Accepted,
-    /// It has promised a higher one.
+    /// The voter has promised this higher ballot.
     Outbid(Ballot),
 }
 
-/// A voter's part in one instance, as it is persisted.
+/// A voter's persistent state in one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acceptor {
-    /// The state that the instance follows.
+    /// The state whose successor is being decided.
     pub base: StateStamp,
     promised: Option<Ballot>,
     accepted: Option<(Ballot, Box<ClusterState>)>,
 }
 
 impl Acceptor {
-    /// One that has promised nothing.
+    /// Creates an acceptor that has promised nothing.
     pub const fn new(base: StateStamp) -> Self {
         Self { base, promised: None, accepted: None }
     }
 
-    /// One with what it had promised and accepted.
+    /// Restores an acceptor from its stored promise and acceptance.
     pub const fn restored(
         base: StateStamp,
         promised: Option<Ballot>,
@@ -76,17 +73,17 @@ impl Acceptor {
         Self { base, promised, accepted }
     }
 
-    /// What it has accepted.
+    /// The accepted state, if any.
     pub fn accepted(&self) -> Option<&ClusterState> {
         self.accepted.as_ref().map(|(_, state)| &**state)
     }
 
-    /// The highest round that it has seen.
+    /// The round of the highest promised ballot, or 0.
     pub fn round(&self) -> u64 {
         self.promised.as_ref().map_or(0, |ballot| ballot.round)
     }
 
-    /// Answers a proposer. The answer may be sent only once this acceptor is on disk.
+    /// Handles a proposer's request. Persist the acceptor before sending the vote.
     pub fn vote(&mut self, ask: Ask) -> Vote {
         let ballot = match &ask {
             Ask::Prepare(ballot) | Ask::Accept(ballot, _) => ballot,
@@ -107,16 +104,16 @@ impl Acceptor {
     }
 }
 
-/// Where a proposal stands.
+/// The status of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed {
-    /// More answers are needed.
+    /// More votes are needed.
     Waiting,
     /// Ask all voters to accept this.
     Accept(Box<ClusterState>),
     /// This is the next state.
     Decided(Box<ClusterState>),
-    /// This attempt can no longer succeed; one with a higher round than this may.
+    /// The attempt has failed. A retry needs a round above this one.
     Lost(u64),
 }
 
@@ -149,17 +146,17 @@ impl Proposal {
         }
     }
 
-    /// What to ask all voters first.
+    /// The first request to send to all voters.
     pub fn prepare(&self) -> Ask {
         Ask::Prepare(self.ballot.clone())
     }
 
-    /// What to ask all voters after [`Proposed::Accept`].
+    /// The request to send to all voters after [`Proposed::Accept`].
     pub fn accept(&self) -> Ask {
         Ask::Accept(self.ballot.clone(), self.value.clone())
     }
 
-    /// A voter's answer to the present question.
+    /// Records a voter's response in the current phase.
     pub fn take(&mut self, from: &NodeId, vote: Vote) -> Proposed {
         if !self.voters.contains(from) {
             return Proposed::Waiting;
@@ -181,7 +178,7 @@ impl Proposal {
         self.stand()
     }
 
-    /// A voter did not answer.
+    /// Records that a voter did not respond.
     pub fn failed(&mut self, from: &NodeId) -> Proposed {
         self.failed.entry(from.clone()).or_default();
         self.stand()

@@ -1,8 +1,8 @@
 //! A new cluster from copied data directories (correctness, section 11, rule 7).
 //!
-//! The folders form a cluster as new nodes do. Its first state takes buckets, features and tables from the newest state
-//! among them. A node that holds records outside its new vnodes is listed as their former holder, so that it pushes
-//! them before it drops them.
+//! The copied directories (*folders*) form a cluster as new nodes do. The first state inherits buckets, features and
+//! tables from the newest state among them. A node with records outside its new vnodes is listed as their former
+//! holder, so that it hands them over before dropping them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,32 +13,32 @@ use super::formation::{Founder, FoundingTerms};
 use super::{ClusterNode, ClusterState, Former};
 use starling_types::{Bucket, NodeId, PartitionId, ReplicationFactor, VnodeId, Weight};
 
-/// What an operator asks for with `--new-cluster`.
+/// The options of `--new-cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCluster {
     /// The same on all nodes. A directory is renewed once for each name.
     pub name: String,
-    /// Nodes of the old cluster whose folders take no part.
+    /// Nodes of the old cluster whose folders are left out.
     pub missing: BTreeSet<NodeId>,
     /// The folders may have different layouts, or ages more than `gc_grace` apart.
     pub accepts_differences: bool,
 }
 
-/// What a copied data directory brings into a new cluster.
+/// A summary of a copied data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedFolder {
-    /// Its last state in the old cluster, without addresses.
+    /// The directory's last state in the old cluster, without addresses.
     pub state: ClusterState,
-    /// The vnodes of which it has records, in ascending order.
+    /// The vnodes that have records, in ascending order.
     pub held: Vec<VnodeId>,
-    /// When it last heard of a write in the old cluster, in ms since 1970. Unknown below feature level 2.
+    /// When the node last heard of a write in the old cluster, in ms since 1970. Unknown below feature level 2.
     pub written_ms: Option<u64>,
 }
 
-/// What a data directory keeps of `--new-cluster`.
+/// A data directory's persistent record of `--new-cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// What was asked for.
+    /// The operator's options.
     pub asked: NewCluster,
     /// The directory had belonged to another cluster. False for one that was empty.
     pub is_copy: bool,
@@ -83,7 +83,8 @@ fn newest<'a>(folders: impl Iterator<Item = &'a CopiedFolder>) -> Option<&'a Clu
 }
 
 impl NewCluster {
-    /// The terms and the folders of the new cluster. `found` has the nodes that were found so far, and `me` among them.
+    /// Computes the founding terms and folders of the new cluster. `found` has the nodes discovered so far, including
+    /// `me`.
     ///
     /// # Errors
     /// [`RenewalError`].
@@ -118,8 +119,8 @@ impl NewCluster {
         Ok((FoundingTerms::new(founders, base.partitions, base.replication_factor), folders))
     }
 
-    /// The newest state, and its nodes that are not missing. Only nodes of a state are asked for a newer one, so the
-    /// result does not depend on which other nodes happen to be found.
+    /// Finds the newest state, and its nodes that are not declared missing. The search only follows nodes that a state
+    /// lists, so the result does not depend on which other nodes were discovered.
     fn needed<'a>(
         &self,
         me: &NodeId,
@@ -156,7 +157,7 @@ fn refuse_differences(folders: &Folders, gc_grace: Duration) -> Result<(), Renew
     Ok(())
 }
 
-/// Gives a first state what it takes over from the folders. Does nothing if there are none.
+/// Fills in the parts of the first state that come from the folders. Does nothing without folders.
 pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     let Some(base) = newest(folders.values()) else { return };
     state.tables = base.tables_after(&state.nodes, &base.buckets, &BTreeMap::new());
@@ -173,7 +174,7 @@ pub(super) fn inherit(state: &mut ClusterState, folders: &Folders) {
     state.former = former;
 }
 
-/// What a node holds that belongs elsewhere in the new state.
+/// The node's data that belongs on other nodes or in other tables in the new state.
 fn to_push(state: &ClusterState, node: &ClusterNode, folder: &CopiedFolder) -> Vec<Former> {
     let old = &folder.state;
     let next = old.transition.iter().flat_map(|transition| transition.buckets.keys());

@@ -1,18 +1,18 @@
-//! Certificates that no node accepts any more, though they have not expired.
+//! Certificates that were revoked before their expiry.
 
 use std::collections::BTreeMap;
 
 use super::{ChangeError, Features};
 use starling_types::Serial;
 
-/// The number of the field with them.
+/// Field number: the revoked certificates.
 const REVOKED: u32 = 6;
 
-/// How many there can be: each change of the cluster state sends them all.
+/// Limited, because every update of the cluster state sends the whole list.
 const MAX_REVOKED: usize = 10_000;
 
 impl Features {
-    /// The revoked certificates, each with the time when it expires, in ms since 1970. After that it is forgotten.
+    /// The revoked certificates with their expiries, in ms since 1970. Expired ones are eventually removed.
     pub fn revoked(&self) -> BTreeMap<Serial, u64> {
         self.get(REVOKED).unwrap_or_default()
     }

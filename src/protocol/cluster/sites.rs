@@ -10,18 +10,18 @@ use super::groups::Arrangement;
 use super::{ChangeError, ClusterState, Features};
 use starling_types::{Bucket, ClusterId, SiteName};
 
-/// The number of the field with the sites.
+/// Field number: the sites.
 pub(super) const SITES: u32 = 44;
 
 /// How many other sites a cluster knows at most.
 pub const MOST_SITES: usize = 7;
 
-/// The way to reach a site.
+/// The URLs and credentials for connecting to a site.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteAddress {
     /// At least one.
     pub urls: Vec<String>,
-    /// The certificate authorities of its HTTP ports, in PEM.
+    /// The certificate authorities of the site's HTTP ports, in PEM.
     pub ca: Option<String>,
     /// A token of that cluster.
     pub token: Option<String>,
@@ -36,11 +36,10 @@ impl fmt::Debug for SiteAddress {
 /// Another cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
-    /// Its id, which never changes.
+    /// The cluster's id, which never changes.
     pub cluster: ClusterId,
-    /// The way to reach it.
     pub address: SiteAddress,
-    /// Rises whenever all keys have to be pulled again.
+    /// Incremented whenever all keys have to be pulled again.
     pub copies: u64,
 }
 
@@ -48,7 +47,7 @@ pub struct Site {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sites {
     known: BTreeMap<SiteName, Site>,
-    /// An emptied list stays: a cluster that has shared a bucket is never new to it again.
+    /// Empty lists are kept, to record that the bucket was once shared.
     lists: BTreeMap<Bucket, BTreeSet<SiteName>>,
 }
 
@@ -157,7 +156,7 @@ impl Sites {
         self.lists.values_mut().for_each(|list| list.retain(|other| other != name));
     }
 
-    /// Has all keys pulled again from one site, or with `None` from all.
+    /// Triggers a new full pull from one site, or with `None` from all sites.
     pub fn copy_again(&mut self, only: Option<&SiteName>) {
         let sites = self.known.iter_mut().filter(|(name, _)| only.is_none_or(|only| only == *name));
         sites.for_each(|(_, site)| site.copies += 1);
@@ -185,7 +184,7 @@ impl Features {
 /// The other sites of a bucket, with their cluster ids.
 pub type SiteList = BTreeMap<SiteName, ClusterId>;
 
-/// A new list of a bucket's sites, and the facts under which the added sites were checked.
+/// A bucket's new site list, with the conditions under which the added sites were checked.
 #[derive(Clone, Debug)]
 pub struct SiteListChange {
     /// The list at the time of the check.
@@ -196,7 +195,7 @@ pub struct SiteListChange {
     pub has_documents: bool,
 }
 
-/// Sets a bucket's sites in the state that follows `state`. `next` has the other changes of that epoch.
+/// Sets a bucket's sites in the state after `state`. `next` holds that epoch's other edits.
 ///
 /// # Errors
 /// The error in `next`. [`ChangeError::EpochChanged`] if the check of the added sites no longer holds.

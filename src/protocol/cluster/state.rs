@@ -14,54 +14,50 @@ use starling_types::{
     PartitionId, RecoveryNumber, ReplicationFactor, VnodeId, Weight, Zone,
 };
 
-/// A node's part in the layout.
+/// A node's role in the layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// It holds replicas, and votes.
+    /// Holds replicas, and votes.
     Member,
-    /// It gives its replicas away. It votes until the transition that sends it away is finished.
+    /// Hands over its replicas. Votes until the transition that removes it has finished.
     Leaving,
-    /// Gone for good in a forced recovery: it neither votes nor is asked for anything.
+    /// Removed by a forced recovery. Does not vote, and gets no requests.
     Lost,
 }
 
 /// One node of the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterNode {
-    /// Its name.
     pub id: NodeId,
-    /// The data directory that it was listed with. A node of this name with another one neither
-    /// votes nor serves.
+    /// The node's registered data directory. With any other directory, the node neither votes nor serves.
     pub incarnation: DataIncarnation,
-    /// `host:port` of its peer port.
+    /// `host:port` of the node's peer port.
     pub peer: String,
-    /// Its zone.
     pub zone: Zone,
-    /// Its share of the data.
+    /// The node's share of the data.
     pub weight: Weight,
-    /// Its part in the layout.
     pub role: Role,
 }
 
 impl ClusterNode {
-    /// As the ring places it.
+    /// The node as an input to ring placement.
     pub fn member(&self) -> Member {
         Member { id: self.id.clone(), zone: self.zone.clone(), weight: self.weight }
     }
 }
 
-/// How far a transition is (correctness, section 7, rules 10 to 13).
+/// The phase of a transition (correctness, section 7, rules 10 to 13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransitionPhase {
-    /// Reads use the old sets, writes need their level in both; new replicas copy the bulk of the
-    /// data.
+    /// Reads use the old replica sets. Writes must meet their consistency level in both the old and the new sets. New
+    /// replicas copy the bulk of the data.
     Prepare,
-    /// Reads too need their level in both; each new replica compares with every old one.
+    /// Reads must also meet their level in both sets. Each new replica compares its data with every old one.
     Switch,
 }
 
 impl TransitionPhase {
-    /// As the API names it.
+    /// The phase's name in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Prepare => "prepare",
@@ -70,55 +66,52 @@ impl TransitionPhase {
     }
 }
 
-/// Names a transition. The epoch alone would not do: a forced recovery may go back to an earlier
-/// epoch than a surviving node has reached, so one epoch may begin two transitions.
+/// Identifies a transition. The epoch alone is not unique, because a forced recovery may return to an earlier epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransitionId {
     /// Compared before the epoch.
     pub recovery: RecoveryNumber,
-    /// The epoch that began it.
+    /// The epoch in which the transition began.
     pub begun: Epoch,
 }
 
-/// A change of who holds what, under way.
+/// A running change of the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transition {
-    /// The epoch that began it.
+    /// The epoch in which the transition began.
     pub begun: Epoch,
-    /// How far it is.
     pub phase: TransitionPhase,
-    /// The nodes afterwards, in the order of their ids; those that are new among them are joining.
+    /// The nodes after the transition, including joining ones, sorted by id.
     pub nodes: Vec<ClusterNode>,
-    /// The tables afterwards, in the order of their replication factors.
+    /// The tables after the transition, sorted by replication factor.
     pub tables: Vec<Table>,
-    /// The buckets afterwards.
+    /// The bucket properties after the transition.
     pub buckets: BTreeMap<Bucket, BucketProperties>,
     /// Nodes of the old sets whose processes will never run again.
     pub dead: BTreeSet<NodeId>,
-    /// Members that it sends away.
+    /// The members that the transition removes.
     pub leaving: BTreeSet<NodeId>,
-    /// Vnodes that were waiting to be dropped and are to be held again: they keep actor and data.
+    /// Vnodes that were reassigned while waiting to be dropped. They keep their actor and data.
     pub resumed: Vec<Former>,
 }
 
-/// What a node held in an earlier layout and has not yet dropped (rule 15).
+/// Data that a node held in an earlier layout and has not yet dropped (rule 15).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Former {
-    /// The node.
     pub node: NodeId,
-    /// Its data directory.
+    /// The node's data directory.
     pub incarnation: DataIncarnation,
     /// The replication factor of the table.
     pub table: ReplicationFactor,
-    /// The bucket, if only its records are to be dropped from vnodes that the node keeps; `None`:
-    /// whole vnodes.
+    /// If set, only this bucket's records are dropped, and the node keeps the vnodes. Otherwise whole vnodes are
+    /// dropped.
     pub bucket: Option<Bucket>,
-    /// Which partitions.
+    /// In ascending order.
     pub partitions: Vec<PartitionId>,
 }
 
 impl Former {
-    /// Whether this is (part of) a vnode of that name.
+    /// Whether this entry covers all or part of `vnode`.
     pub fn has(&self, vnode: VnodeId) -> bool {
         self.table == vnode.table && self.partitions.binary_search(&vnode.partition).is_ok()
     }
@@ -127,9 +120,8 @@ impl Former {
 /// One version of the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
-    /// Which cluster.
     pub cluster: ClusterId,
-    /// How often it was recovered by force; compared before the epoch.
+    /// The number of forced recoveries. Compared before the epoch.
     pub recovery: RecoveryNumber,
     /// The version of this document.
     pub epoch: Epoch,
@@ -137,47 +129,45 @@ pub struct ClusterState {
     pub layout_version: LayoutVersion,
     /// How many partitions the ring has.
     pub partitions: PartitionCount,
-    /// N of the cluster.
+    /// The cluster's default replication factor (N).
     pub replication_factor: ReplicationFactor,
-    /// In the order of their ids.
+    /// Sorted by id.
     pub nodes: Vec<ClusterNode>,
-    /// One for each replication factor in use, in their order.
+    /// One table for each replication factor in use, in ascending order.
     pub tables: Vec<Table>,
     /// Buckets with properties of their own.
     pub buckets: BTreeMap<Bucket, BucketProperties>,
-    /// The change that is under way.
+    /// The running transition.
     pub transition: Option<Box<Transition>>,
     /// Data from earlier layouts that has yet to be dropped; sorted.
     pub former: Vec<Former>,
-    /// What release 0.1.0 does not know.
+    /// The fields added after release 0.1.0.
     pub features: Features,
 }
 
-/// What every peer message says of its sender's state (rule 1).
+/// Identifies a cluster state. Every peer message carries its sender's stamp (rule 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StateStamp {
-    /// Which cluster.
     pub cluster: ClusterId,
     /// Compared before the epoch.
     pub recovery: RecoveryNumber,
-    /// Which version.
     pub epoch: Epoch,
-    /// Of the whole document.
+    /// The hash of the whole state.
     pub hash: u64,
 }
 
 /// How a peer's state compares with this node's (rule 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The same document.
+    /// The states are identical.
     Same,
-    /// The peer is behind: tell it.
+    /// The peer is behind: send it this node's state.
     Behind,
-    /// The peer is ahead: adopt first.
+    /// The peer is ahead: adopt its state first.
     Ahead,
     /// Another cluster altogether: refuse.
     Foreign,
-    /// The same epoch and another document: refuse, alarm, never adopt.
+    /// Same epoch but different content: reject the request, raise an alarm, and never adopt the state.
     Forked,
 }
 
@@ -196,12 +186,12 @@ impl StateStamp {
 }
 
 impl Transition {
-    /// The node of this name afterwards.
+    /// Looks up a node in the layout after the transition.
     pub fn node(&self, id: &NodeId) -> Option<&ClusterNode> {
         find(&self.nodes, id)
     }
 
-    /// The table for a replication factor afterwards, if it will be in use.
+    /// Looks up a table in the layout after the transition.
     pub fn table(&self, factor: ReplicationFactor) -> Option<&Table> {
         self.tables.iter().find(|table| table.factor() == factor)
     }
@@ -219,7 +209,7 @@ impl ClusterState {
         }
     }
 
-    /// Which transition runs, if one does. A forced recovery ends the one before it.
+    /// The id of the running transition. A transition never outlasts a forced recovery.
     pub fn transition_id(&self) -> Option<TransitionId> {
         let id = |transition: &Transition| TransitionId {
             recovery: self.recovery,
@@ -228,12 +218,12 @@ impl ClusterState {
         self.transition.as_deref().map(id)
     }
 
-    /// The node of this name, as the present sets know it.
+    /// Looks up a node in the current layout.
     pub fn node(&self, id: &NodeId) -> Option<&ClusterNode> {
         find(&self.nodes, id)
     }
 
-    /// All nodes that are sent requests: the present ones that may live, and those that join.
+    /// All nodes that get requests: current nodes that are neither lost nor dead, and joining nodes.
     pub fn all_nodes(&self) -> impl Iterator<Item = &ClusterNode> {
         let present = self.nodes.iter().filter(|node| self.may_live(node));
         present.chain(self.joining())
@@ -250,7 +240,7 @@ impl ClusterState {
         node.role != Role::Lost && !is_dead
     }
 
-    /// The nodes that the running transition brings in.
+    /// The nodes that the running transition adds.
     pub fn joining(&self) -> impl Iterator<Item = &ClusterNode> {
         let after = self.transition.iter().flat_map(|transition| &transition.nodes);
         after.filter(|node| {
@@ -258,8 +248,8 @@ impl ClusterState {
         })
     }
 
-    /// The voters for the next epoch (rule 6): members, and those that the running transition sends
-    /// away. The dead count as well: the size of a majority does not depend on who lives.
+    /// The voters for the next epoch (rule 6): members, and the nodes that the running transition removes. Dead nodes
+    /// count too, because the size of a majority must not depend on who is alive.
     pub fn voters(&self) -> impl Iterator<Item = &ClusterNode> {
         let sent_away = self.transition.as_ref().map(|transition| &transition.leaving);
         self.nodes.iter().filter(move |node| match node.role {
@@ -279,37 +269,36 @@ impl ClusterState {
         self.table(self.replication_factor).expect("a state always has the table of its N")
     }
 
-    /// How many replicas the keys of a bucket have, as the present sets have it.
+    /// A bucket's replication factor in the current layout.
     pub fn factor_of(&self, bucket: &Bucket) -> ReplicationFactor {
         self.buckets.get(bucket).and_then(|own| own.n).unwrap_or(self.replication_factor)
     }
 
-    /// How many replicas the keys of a bucket have after the running transition; as now if none
-    /// runs.
+    /// A bucket's replication factor after the running transition, or the current one without a transition.
     pub fn next_factor_of(&self, bucket: &Bucket) -> ReplicationFactor {
         let Some(transition) = &self.transition else { return self.factor_of(bucket) };
         transition.buckets.get(bucket).and_then(|own| own.n).unwrap_or(self.replication_factor)
     }
 
-    /// Where a key lies now.
+    /// A key's vnode in the current layout.
     pub fn vnode_of(&self, path: &KeyPath) -> VnodeId {
         let partition = self.partitions.partition_of(token_of(self, path));
         VnodeId { table: self.factor_of(&path.bucket), partition }
     }
 
-    /// Where a key lies after the running transition.
+    /// A key's vnode after the running transition.
     pub fn next_vnode_of(&self, path: &KeyPath) -> VnodeId {
         VnodeId { table: self.next_factor_of(&path.bucket), ..self.vnode_of(path) }
     }
 
-    /// Whether some node has yet to drop data of this partition, from any table: a bucket may have
-    /// moved from one to another. Nothing of the partition is purged until then.
+    /// Whether some node has yet to drop data of this partition, which blocks purging it. Checks all tables, because a
+    /// bucket may have moved between them.
     pub fn has_former(&self, partition: PartitionId) -> bool {
         self.former.iter().any(|former| former.partitions.binary_search(&partition).is_ok())
     }
 }
 
-/// The node of this name in a list in the order of ids.
+/// Finds a node in a list that is sorted by id.
 pub(super) fn find<'a>(nodes: &'a [ClusterNode], id: &NodeId) -> Option<&'a ClusterNode> {
     nodes.binary_search_by(|node| node.id.cmp(id)).ok().map(|at| &nodes[at])
 }

@@ -1,6 +1,7 @@
-//! The callers that the cluster knows: those with a token, and those with a client's certificate.
+//! The cluster's registered callers, identified by a token or a client certificate.
 //!
-//! Each node has a token of its own with all rights, in a file on its machine. It comes with the node, and goes with it.
+//! Each node has its own token with all rights, in a file on its machine. That token is added and removed with the
+//! node.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,34 +18,34 @@ use starling_types::{
     RENEWAL_SINCE, Right, Rights, TokenId,
 };
 
-/// The number of the field with them.
+/// Field number: the tokens.
 const TOKENS: u32 = 5;
 
-/// The number of the field with their tenancies.
+/// Field number: the tokens' tenancies.
 const TENANCIES: u32 = 43;
 
-/// How many there can be: every node has all of them in memory, and each change of the cluster state sends them.
+/// Limited, because every node keeps all tokens in memory and every update of the cluster state sends them.
 const MAX_TOKENS: usize = 1_000;
 
-/// How long those that have expired are kept at least, in ms: a week.
+/// How long expired tokens are normally kept: a week.
 const EXPIRED_FOR_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
-/// How many valid tokens can have one name: the old one, and the one that replaces it.
+/// Two valid tokens may share a name, to allow rotation.
 const MOST_OF_ONE_NAME: usize = 2;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
-/// Who a token belongs to.
+/// The owner of a token.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Holder {
-    /// Whoever it was made for.
+    /// A named client.
     Named(CallerName),
-    /// Whoever administers this node's machine.
+    /// The administrator of this node's machine.
     Node(NodeId),
 }
 
 impl Holder {
-    /// The name of its tokens.
+    /// The display name of the holder's tokens.
     pub fn name(&self) -> Cow<'_, str> {
         match self {
             Self::Named(name) => name.as_str().into(),
@@ -53,43 +54,40 @@ impl Holder {
     }
 }
 
-/// What a caller may do.
+/// A caller's permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Which kinds of work.
     rights: Rights,
-    /// In which buckets.
+    /// The buckets to which the rights apply.
     buckets: Vec<BucketPattern>,
-    /// It has its own field of the cluster state, because the bytes of a released field never change.
+    /// Stored in a separate field of the cluster state, because the encoding of a released field never changes.
     #[serde(skip)]
     tenancy: Tenancy,
 }
 
-/// The options that keep a token's holder apart from other tenants. Since feature level 3.
+/// The options that isolate a token's holder from other tenants. Since feature level 3.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenancy {
     /// All tokens of one name have the same limits.
     pub limits: Limits,
-    /// The rights hold only for keys that begin with this.
+    /// The rights apply only to keys with this prefix.
     pub prefix: Option<String>,
-    /// The names and figures of other buckets are hidden. Always true with a prefix.
+    /// The names and statistics of other buckets are hidden. Always true with a prefix.
     pub is_isolated: bool,
 }
 
 /// One caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenEntry {
-    /// Who it is.
     pub holder: Holder,
-    /// What its token is recognised by.
+    /// The hash against which a presented token is checked.
     pub hash: TokenHash,
-    /// What it may do.
     pub grant: Grant,
-    /// Until when, in ms since 1970; `None`: without end.
+    /// The expiry in ms since 1970, if any.
     pub expires_ms: Option<u64>,
-    /// The name in the client's certificate that stands for the token.
+    /// A client certificate with this name can be used instead of the token.
     pub certificate: Option<CallerName>,
-    /// When it was made, in ms since 1970.
+    /// The creation time, in ms since 1970.
     pub created_ms: u64,
 }
 
@@ -98,14 +96,14 @@ pub struct TokenEntry {
 #[serde(from = "BTreeMap<TokenId, Arc<TokenEntry>>", into = "BTreeMap<TokenId, Arc<TokenEntry>>")]
 pub struct Tokens {
     entries: BTreeMap<TokenId, Arc<TokenEntry>>,
-    /// The ids of those that have a certificate. Of two with the same one, the one that is valid for longer.
+    /// Token ids by certificate name. If two tokens share a name, the one that expires later wins.
     by_certificate: BTreeMap<CallerName, TokenId>,
 }
 
-/// Why tokens were not changed.
+/// A rejected update of the tokens.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The rights and the buckets don't go together.
+    /// The grant is invalid.
     #[error(transparent)]
     Grant(#[from] GrantError),
     /// Too many tokens have the name.
@@ -117,39 +115,39 @@ pub enum TokenError {
     /// Another token has the certificate.
     #[error("the certificate {0} belongs to another token already; revoke that one first")]
     CertificateTaken(CallerName),
-    /// There is none with this id.
-    #[error("there is no token {0}; GET /v1/tokens lists those there are")]
+    /// No token has this id.
+    #[error("there is no token {0}; GET /v1/tokens lists all tokens")]
     Unknown(TokenId),
-    /// Nobody could make another one.
+    /// Without an admin token, nobody could create another one.
     #[error("{0} is the last token with admin; make another one with admin first")]
     LastAdmin(TokenId),
-    /// There are too many.
-    #[error("there are {MAX_TOKENS} tokens, which is the most; revoke those that nobody needs")]
+    /// The limit on tokens is reached.
+    #[error("there are {MAX_TOKENS} tokens, which is the limit; revoke unused tokens")]
     TooMany,
 }
 
-/// Why rights and buckets make no [`Grant`].
+/// An invalid [`Grant`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GrantError {
-    /// Administrators see everything.
-    #[error("admin holds for all buckets: give \"buckets\": [\"*\"], or leave admin out")]
+    /// The admin right can't be limited to some buckets.
+    #[error("admin applies to all buckets: give \"buckets\": [\"*\"], or leave admin out")]
     AdminOfSome,
-    /// It would be good for nothing.
-    #[error("`buckets` names none; name some, or give [\"*\"] for all")]
+    /// A grant without buckets would allow nothing.
+    #[error("`buckets` is empty; list some buckets, or give [\"*\"] for all")]
     NoBuckets,
-    /// More than anybody can keep an eye on.
+    /// The list of patterns is too long to review.
     #[error(
-        "`buckets` has more than {} patterns; use beginnings of names, as in logs-*",
+        "`buckets` has more than {} patterns; use prefixes, as in logs-*",
         Grant::MAX_BUCKETS
     )]
     TooManyBuckets,
-    /// An administrator could make itself another token.
+    /// An administrator could escape isolation by creating another token.
     #[error("admin sees everything: leave out prefix and isolated, or leave admin out")]
     IsolatedAdmin,
     /// An empty prefix is likely a variable that was not set, and would allow all keys.
     #[error("a prefix has 1 to {} bytes; leave it out to allow all keys", Grant::MAX_PREFIX_BYTES)]
     Prefix,
-    /// Records don't know their writer.
+    /// Stored bytes can't be attributed to a token, because records don't name their writer.
     #[error("only a bucket can have the limit stored_bytes; set it on the token's buckets")]
     Quota,
 }
@@ -158,7 +156,7 @@ impl Grant {
     const MAX_BUCKETS: usize = 100;
     const MAX_PREFIX_BYTES: usize = 256;
 
-    /// Checks that they go together.
+    /// Validates the combination of rights and buckets.
     ///
     /// # Errors
     /// [`GrantError`].
@@ -175,7 +173,7 @@ impl Grant {
         Ok(Self { rights, buckets, tenancy: Tenancy::default() })
     }
 
-    /// Confines it to the keys with a prefix, or only hides other buckets from it.
+    /// Hides other buckets from the holder. With `prefix`, also confines the holder to keys with that prefix.
     ///
     /// # Errors
     /// [`GrantError`].
@@ -190,12 +188,12 @@ impl Grant {
         Ok(self)
     }
 
-    /// Its limits, its prefix, and whether it is isolated.
+    /// The grant's limits, prefix and isolation.
     pub const fn tenancy(&self) -> &Tenancy {
         &self.tenancy
     }
 
-    /// Everything.
+    /// All rights in all buckets.
     pub fn all() -> Self {
         Self {
             rights: Rights::all(),
@@ -204,40 +202,37 @@ impl Grant {
         }
     }
 
-    /// Whether it allows this kind of work at all.
+    /// Whether the grant includes this right, in any bucket.
     pub fn has(&self, right: Right) -> bool {
         self.rights.have(right)
     }
 
-    /// Whether it holds in a bucket.
+    /// Whether the grant applies to a bucket.
     pub fn is_for(&self, bucket: &Bucket) -> bool {
         self.buckets.iter().any(|pattern| pattern.has(bucket))
     }
 
-    /// Whether it holds in every bucket.
+    /// Whether the grant applies to every bucket.
     pub fn is_for_all(&self) -> bool {
         self.buckets.iter().any(BucketPattern::is_all)
     }
 
-    /// The rights.
     pub const fn rights(&self) -> &Rights {
         &self.rights
     }
 
-    /// The buckets.
     pub fn buckets(&self) -> &[BucketPattern] {
         &self.buckets
     }
 }
 
 impl TokenEntry {
-    /// Whether it has expired.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 
-    /// Whether somebody should renew it: less than 14 days and less than a quarter of its life are left. Tokens for a
-    /// day or less are meant to expire. The alert `StarlingTokenExpires` has the same rule.
+    /// Whether the token is due for renewal: less than 14 days and less than a quarter of its lifetime are left. Tokens
+    /// for a day or less are meant to expire. The alert `StarlingTokenExpires` has the same rule.
     pub fn expires_soon(&self, now_ms: u64) -> bool {
         let Some(expires_ms) = self.expires_ms.filter(|_| !self.is_expired(now_ms)) else {
             return false;
@@ -246,12 +241,12 @@ impl TokenEntry {
         life_ms > DAY_MS && expires_ms - now_ms < (14 * DAY_MS).min(life_ms / 4)
     }
 
-    /// Whether it is valid for longer than another token.
+    /// Whether this token expires later than `other`.
     pub fn outlives(&self, other: &Self) -> bool {
         self.expires_ms.unwrap_or(u64::MAX) > other.expires_ms.unwrap_or(u64::MAX)
     }
 
-    /// What people call it.
+    /// The display name.
     pub fn name(&self) -> String {
         self.holder.name().into_owned()
     }
@@ -314,12 +309,11 @@ impl Tokens {
         Ok(())
     }
 
-    /// The entry with this id.
     pub fn get(&self, id: TokenId) -> Option<&Arc<TokenEntry>> {
         self.entries.get(&id)
     }
 
-    /// The entry that a token proves; `None` if it was revoked, or never there.
+    /// Verifies a token and returns its entry. `None` if the token is unknown, revoked or has a wrong secret.
     pub fn proven_by(&self, token: &BearerToken) -> Option<&Arc<TokenEntry>> {
         self.get(token.id()).filter(|entry| entry.hash.is_of(token))
     }
@@ -330,23 +324,23 @@ impl Tokens {
         self.get(id).map(|entry| (id, entry))
     }
 
-    /// All of them, in the order of their ids.
+    /// All entries, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = (TokenId, &Arc<TokenEntry>)> {
         self.entries.iter().map(|(id, entry)| (*id, entry))
     }
 
-    /// The token of a node's machine.
+    /// A node's admin token.
     pub fn of_node(&self, node: &NodeId) -> Option<AdminToken> {
         let is_its = |entry: &TokenEntry| matches!(&entry.holder, Holder::Node(of) if of == node);
         let found = self.iter().find(|(_, entry)| is_its(entry));
         found.map(|(id, entry)| AdminToken { id, hash: entry.hash })
     }
 
-    /// Adds one, and removes expired tokens that have its name or certificate. Other expired tokens stay for a while if
-    /// there is space, so that their holders are told why they are refused.
+    /// Adds a token, and removes expired tokens with the same name or certificate. Other expired tokens stay for a
+    /// while if there is space, so that their holders get a precise error.
     ///
     /// # Errors
-    /// [`TokenError`] if its name or certificate is taken, or if there are too many.
+    /// [`TokenError`] if the name or certificate is taken, or if there are too many tokens.
     pub fn add(
         &mut self,
         id: TokenId,
@@ -390,10 +384,10 @@ impl Tokens {
         Ok(())
     }
 
-    /// Removes one. A node whose own token is removed makes itself a new one.
+    /// Removes a token. A node whose admin token is removed creates a new one.
     ///
     /// # Errors
-    /// [`TokenError::Unknown`]. [`TokenError::LastAdmin`] if nobody but its holder could make another one at `now_ms`.
+    /// [`TokenError::Unknown`]. [`TokenError::LastAdmin`] for the last valid admin token, unless a node owns it.
     pub fn revoke(&mut self, id: TokenId, now_ms: u64) -> Result<(), TokenError> {
         let revoked = self.get(id).ok_or(TokenError::Unknown(id))?;
         let is_admin =
@@ -406,7 +400,7 @@ impl Tokens {
         Ok(())
     }
 
-    /// Sets the token of a node's machine, in place of the one before.
+    /// Sets or replaces a node's admin token.
     pub fn set_admin(&mut self, node: &NodeId, token: AdminToken, now_ms: u64) {
         let before = self.of_node(node);
         if before == Some(token) {
@@ -451,10 +445,10 @@ impl Features {
         &self.tokens
     }
 
-    /// Changes them.
+    /// Applies `change` to the tokens.
     ///
     /// # Errors
-    /// That of `change`; then nothing is changed.
+    /// Any error of `change`. The tokens are then unchanged.
     pub fn change_tokens<E>(
         &mut self,
         change: impl FnOnce(&mut Tokens) -> Result<(), E>,
@@ -474,7 +468,7 @@ impl Features {
 }
 
 impl ClusterState {
-    /// Without the tokens of machines whose nodes are gone for good.
+    /// Removes the admin tokens of nodes that have left the cluster.
     pub(super) fn without_strangers(mut self) -> Self {
         let (nodes, transition) = (&self.nodes, &self.transition);
         let is_there = |id: &NodeId| {
@@ -485,12 +479,12 @@ impl ClusterState {
             tokens.retain_nodes(is_there);
             Ok::<(), ChangeError>(())
         });
-        kept.expect("leaving out is always possible");
+        kept.expect("removing tokens cannot fail");
         self
     }
 }
 
-/// A state in which these nodes' machines have these tokens. Below the level that it takes, nothing changes.
+/// Sets these nodes' admin tokens. Does nothing if the feature level is too low for tokens.
 pub fn with_admins(
     mut state: ClusterState,
     admins: &BTreeMap<NodeId, AdminToken>,
@@ -547,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_tokens_leave_a_full_table() {
+    fn expired_tokens_are_evicted_from_a_full_table() {
         let mut tokens = Tokens::default();
         let mut add = |id: usize, created_ms| {
             let entry = TokenEntry {
@@ -564,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_with_tokens_comes_back_whole_and_older_levels_have_none() {
+    fn a_state_with_tokens_round_trips_and_older_levels_have_none() {
         let ada = entry("ada", of(Right::Read, "logs-*").expect("they fit"));
         assert_eq!(with(&formed(), 1, &ada), Err(ChangeError::LevelTooLow));
         let state = raised(&formed(), FeatureLevel::new(1)).expect("higher");
@@ -580,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn administrators_see_all_buckets_or_are_none() {
+    fn the_admin_right_requires_all_buckets() {
         assert_eq!(of(Right::Admin, "carts"), Err(GrantError::AdminOfSome));
         assert!(of(Right::Admin, "*").is_ok_and(|grant| grant.has(Right::Write)));
         let readers = of(Right::Read, "logs-*").expect("they fit");

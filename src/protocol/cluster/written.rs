@@ -1,8 +1,8 @@
-//! How a cluster state is written, in messages and on disk, and for its hash.
+//! The encoding of a cluster state, for messages, for the disk and for its hash.
 //!
-//! At feature level 0 it is as release 0.1.0 writes it. From level 1 on, tagged fields follow. The top
-//! bit of the replication factor, which is 16 at most, says whether they do. Fields that a release does
-//! not know are kept as they are, so every node computes the same hash.
+//! Feature level 0 uses the encoding of release 0.1.0. From level 1 on, tagged fields follow. The top bit of the
+//! replication factor marks their presence; it is free because the factor is at most 16. Unknown fields are preserved,
+//! so every node computes the same hash.
 
 use std::fmt;
 
@@ -79,11 +79,11 @@ impl<'de> Visitor<'de> for Fields {
             former: next(&mut from)?,
             features: if factor & HAS_MORE == 0 { <_>::default() } else { next(&mut from)? },
         };
-        if places_keys(&state) { Ok(state) } else { Err(A::Error::custom("its tables do not fit")) }
+        if places_keys(&state) { Ok(state) } else { Err(A::Error::custom("the tables of the cluster state do not match its partitions, nodes or n")) }
     }
 }
 
-/// Whether there is the table of its N, and every table has the ring's partitions and names nodes of its own layout.
+/// Whether the main table exists, and every table has the ring's partition count and names only nodes of its layout.
 fn places_keys(state: &ClusterState) -> bool {
     let fits = |table: &Table, nodes: &[ClusterNode]| {
         let is_known = |id| find(nodes, id).is_some();

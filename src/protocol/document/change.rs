@@ -1,4 +1,4 @@
-//! Applies a write to the fields of a state. The write was checked against the shown JSON before.
+//! Applies a write to the fields of a state. The caller has already validated the write against the visible JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,8 @@ impl Field {
         }
     }
 
-    /// Changes an object that shows `before`, so that it shows `after`. Equal fields stay, so concurrent writes of them count.
+    /// Turns an object from `before` into `after`. Equal fields are left untouched, so that concurrent writes to them
+    /// take effect.
     pub fn replace(&mut self, before: &Fields, after: &Fields, at: WriteTime) {
         self.make_object(at);
         for name in before.keys().filter(|name| !after.contains_key(*name)) {
@@ -43,14 +44,15 @@ impl Field {
         }
     }
 
-    /// Removes all that is here and below. Shares stay and are cut: their slots may be adding to them elsewhere.
+    /// Clears this field and its descendants. Counter shares are cut instead of removed, because their slots may be
+    /// incrementing them on other replicas.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.shares.iter_mut().for_each(CounterShare::cut_to_its_end);
         self.clear_children();
     }
 
-    /// Drops the shares of the writer's own slot that are cut to their end, and the fields that are left empty.
+    /// Drops the writer's own fully cut shares, and any fields that become empty.
     pub fn tidy(&mut self, own: SlotId) {
         self.shares.retain(|share| share.first.slot != own || !share.is_cut_to_its_end());
         self.children.retain(|_, child| {
@@ -118,7 +120,7 @@ impl Field {
         }
     }
 
-    /// An element that is there already gets a new entry, so that a concurrent `remove` does not take it out.
+    /// An existing element gets a new entry, so that it survives a concurrent `remove`.
     fn change_elements(&mut self, removed: &BTreeSet<String>, added: &[String], at: WriteTime) {
         self.keep_only(Shape::Array);
         self.entries.retain_mut(|entry| match &mut entry.item {

@@ -1,4 +1,4 @@
-//! The bytes of a state. Equal states have equal bytes, and no other bytes are accepted.
+//! The canonical encoding of a state. Equal states have equal bytes, and non-canonical input is rejected.
 //!
 //! ```text
 //! state   = format (1), slots, field, receipts           a list is its length and its items
@@ -7,7 +7,7 @@
 //! entry   = write, kind, the item's texts
 //! share   = first write, sum, cut, repeats (time, amount)
 //! receipt = write, key (16 bytes), request (8 bytes), sender (none, or 8 bytes), increments (path (8 bytes), amount, result)
-//! write   = the place of its slot in the list, time
+//! write   = the index of its slot in the list, time
 //! ```
 //!
 //! Times within a slot are written as their distance from the slot's time.
@@ -32,7 +32,6 @@ const WHOLE_ARRAY: u8 = 3;
 const ADDED: u8 = 4;
 
 impl DocumentState {
-    /// Its bytes.
     pub fn encode(&self) -> Vec<u8> {
         let slots = self.slots.iter().map(|(id, slot)| (*id, slot.time)).collect();
         let mut writer = StateWriter { out: Vec::with_capacity(256), slots };
@@ -47,7 +46,7 @@ impl DocumentState {
         writer.out
     }
 
-    /// Reads what [`Self::encode`] has written.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
     /// [`Malformed`] for all other bytes.
@@ -144,7 +143,8 @@ impl StateWriter {
         let slot_time = self.write_time(share.first);
         for RunningSum { time, total } in [share.sum, share.cut] {
             self.number(slot_time - time);
-            // The lower half as a signed number, and what is left. That is 0 for all usual totals.
+            // Write the low 64 bits as a signed number, then the remainder, which is 0 for any total that fits into an
+            // i64.
             self.signed(total as i64);
             self.signed((total.wrapping_sub((total as i64).into()) >> 64) as i64);
         }

@@ -15,9 +15,9 @@ use starling_types::{ActorId, Lifespan, Ttl};
 /// The replica that mints a version.
 #[derive(Clone, Copy, Debug)]
 pub struct DocumentWriter {
-    /// The actor of its vnode.
+    /// The actor of the replica's vnode.
     pub actor: ActorId,
-    /// A random number. It names the actor's slot, if the document has none yet.
+    /// A random id for the actor's slot, used if the actor has no slot in the document yet.
     pub new_slot: u64,
     /// In ms since 1970.
     pub now_ms: u64,
@@ -45,9 +45,10 @@ enum DocumentChange {
 /// The response to a write that was done before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replay {
-    /// As the first attempt has told them.
+    /// The counters that the first attempt returned.
     pub counters: Counters,
-    /// The document is exactly what the client has written. Otherwise the client must get no context that holds.
+    /// Whether the document is still exactly as the client wrote it. If not, the client must not get a matching
+    /// context.
     pub is_current: bool,
 }
 
@@ -60,12 +61,12 @@ pub struct DocumentDraft {
     fields: Fields,
     /// In ms since 1970, with 0 for never; `None` if the key has no value.
     expires_ms: Option<u64>,
-    /// Before the first write.
+    /// The size before the first write.
     size_before: DocumentSize,
 }
 
 impl DocumentWrite {
-    /// Parses what a client has sent.
+    /// Parses a client's write.
     ///
     /// # Errors
     /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].
@@ -98,7 +99,7 @@ impl DocumentWrite {
         Self { intent, sender, ..self }
     }
 
-    /// Whether it is a PUT or a DELETE, which can also replace a value that is no document.
+    /// Whether this is a PUT or a DELETE. These can also replace a value that is not a document.
     pub const fn is_whole(&self) -> bool {
         matches!(self.change, DocumentChange::Put(_) | DocumentChange::Delete)
     }
@@ -112,7 +113,8 @@ impl DocumentWrite {
     }
 }
 
-/// Whether a document is still as the client with this context has read it. The context of a key without a value is empty.
+/// Whether the document is unchanged since the read that returned `context`. A key without a value has an empty
+/// context.
 ///
 /// The record has to cover the context too. Otherwise the client has seen writes that are still to arrive here, and a PUT
 /// would count them twice.
@@ -127,7 +129,7 @@ impl DocumentDraft {
     /// Joins the versions of a record. The new version has to replace exactly these.
     ///
     /// # Errors
-    /// [`DocumentError::NoObject`] if a value of the record is no state.
+    /// [`DocumentError::NoObject`] if a value of the record is not a document state.
     pub fn open(record: &Record, writer: DocumentWriter) -> Result<Self, DocumentError> {
         let state =
             DocumentState::of_record(record, writer.now_ms).map_err(|_| DocumentError::NoObject)?;
@@ -205,12 +207,13 @@ impl DocumentDraft {
         Ok(counters)
     }
 
-    /// The new version. A deleted document is a value that expires at once, because its state still removes what it has seen.
+    /// Returns the new version. A deleted document is stored as an expired value, because joins still need its state to
+    /// remove the writes that it has seen.
     ///
     /// # Errors
     /// [`DocumentError::TooLarge`] if the writes have enlarged the JSON beyond a limit. `most_bytes` is `max_value_bytes`.
     pub fn finish(mut self, most_bytes: usize) -> Result<New, DocumentError> {
-        // A concurrent DELETE may have removed the root marker of a document that lives on.
+        // A concurrent DELETE may have removed the root marker of a document that still exists.
         if self.expires_ms.is_some() && self.state.root_markers().next().is_none() {
             let at = self.next_time();
             self.state.root.make_object(at);
@@ -236,7 +239,7 @@ impl DocumentDraft {
         own.max_by_key(|(_, slot)| slot.time).map_or(self.writer.new_slot, |(id, _)| *id)
     }
 
-    /// Takes a time in the writer's slot that is later than all times in the state.
+    /// Advances the writer's slot past all times in the state, and returns the new time.
     fn next_time(&mut self) -> WriteTime {
         let latest = self.state.slots.values().map(|slot| slot.time).max().unwrap_or(0);
         let time = self.writer.now_ms.saturating_mul(1_000).max(latest.saturating_add(1));

@@ -1,4 +1,4 @@
-//! Parses an edit, and refuses one that is wrong whatever the key holds.
+//! Parses an edit, and does the checks that don't depend on the stored value.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +13,13 @@ use crate::causality::Value;
 const EDIT: SourceKind = SourceKind {
     name: "an edit",
     advice: r#"send one such as {"increment": {"/visits": 1}}"#,
-    // A value is two levels down in an edit, and at least one in the document.
+    // A value is nested two levels deep in an edit, but as little as one level in the document.
     most_levels: MOST_LEVELS + 1,
     // Six operations take an object.
     most_objects: MOST_OBJECTS + 6,
 };
 
-/// Operations on one JSON object, which all happen or none.
+/// Atomic operations on one JSON object.
 #[derive(Clone, Debug, Default)]
 pub struct DocumentEdit {
     /// No path contains another, so their order does not matter.
@@ -39,7 +39,7 @@ pub(super) struct Pointer {
 #[derive(Clone, Debug)]
 pub(super) enum PathAction {
     Increment(i64),
-    /// Takes out all elements of `removed`, which has the added ones too, and then appends `added`.
+    /// Removes all elements in `removed`, then appends `added`. `removed` includes the added elements.
     Elements {
         removed: BTreeSet<String>,
         added: Vec<String>,
@@ -62,7 +62,7 @@ fn invalid<T>(why: String) -> Result<T, DocumentError> {
     Err(DocumentError::Invalid(why))
 }
 
-/// The body of an edit or a document, which have no metadata and no encoding.
+/// Returns the body of an edit or a document. Rejects metadata and a content encoding.
 pub(super) fn plain_body(value: &Value) -> Result<&[u8], DocumentError> {
     if value.meta.is_empty() && value.content_encoding.is_none() {
         return Ok(&value.body);
@@ -97,7 +97,7 @@ impl DocumentEdit {
         {
             return Err(DocumentLimit::Bytes.into());
         }
-        // In their order, a path is followed by those that it contains.
+        // In sorted order, a path is directly followed by its descendants.
         let mut pairs = edit.actions.keys().zip(edit.actions.keys().skip(1));
         match pairs.find(|(outer, inner)| inner.names.starts_with(&outer.names)) {
             Some((outer, inner)) => {
@@ -115,7 +115,7 @@ impl DocumentEdit {
         Self::parse(plain_body(value)?)
     }
 
-    /// Whether it has `at_least` or `at_most`.
+    /// Whether the edit has `at_least` or `at_most`.
     pub fn has_bounds(&self) -> bool {
         !self.bounds.is_empty()
     }
@@ -156,7 +156,7 @@ impl DocumentEdit {
         };
         match (self.actions.get_mut(&path), action) {
             (None, action) => drop(self.actions.insert(path, action)),
-            // Operations come in the order of their names, so this is a `remove` after an `add`.
+            // Operations are processed in alphabetical order, so this is a `remove` after an `add`.
             (
                 Some(PathAction::Elements { removed, .. }),
                 PathAction::Elements { removed: more, .. },
@@ -176,7 +176,7 @@ impl DocumentEdit {
 }
 
 impl PathAction {
-    /// The length of the values that the result is sure to hold.
+    /// The size of the values that this action writes, as a lower bound on the result's size.
     fn written_bytes(&self) -> usize {
         match self {
             Self::Set(value) => value.length(),
@@ -242,7 +242,7 @@ impl Pointer {
         (parents, last)
     }
 
-    /// The text of the path's first names, for an error.
+    /// The path's first `names` segments, for an error message.
     pub fn start(&self, names: usize) -> String {
         let end = self.text.match_indices('/').nth(names).map_or(self.text.len(), |(at, _)| at);
         shortened(&self.text[..end])

@@ -14,10 +14,10 @@ struct SeenSlots<'a> {
 }
 
 impl DocumentState {
-    /// Joins the versions of a record, as they read at this time, in ms since 1970.
+    /// Joins the versions of a record. Expiry is checked against `now_ms`.
     ///
     /// # Errors
-    /// A value of the record is no state.
+    /// A value of the record is not a document state.
     pub fn of_record(record: &Record, now_ms: u64) -> Result<Self, Malformed> {
         let (mut states, mut expired) = (Vec::new(), Vec::new());
         for version in record.versions() {
@@ -35,7 +35,6 @@ impl DocumentState {
         Ok(Self::join_all(states))
     }
 
-    /// Joins states.
     pub fn join_all(states: impl IntoIterator<Item = Self>) -> Self {
         let mut states = states.into_iter().peekable();
         let mut joined = states.next().unwrap_or_default();
@@ -59,10 +58,12 @@ impl DocumentState {
     }
 }
 
-/// Clears the expired states that are no part of the document with these root markers, so that they only remove what they hold.
+/// Clears the expired states that do not belong to the document with these root markers. In a join, a cleared state
+/// only removes data.
 ///
-/// A state is a part if it has one of the markers, or expired after one was written. Then its own markers count too. Otherwise
-/// the document was begun again after the state had ended. Each state comes with its expiry, in ms since 1970.
+/// A state belongs to the document if it has one of the markers, or expired after one was written. Its own markers then
+/// count too. Otherwise the document was recreated after the state expired. Each state is paired with its expiry, in ms
+/// since 1970.
 fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<WriteTime>) {
     let mut ended = Vec::from_iter(expired);
     loop {
@@ -78,10 +79,10 @@ fn clear_ended(expired: &mut [(u64, DocumentState)], mut markers: BTreeSet<Write
 
 /// An entry or a share.
 trait FieldPart {
-    /// The write that made it, and its place among the parts of that write.
+    /// The write that created this part, and the part's index within that write.
     fn id(&self) -> (WriteTime, u64);
 
-    /// Joins what another sibling has made of the same part.
+    /// Joins another sibling's copy of the same part.
     fn join(&mut self, other: Self);
 }
 

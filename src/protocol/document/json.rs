@@ -1,7 +1,7 @@
-//! JSON in one form: no white space, fields sorted by their bytes, the fewest escapes, and numbers as they were written.
+//! Canonical JSON: no white space, fields sorted by their bytes, minimal escapes, and numbers kept as written.
 //!
-//! All members of an exact bucket compute these bytes, so the form never changes. `serde_json` decides what is valid. Its
-//! `Value` is not used, because that would round numbers.
+//! All members of an exact bucket must compute the same bytes, so this form never changes. `serde_json` validates the
+//! input. Its `Value` is not used, because it would round numbers.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ impl Json {
         }
     }
 
-    /// How many objects and arrays are within one another.
+    /// The nesting depth of objects and arrays.
     pub fn levels(&self) -> usize {
         match self {
             Self::Scalar(_) => 0,
@@ -45,7 +45,7 @@ impl Json {
         }
     }
 
-    /// The length of its text.
+    /// The length of the canonical text.
     pub fn length(&self) -> usize {
         let mut length = 0;
         self.write(&mut |part| length += part.len());
@@ -94,14 +94,14 @@ pub(super) fn text_of(fields: &Fields) -> String {
     text
 }
 
-/// The length of that text.
+/// The length of an object's canonical text.
 pub(super) fn length_of(fields: &Fields) -> usize {
     let mut length = 0;
     write_object(fields, &mut |part| length += part.len());
     length
 }
 
-/// How many objects are within an object, outside arrays.
+/// Counts the nested objects, except those inside arrays.
 pub(super) fn objects_in(fields: &Fields) -> usize {
     let objects =
         |value: &Json| if let Json::Object(inner) = value { 1 + objects_in(inner) } else { 0 };
@@ -128,12 +128,12 @@ fn write_string(string: &str, out: &mut impl FnMut(&str)) {
 
 /// A kind of JSON object that clients send.
 pub(super) struct SourceKind {
-    /// Names it in errors.
+    /// The name used in error messages.
     pub name: &'static str,
-    /// The advice for JSON of another type.
+    /// The advice given if the JSON is not an object.
     pub advice: &'static str,
     pub most_levels: usize,
-    /// Outside arrays, with the object itself.
+    /// Counts the root object, but not objects inside arrays.
     pub most_objects: usize,
 }
 
@@ -157,7 +157,7 @@ pub(super) fn parse_object(source: &[u8], kind: &SourceKind) -> Result<Fields, D
     Err(invalid(format!("this is {other}; {}", kind.advice)))
 }
 
-/// Checks the limits that bound the depth and the memory of the walk through valid JSON.
+/// Checks the limits that bound the parser's recursion and memory. `text` must be valid JSON.
 fn check_shape(text: &str, kind: &SourceKind) -> Result<(), DocumentLimit> {
     let (mut level, mut outermost_array) = (0, None);
     let (mut outside_arrays, mut in_element) = (0, 0);
@@ -183,7 +183,7 @@ fn check_shape(text: &str, kind: &SourceKind) -> Result<(), DocumentLimit> {
     Ok(())
 }
 
-/// How many objects and arrays are within one another in valid JSON.
+/// The nesting depth of valid JSON.
 fn levels_of(text: &str) -> usize {
     let levels = outside_strings(text).scan(0_usize, |level, byte| {
         match byte {
@@ -278,7 +278,7 @@ impl<'a> ValidJson<'a> {
     }
 }
 
-/// The start of a client's text, for an error.
+/// Truncates a client's text for an error message.
 pub(super) fn shortened(text: &str) -> String {
     match text.char_indices().nth(200) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -286,7 +286,7 @@ pub(super) fn shortened(text: &str) -> String {
     }
 }
 
-/// The same in quotes.
+/// Truncates and quotes a client's text for an error message.
 pub(super) fn quoted(text: &str) -> String {
     format!("{:?}", shortened(text))
 }

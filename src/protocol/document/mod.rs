@@ -5,7 +5,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `json.rs` | parses JSON, and writes it in one form |
+//! | `json.rs` | parses JSON, and writes its canonical form |
 //! | `edit.rs`, `plain.rs` | parse an edit, and apply it to plain JSON |
 //! | `state.rs`, `codec.rs` | the parts of a state, the JSON that they show, and their bytes |
 //! | `join.rs`, `receipts.rs` | join siblings, and count a repeated increment once |
@@ -38,16 +38,17 @@ pub use state::DocumentState;
 
 use starling_types::Bucket;
 
-/// The most paths of an edit.
+/// The maximum number of paths in an edit.
 pub const MOST_PATHS: usize = 100;
 
-/// The most objects and arrays within one another, with the document itself.
+/// The maximum nesting depth of objects and arrays, including the root.
 pub const MOST_LEVELS: usize = 32;
 
 /// No write makes the JSON of a document longer than this.
 pub const MOST_DOCUMENT_BYTES: usize = 1 << 20;
 
-/// The most objects of a document outside its arrays, and of one element of an array. A parsed object takes kilobytes.
+/// The maximum number of objects outside a document's arrays, and also within each array element. A parsed object takes
+/// kilobytes.
 pub const MOST_OBJECTS: usize = 10_000;
 
 /// The longest JSON that is parsed. It leaves room for white space, and for documents that merges have enlarged.
@@ -62,12 +63,12 @@ pub type Counters = BTreeMap<String, i64>;
 /// The meaning of a write's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WriteKind {
-    /// It is the key's new value, or a tombstone.
+    /// The key's new value, or a tombstone.
     #[default]
     Whole,
-    /// It is the JSON of a [`DocumentEdit`].
+    /// The JSON of a [`DocumentEdit`].
     Edit,
-    /// It is ignored: the document only gets a new expiry.
+    /// The value is ignored: the document only gets a new expiry.
     Touch,
 }
 
@@ -76,10 +77,10 @@ pub enum WriteKind {
 /// Exact buckets store these, so variants are only added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum DocumentError {
-    /// The request is wrong, whatever the key holds.
+    /// The request is invalid regardless of the stored value.
     #[error("{0}")]
     Invalid(String),
-    /// The bucket takes no edits.
+    /// The bucket does not support edits.
     #[error(
         "bucket {0} takes no edits; if it is empty, run `starling bucket set {0} --documents true`. Otherwise use a document \
          bucket or an exact one"
@@ -88,7 +89,7 @@ pub enum DocumentError {
     /// The stored value can't be edited.
     #[error("the key's value is not a JSON object, so it can't be edited; replace it with a PUT")]
     NoObject,
-    /// A path meets another type.
+    /// The value at a path has the wrong type.
     #[error(
         "{path} is {found}, but the edit needs {needed} there; replace it with set, or delete it"
     )]
@@ -115,7 +116,7 @@ pub enum DocumentLimit {
     #[error("an edit has at most {MOST_PATHS} paths; split it into several edits")]
     Paths,
     /// [`MOST_LEVELS`].
-    #[error("a document has at most {MOST_LEVELS} levels of objects and arrays; store it flatter")]
+    #[error("a document has at most {MOST_LEVELS} levels of objects and arrays; reduce the nesting")]
     Levels,
     /// [`MOST_DOCUMENT_BYTES`].
     #[error(

@@ -19,7 +19,7 @@ const DOCUMENT: SourceKind = SourceKind {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DocumentSize {
     pub bytes: usize,
-    /// Outside arrays, with the document itself.
+    /// Counts the root object, but not objects inside arrays.
     objects: usize,
 }
 
@@ -44,7 +44,7 @@ impl DocumentSize {
 /// Edits the value of a key in an exact bucket. Returns `None` if the result is outside the edit's bounds.
 ///
 /// # Errors
-/// All of [`DocumentError`] that depend on the value. `most_bytes` is the setting `max_value_bytes`.
+/// Any [`DocumentError`] that depends on the stored value. `most_bytes` is the setting `max_value_bytes`.
 pub fn edit_value(
     value: Option<Value>,
     edit: &DocumentEdit,
@@ -79,7 +79,7 @@ pub fn edit_value(
     Ok(Some((Value { body: text.into(), ..value }, counters)))
 }
 
-/// Checks that a document bucket takes this JSON as a new document.
+/// Checks that this JSON is valid as a new document.
 ///
 /// # Errors
 /// [`DocumentError::Invalid`] and [`DocumentError::TooLarge`].

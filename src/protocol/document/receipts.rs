@@ -1,4 +1,4 @@
-//! Receipts of writes with an `Idempotency-Key`. They make an increment count once, also if two replicas did it.
+//! Receipts of writes with an `Idempotency-Key`. They make an increment count once, even if two replicas applied it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::edit::pointer_to;
 use super::state::{CounterShare, DocumentState, Field, WriteTime};
 use crate::causality::{Intent, MOST_RECEIPTS};
 
-/// The hash of a `Starling-Sender`. A sender's write takes the place of the receipt of its last one.
+/// The hash of a `Starling-Sender`. A sender's new receipt replaces its previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Sender(pub u64);
 
@@ -28,11 +28,11 @@ pub(super) struct DoneIncrement {
     pub path: u64,
     /// 0 once another attempt of the write is known to be removed.
     pub amount: i64,
-    /// The number that the client was told.
+    /// The value that was returned to the client.
     pub result: i64,
 }
 
-/// Stands in the receipt of an increment that has expired.
+/// The path hash that marks an expired increment.
 const NO_PATH: u64 = 0;
 
 /// The hash of a JSON Pointer.
@@ -40,20 +40,20 @@ pub(super) fn path_hash(pointer: &str) -> u64 {
     xxh3_64(pointer.as_bytes())
 }
 
-/// An attempt of an increment that was done again later.
+/// An attempt of an increment that was retried later.
 struct EarlierAttempt {
     at: WriteTime,
     amount: i64,
-    /// The places of the latest attempt's receipt, and of the increment in it.
+    /// The index of the latest attempt's receipt, and the increment's index within that receipt.
     latest: (usize, usize),
 }
 
-/// By the hashes of their paths.
+/// Keyed by path hash.
 type EarlierAttempts = BTreeMap<u64, Vec<EarlierAttempt>>;
 
 impl DocumentState {
-    /// Counts each write of the united receipts once. Only then may receipts be dropped: an attempt whose later attempt is
-    /// forgotten counts again.
+    /// Deduplicates the writes in the joined receipts, and only then drops receipts. In the other order, a retried
+    /// write could count twice.
     pub(super) fn settle_receipts(&mut self) {
         let mut all = std::mem::take(&mut self.receipts);
         all.sort_by_key(|receipt| std::cmp::Reverse(receipt.at));
@@ -86,7 +86,7 @@ impl DocumentState {
         self.receipts.reverse();
     }
 
-    /// Clears a state whose document has expired. An expiry is no removal: later attempts of its increments still count.
+    /// Clears a state whose document has expired. Unlike after a removal, later attempts of its increments still count.
     pub(super) fn expire(&mut self) {
         let is_deleted = self.root_markers().next().is_none();
         if !is_deleted {
@@ -107,7 +107,8 @@ impl DocumentState {
 }
 
 impl DocumentReceipt {
-    /// Returns whether another sibling's receipt is of the same attempt. If so, learns which increments have ended there.
+    /// Returns whether `other` is a receipt of the same attempt. If so, copies its knowledge of removed and expired
+    /// increments.
     fn take_copy(&mut self, other: &Self) -> bool {
         if self.at != other.at {
             return false;
@@ -125,7 +126,8 @@ impl DocumentReceipt {
 }
 
 impl Field {
-    /// Makes the earlier attempts repeats. If one of them was removed, the latest attempt becomes a repeat too.
+    /// Marks the earlier attempts as repeats, so that they don't count. If one of them was removed, marks the latest
+    /// attempt too.
     fn note_repeats(
         &mut self,
         pointer: &str,
@@ -144,7 +146,7 @@ impl Field {
         }
     }
 
-    /// Makes an increment a repeat. Returns false if it was removed.
+    /// Marks an increment as a repeat. Returns false if the increment was removed.
     fn note_repeat(&mut self, at: WriteTime, amount: i64) -> bool {
         let holds = |share: &&mut CounterShare| {
             share.first.slot == at.slot

@@ -11,7 +11,7 @@ use starling_types::ActorId;
 pub struct DocumentState {
     pub(super) slots: Slots,
     pub(super) root: Field,
-    /// The earliest first.
+    /// Oldest first.
     pub(super) receipts: Vec<DocumentReceipt>,
 }
 
@@ -23,12 +23,12 @@ pub(super) type Slots = BTreeMap<SlotId, Slot>;
 /// One writer. A state has seen all writes of the slot up to its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot {
-    /// The time of its last write.
+    /// The time of the slot's last write.
     pub time: u64,
     pub actor: ActorId,
 }
 
-/// Names a write. It is later than all writes that its minter had seen.
+/// Identifies a write. The time is later than that of every write that the minter had seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WriteTime {
     /// In microseconds since 1970, and above 0.
@@ -36,14 +36,14 @@ pub(super) struct WriteTime {
     pub slot: SlotId,
 }
 
-/// All that was written at one path and below it. Concurrent writes may have left several types.
+/// The writes at one path and below it. Concurrent writes may have left values of several types.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Field {
     /// In the order of [`FieldEntry::id`].
     pub entries: Vec<FieldEntry>,
-    /// In the order of their first increments.
+    /// Sorted by first increment.
     pub shares: Vec<CounterShare>,
-    /// None of them is empty.
+    /// No child is empty.
     pub children: BTreeMap<String, Field>,
 }
 
@@ -61,7 +61,7 @@ pub(super) enum Item {
     ArrayMarker,
     Scalar(String),
     WholeArray(Vec<String>),
-    /// An element, and its place among those that its write has added, from 1.
+    /// An added element, with its 1-based index among the elements that its write added.
     Added(u64, String),
 }
 
@@ -71,9 +71,9 @@ pub(super) struct CounterShare {
     pub first: WriteTime,
     /// All increments.
     pub sum: RunningSum,
-    /// The increments that were removed. Its time is 0 if there are none.
+    /// The increments that were removed. The time is 0 if there are none.
     pub cut: RunningSum,
-    /// The amounts of increments after the cut that were done again elsewhere, by their times.
+    /// Increments after the cut that were repeated on another replica: their amounts, keyed by time.
     pub repeats: BTreeMap<u64, i64>,
 }
 
@@ -111,7 +111,7 @@ impl WriteTime {
 }
 
 impl FieldEntry {
-    /// Tells it from the other entries of its field.
+    /// Identifies the entry within its field.
     pub fn id(&self) -> (WriteTime, u64) {
         (self.at, if let Item::Added(place, _) = self.item { place } else { 0 })
     }
@@ -199,7 +199,7 @@ impl Field {
         self.uncut_shares().map(CounterShare::amount).fold(base, i128::saturating_add).to_string()
     }
 
-    /// The latest whole array, and then the added elements. An element that was added stands only where it was added last.
+    /// The latest whole array, followed by the added elements. An added element appears once, at its latest position.
     fn elements(&self) -> Vec<String> {
         let (mut added, mut whole, mut elements) = (BTreeSet::new(), None, Vec::new());
         for entry in self.entries.iter().rev() {

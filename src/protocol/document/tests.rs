@@ -14,7 +14,7 @@ struct TestReplica {
     record: Record,
     actor: u64,
     now_ms: u64,
-    /// Counts the slots that it has drawn.
+    /// The number of slot ids generated so far.
     slots: u64,
 }
 

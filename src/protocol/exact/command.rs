@@ -14,7 +14,8 @@ use crate::index::DeclaredIndex;
 use crate::operation::{Condition, EtagSet, Seen};
 use starling_types::{ActorId, GroupId, HlcStamp, IndexName, Key, Lifespan, Ttl};
 
-/// The most bytes of values that the reads and edits of one transaction may read. Its receipt keeps those of the reads.
+/// The limit on the value bytes that one transaction's reads and edits may load. Its receipt stores the values of the
+/// reads.
 pub const MOST_READ_BYTES: u64 = 8 << 20;
 
 /// One entry of the log. Members apply it without looking at a clock.
@@ -22,11 +23,10 @@ pub const MOST_READ_BYTES: u64 = 8 << 20;
 pub struct LogCommand {
     /// The leader's time, in ms since 1970.
     pub time_ms: u64,
-    /// What to do.
     pub work: Work,
 }
 
-/// What a command does.
+/// The action of a command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Work {
     /// A client's request.
@@ -35,31 +35,31 @@ pub enum Work {
     Tidy(Vec<Dated>),
     /// A leader's first command. Since feature level 3.
     BeginEra(NewEra),
-    /// Advances the clock of the receipts by one step, if it has this reading. Since feature level 3.
+    /// Advances the receipt clock by one step, if the clock still shows this value. Since feature level 3.
     AdvanceClock(u64),
-    /// Takes the indexes that the bucket has in this cluster state. Since feature level 3.
+    /// Adopts the bucket's index declarations from this cluster state. Since feature level 3.
     DeclareIndexes(StateStamp, Vec<DeclaredIndex>),
     /// Indexes the next keys. Since feature level 3.
     BuildIndex(BuildStep),
 }
 
-/// Operations that take effect at one moment, or not at all.
+/// Operations that are applied atomically.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The same in each copy that the coordinator sends.
+    /// Stays the same when the coordinator retries.
     pub request: RequestNumber,
     /// The client's `Idempotency-Key`.
     pub intent: Option<Intent>,
     /// The bucket's default `ttl`.
     pub ttl: Option<Ttl>,
-    /// Each sees the effects of those before it.
+    /// Applied in order. Each operation sees the effects of the earlier ones.
     pub operations: Vec<KeyOperation>,
 }
 
 /// Names a coordinator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestNumber {
-    /// Drawn by the coordinator's process.
+    /// A random id of the coordinator's process.
     pub session: u64,
     /// Counts the requests of the session.
     pub number: u64,
@@ -70,15 +70,13 @@ pub struct RequestNumber {
 /// One operation of a transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeyOperation {
-    /// Which key.
     pub key: Key,
-    /// All of them must hold.
+    /// All conditions must hold.
     pub conditions: Vec<Condition>,
-    /// What to do.
     pub action: KeyAction,
 }
 
-/// What an operation does to its key.
+/// The action of an operation on its key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum KeyAction {
     /// Reads the value.
@@ -100,7 +98,7 @@ pub enum KeyAction {
     },
 }
 
-/// What is known of a key's last write, without the value.
+/// The metadata of a key's last write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "WrittenHead", into = "WrittenHead")]
 pub struct KeyHead {
@@ -120,7 +118,7 @@ pub struct KeyHead {
 #[derive(Serialize, Deserialize)]
 struct WrittenHead(u64, HlcStamp, u64, WrittenRest);
 
-/// The first two variants have the bytes of the `Option` that release 0.3.0 has in this place.
+/// The first two variants encode like the `Option` that release 0.3.0 has in this position.
 #[derive(Serialize, Deserialize)]
 enum WrittenRest {
     NoValue,
@@ -153,35 +151,34 @@ impl From<WrittenHead> for KeyHead {
 /// A key at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
-    /// Its last write.
+    /// The key's last write.
     pub head: KeyHead,
-    /// Its value, if it has one and the value was read.
+    /// The key's value, if it exists and was read.
     pub value: Option<Value>,
 }
 
 /// How a transaction ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionEnd {
-    /// For each operation, its key afterwards. Only reads have the value.
+    /// The key's state after each operation. Only reads include the value.
     Done(Vec<KeyState>),
-    /// Nothing was written. The places of the operations whose conditions failed, each with its key as it is.
+    /// Nothing was written. Lists the index of each operation whose condition failed, with its key's current head.
     Refused(Vec<(u32, KeyHead)>),
     /// Nothing was written: the reads would return more than [`MOST_READ_BYTES`].
     TooLarge,
     /// Nothing was written: another request had the same `Idempotency-Key`.
     KeyReused,
-    /// Nothing was written: its receipt would keep values, and the receipts have reached their limit. Since feature
-    /// level 3.
-    ReceiptsFull,
-    /// Takes the place of [`Self::Done`] if numbers were incremented, and has them by the places of their operations. Since
+    /// Nothing was written: the receipt would store values, and the receipts have reached their size limit. Since
     /// feature level 3.
+    ReceiptsFull,
+    /// Replaces [`Self::Done`] if numbers were incremented. Adds the counters, by operation index. Since feature level
+    /// 3.
     Counted(Vec<KeyState>, Vec<(u32, Counters)>),
-    /// Nothing was written: the edit at this place can't be applied. Since feature level 3.
+    /// Nothing was written: the edit with this operation index can't be applied. Since feature level 3.
     Uneditable(u32, DocumentError),
-    /// Nothing was written: the write at this place would give its key a term that another key has in this unique index.
-    /// Since feature level 3.
+    /// Nothing was written: the given operation would duplicate a term in this unique index. Since feature level 3.
     NotUnique(u32, IndexName),
-    /// Nothing was written: its keys have too many rows in the indexes, or would have. Since feature level 3.
+    /// Nothing was written: the keys have too many index rows, before or after the transaction. Since feature level 3.
     TooManyTerms,
 }
 
@@ -196,9 +193,8 @@ impl TransactionEnd {
 /// The response to a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionOutcome {
-    /// How it ended.
     pub end: TransactionEnd,
-    /// An earlier request with the same `Idempotency-Key` ended so.
+    /// Whether this is the stored outcome of an earlier request with the same `Idempotency-Key`.
     pub is_replay: bool,
     /// How many keys of the bucket had values afterwards.
     pub keys: u64,
@@ -210,12 +206,12 @@ impl KeyHead {
         self.bytes.is_some()
     }
 
-    /// Whether the key has a value whose time is over.
+    /// Whether the key has a value that has expired.
     pub const fn has_expired(&self, now_ms: u64) -> bool {
         self.is_live() && self.expires_ms > 0 && self.expires_ms <= now_ms
     }
 
-    /// The public name of the write; `None` if nothing is known of the key.
+    /// The version id that clients see. `None` if nothing is known of the key.
     pub fn dot(&self, group: GroupId) -> Option<Dot> {
         Dot::new(ActorId::new(group.get() ^ self.salt), self.revision).ok()
     }
@@ -225,7 +221,7 @@ impl KeyHead {
         etag_of(group.get() ^ self.salt, self.revision)
     }
 
-    /// What the token of this state holds: the value's dot, or nothing.
+    /// The context for the client's token: the value's dot, or empty without a value.
     pub fn context(&self, group: GroupId) -> Context {
         let mut context = Context::empty();
         if let Some(dot) = self.dot(group).filter(|_| self.is_live()) {

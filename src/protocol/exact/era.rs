@@ -1,7 +1,7 @@
 //! Eras keep a restored bucket from giving out a revision or an ETag twice (correctness, section 12, rule 13).
 //!
-//! Nobody can tell that all disks were put back. So every leader acts as if they had been: before its first command it
-//! begins an *era*, with a random salt for ETags, and with revisions that follow from its clock.
+//! A rollback of all disks can't be detected, so every leader assumes that one happened. Before its first command it
+//! begins an *era*, with a random salt for ETags and with revisions derived from its clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,15 +14,15 @@ pub const CLOCK_STEP_MS: u64 = 10 * 60 * 1_000;
 /// How many ended eras a state remembers while all members take part.
 const REMEMBERED_ERAS: usize = 8;
 
-/// How many it remembers while a member is away. That member can only be compared if it has one of them.
+/// How many eras a state remembers while a member is away. Comparing with that member needs an era in common.
 const MOST_ERAS: usize = 1_000;
 
 /// The command that begins an era.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NewEra {
-    /// Drawn by the leader. Never 0, which stands for the time before the first era.
+    /// A random number from the leader. Never 0, which stands for the time before the first era.
     pub salt: u64,
-    /// Later writes get greater revisions than this, and than the leader's time in µs.
+    /// Later writes get revisions above both this number and the leader's time in µs.
     pub least_revision: u64,
     /// The leader's setting `max_receipt_bytes`.
     pub most_receipt_bytes: u64,
@@ -37,15 +37,15 @@ pub struct EraHead {
     pub generation: u32,
     /// The salt of the present era.
     pub salt: u64,
-    /// The last eras before it, the oldest first: each salt, with the revision at which it ended.
+    /// The most recent earlier eras, oldest first: each salt, with the era's final revision.
     pub ended: Vec<(u64, u64)>,
     /// Dates the receipts.
     pub clock: ReceiptClock,
     /// The length of the values in the receipts of `Idempotency-Key`s.
     pub receipt_bytes: u64,
-    /// From this length on, receipts take no more values.
+    /// Once `receipt_bytes` reaches this limit, receipts can store no more values.
     pub most_receipt_bytes: u64,
-    /// Whether the bucket has ever had an index. Otherwise no command has to read the row with their declarations.
+    /// Whether the bucket has ever had an index. If not, commands skip reading the row with the index declarations.
     pub has_indexes: bool,
 }
 
@@ -59,11 +59,11 @@ impl EraHead {
     }
 }
 
-/// A clock that nobody can set. A leader advances it by one step after it has itself seen that much time pass, so it is
-/// never faster than real time.
+/// A clock that is immune to changes of wall time. A leader advances it by one step only after measuring that much
+/// elapsed time, so it never runs faster than real time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptClock {
-    /// Its reading. It began with the wall time of the first era.
+    /// The current time. It starts at the wall time of the first era.
     pub ms: u64,
     /// The leader's wall time at the last step.
     pub wall_ms: u64,
@@ -75,19 +75,19 @@ impl ReceiptClock {
         self.ms + wall_ms.saturating_sub(self.wall_ms).min(CLOCK_STEP_MS)
     }
 
-    /// The least age of a receipt with this date, in ms.
+    /// A lower bound on the age of a receipt with this date.
     pub const fn least_age_ms(self, date_ms: u64) -> u64 {
         self.ms.saturating_sub(date_ms).saturating_sub(CLOCK_STEP_MS)
     }
 }
 
-/// The last eras of a state, the oldest first: each salt, with the last revision that the state has of it.
+/// A state's recent eras, oldest first: each salt, with the state's last revision in that era.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraTrail(pub(super) Vec<(u64, u64)>);
 
 impl EraTrail {
-    /// Whether two states have committed different writes: neither can have followed from the other. False if they
-    /// remember no common era.
+    /// Whether two states have diverged, so that neither is a continuation of the other. False if they remember no
+    /// common era.
     pub fn contradicts(&self, other: &Self) -> bool {
         (0..self.0.len()).any(|place| {
             let mine = &self.0[place..];

@@ -35,14 +35,14 @@ impl MemberId {
     }
 }
 
-/// Who is in a group.
+/// A group's Raft configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMembers {
-    /// A majority of them decides.
+    /// Decisions need a majority of the voters.
     pub voters: BTreeSet<MemberId>,
-    /// The voters before a change. While there are any, decisions need a majority of them, too.
+    /// The old voters during a joint configuration. Decisions then also need a majority of these.
     pub outgoing: BTreeSet<MemberId>,
-    /// They receive the log, and don't vote.
+    /// Learners receive the log, but don't vote.
     pub learners: BTreeSet<MemberId>,
 }
 
@@ -57,12 +57,12 @@ impl GroupMembers {
         self.voters.contains(&id) || self.outgoing.contains(&id)
     }
 
-    /// The sets of voters of which each needs a majority.
+    /// The voter sets. A decision needs a majority in each.
     pub fn voter_sets(&self) -> impl Iterator<Item = &BTreeSet<MemberId>> {
         [&self.voters, &self.outgoing].into_iter().filter(|voters| !voters.is_empty())
     }
 
-    /// Whether the voters for which `is` holds can decide.
+    /// Whether the voters that satisfy the predicate are a majority in every voter set.
     pub fn has_majority(&self, is: impl Fn(MemberId) -> bool) -> bool {
         self.voter_sets().all(|set| 2 * set.iter().filter(|id| is(**id)).count() > set.len())
     }
@@ -78,10 +78,10 @@ impl GroupMembers {
     }
 }
 
-/// What the cluster state says of an exact bucket.
+/// An exact bucket's entry in the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExactGroup {
-    /// Drawn when the bucket became exact.
+    /// Assigned when the bucket became exact.
     pub id: GroupId,
     /// How often the group was founded again, after it had lost its majority.
     pub generation: u32,
@@ -89,21 +89,21 @@ pub struct ExactGroup {
     pub founding: Option<GroupFounding>,
 }
 
-/// An operator's decisions about a group, as the cluster state has them.
+/// An operator's decisions about a group, as stored in the cluster state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOrders {
     /// New writes get greater revisions than this.
     pub least_revision: u64,
-    /// This generation goes on from the copy on this disk.
+    /// A generation, and the disk whose copy the operator chose to continue from.
     pub chosen: Option<(u32, DiskTag)>,
 }
 
 /// The first voters of a generation, and the state that they begin with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupFounding {
-    /// These begin with an empty bucket.
+    /// These voters start with an empty bucket.
     Empty(BTreeSet<MemberId>),
-    /// This one begins alone, with what it has kept of an earlier generation.
+    /// This voter starts alone, with its data from an earlier generation.
     FromRemnant(MemberId),
 }
 

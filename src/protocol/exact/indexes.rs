@@ -6,12 +6,12 @@ use crate::cluster::{Standing, StateStamp};
 use crate::index::{BuildState, DeclaredIndex, IndexId};
 use starling_types::Key;
 
-/// The declarations that a group follows. They may lag behind those of the cluster state.
+/// The index declarations that a group has applied. They may lag behind the cluster state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupIndexes {
-    /// The cluster state that they come from.
+    /// The cluster state that the declarations came from.
     pub stamp: Option<StateStamp>,
-    /// In the order of their names.
+    /// Sorted by name.
     pub all: Vec<(DeclaredIndex, GroupBuild)>,
 }
 
@@ -27,25 +27,25 @@ pub enum GroupBuild {
     },
     /// All keys are indexed.
     Ended,
-    /// The index is unique, and these two keys share a term. It has no rows.
+    /// The index is unique, but these two keys share a term. A failed index has no rows.
     Failed(Key, Key),
 }
 
 /// The next keys of a build.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BuildStep {
-    /// The index.
     pub id: IndexId,
-    /// The step counts only if the build has got exactly this far.
+    /// The step is ignored unless the build's cursor equals this key.
     pub after: Option<Key>,
-    /// Each with the revision that the leader has read. A later write has indexed its key itself.
+    /// Each key with the revision that the leader read. A key that was written since is already indexed.
     pub keys: Vec<(Key, u64)>,
     /// No key follows.
     pub is_last: bool,
 }
 
 impl GroupIndexes {
-    /// Whether the declarations of a cluster state are to replace these. A new leader may still have an older state.
+    /// Whether a cluster state's declarations should replace the group's. A new leader may still have an older cluster
+    /// state.
     pub fn are_replaced_by(&self, stamp: &StateStamp, declared: &[DeclaredIndex]) -> bool {
         self.stamp.is_none_or(|own| own.standing_of(stamp) != Standing::Behind)
             && !self.all.iter().map(|(index, _)| index).eq(declared)
@@ -64,7 +64,7 @@ impl GroupIndexes {
 }
 
 impl GroupBuild {
-    /// The same for people, in a bucket with so many keys.
+    /// The progress for display, given the bucket's number of keys.
     pub fn state(&self, keys: u64) -> BuildState {
         match self {
             Self::Running { done, .. } => {

@@ -1,7 +1,7 @@
 //! A member's log, as the crate `raft` reads it.
 //!
-//! Raft reads without waiting, so the log is kept in memory. Of an applied entry only the term and the length stay
-//! there. A member that still needs such an entry gets it from the disk.
+//! Raft reads synchronously, so the log is kept in memory. For applied entries, memory keeps only the term and the
+//! size. Their payloads are read from disk if a lagging member needs them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -14,28 +14,24 @@ use serde::{Deserialize, Serialize};
 use super::group::{GroupMembers, MemberId};
 use super::rows::StateHead;
 
-/// What an entry takes beside its payload, in bytes.
+/// The bytes counted for an entry in addition to its payload.
 const ENTRY_OVERHEAD: u64 = 32;
 
-/// Names an entry. Of two logs, the one whose last position is greater is the later one.
+/// Identifies an entry. The log with the greater last position is the more up-to-date one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The term of the leader that made the entry.
     pub term: u64,
-    /// Its place in the log.
     pub index: u64,
 }
 
 /// An entry, as it is stored and sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// Which entry.
     pub at: LogPosition,
-    /// What it says.
     pub payload: LogPayload,
 }
 
-/// What an entry says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogPayload {
     /// An encoded [`LogCommand`](super::LogCommand). Empty in the first entry of a leader.
@@ -44,23 +40,23 @@ pub enum LogPayload {
     Members(GroupMembers),
 }
 
-/// What a member stores beside its entries.
+/// A member's persistent Raft state, apart from its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHead {
-    /// The latest term that it knows.
+    /// The latest known term.
     pub term: u64,
-    /// Whom it has voted for in that term.
+    /// The candidate that the member voted for in that term.
     pub vote: Option<MemberId>,
-    /// It knew this index to be committed when it wrote its last entries.
+    /// The commit index at the time of the last log write.
     pub commit: u64,
-    /// The entry before the first one that it keeps.
+    /// The entry just before the first retained one.
     pub base: LogPosition,
 }
 
-/// Changes of the stored log. They have to be written together, and fsynced.
+/// An update of the stored log. It must be written atomically, and fsynced.
 #[derive(Debug)]
 pub struct LogWrite {
-    /// The copied state takes the place of the present one, and the log begins again.
+    /// Whether a copied state replaces the current one, which also resets the log.
     pub installs_copy: bool,
     /// The new head.
     pub head: LogHead,
@@ -70,12 +66,10 @@ pub struct LogWrite {
     pub entries: Vec<LogEntry>,
 }
 
-/// How much of the applied log a member keeps for others that were away.
+/// The limit on the applied entries that a member retains for lagging members.
 #[derive(Clone, Copy, Debug)]
 pub struct LogLimit {
-    /// The most entries.
     pub entries: u64,
-    /// The most bytes.
     pub bytes: u64,
 }
 
@@ -90,14 +84,13 @@ struct LogSlot {
     bytes: u64,
 }
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct MemberLog {
     head: LogHead,
     slots: VecDeque<LogSlot>,
     /// The payloads of the entries that are not applied yet.
     payloads: VecDeque<LogPayload>,
-    /// The state that the applied entries have led to.
+    /// The state after the last applied entry.
     state: StateHead,
     applied_bytes: u64,
     unapplied_bytes: u64,
@@ -109,7 +102,7 @@ pub struct MemberLog {
 }
 
 impl LogEntry {
-    /// About how long it is, in bytes.
+    /// The entry's approximate size.
     pub fn bytes(&self) -> u64 {
         match &self.payload {
             LogPayload::Command(command) => ENTRY_OVERHEAD + command.len() as u64,
@@ -117,12 +110,13 @@ impl LogEntry {
         }
     }
 
-    /// A change of members has the members that result in its context. Raft's own description of it is dropped.
+    /// For a membership change, the entry's `context` holds the resulting members. Raft's own encoding of the change is
+    /// dropped.
     pub(super) fn from_raft(entry: &Entry) -> Self {
         let payload = match entry.entry_type {
             EntryType::EntryNormal => LogPayload::Command(entry.data.clone()),
             _ => LogPayload::Members(
-                postcard::from_bytes(&entry.context).expect("this process has encoded them"),
+                postcard::from_bytes(&entry.context).expect("this process encoded the members"),
             ),
         };
         Self { at: LogPosition { term: entry.term, index: entry.index }, payload }
@@ -158,7 +152,7 @@ impl GroupMembers {
 }
 
 impl StateHead {
-    /// Raft's snapshot of this state. It holds no rows: members copy those by themselves.
+    /// Raft's snapshot of this state. It holds no rows, because members copy rows outside of Raft.
     pub(super) fn to_snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         let about = snapshot.mut_metadata();
@@ -169,7 +163,7 @@ impl StateHead {
 }
 
 impl LogHead {
-    /// The head of an empty log that goes on behind a state.
+    /// The head of an empty log that continues after `state`.
     pub const fn behind(state: &StateHead) -> Self {
         let base = state.applied;
         Self { term: base.term, vote: None, commit: base.index, base }
@@ -177,7 +171,7 @@ impl LogHead {
 }
 
 impl MemberLog {
-    /// A log without entries. Those on the disk are to be [restored](Self::restore) in their order.
+    /// Creates an empty log. The caller then [restores](Self::restore) the stored entries in order.
     pub fn new(head: LogHead, state: StateHead) -> Self {
         let first = head.base.index + 1;
         Self {
@@ -193,7 +187,7 @@ impl MemberLog {
         }
     }
 
-    /// Takes the next stored entry. False if it does not follow the last one.
+    /// Appends the next stored entry. Returns false if its index does not follow the last one.
     pub fn restore(&mut self, entry: LogEntry) -> bool {
         if entry.at.index != self.last().index + 1 {
             return false;
@@ -210,7 +204,7 @@ impl MemberLog {
         true
     }
 
-    /// Whether the restored entries fit the head and the state.
+    /// Whether the restored entries are consistent with the head and the state.
     pub fn is_whole(&self) -> bool {
         self.head.base.index <= self.state.applied.index && self.head.commit <= self.last().index
     }
@@ -222,7 +216,7 @@ impl MemberLog {
         LogPosition { term: self.slots.back().map_or(base.term, |slot| slot.term), index }
     }
 
-    /// The state that the applied entries have led to.
+    /// The state after the last applied entry.
     pub const fn state(&self) -> &StateHead {
         &self.state
     }
@@ -250,7 +244,7 @@ impl MemberLog {
         LogEntry { at: LogPosition { term: slot.term, index }, payload }
     }
 
-    /// Adds entries. They replace all others from their first index on.
+    /// Appends entries, after truncating the log at the first new index.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let replaced = self.slots.drain(self.place(first.index)..);
@@ -270,13 +264,13 @@ impl MemberLog {
         self.head = LogHead { term: hard.term, vote, commit: hard.commit, ..self.head };
     }
 
-    /// Begins again behind a copied state.
+    /// Resets the log to continue after a copied state.
     pub(super) fn install(&mut self, state: StateHead) {
         *self = Self::new(LogHead { base: state.applied, ..self.head }, state);
         self.installs_copy = true;
     }
 
-    /// Notes the state that more entries have led to.
+    /// Records the state after more entries were applied, and frees their payloads.
     pub(super) fn set_state(&mut self, state: StateHead) {
         for index in self.state.applied.index + 1..=state.applied.index {
             let bytes = self.slots[self.place(index)].bytes;
@@ -287,7 +281,7 @@ impl MemberLog {
         self.state = state;
     }
 
-    /// Drops the oldest applied entries that exceed a limit, but none behind `last`. The next write deletes them.
+    /// Drops the oldest applied entries that exceed `limit`, up to index `last`. The next write deletes them from disk.
     pub(super) fn purge(&mut self, limit: LogLimit, last: u64) {
         let applied = self.state.applied.index;
         while self.head.base.index < last.min(applied)

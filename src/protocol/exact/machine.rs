@@ -1,7 +1,7 @@
 //! Applies commands to the state of an exact bucket.
 //!
-//! The machine reads nothing itself. Its caller asks which rows a command [lacks](StateMachine::lacks), loads them,
-//! applies the command, and in the end stores the changed rows in one batch.
+//! The machine does no I/O. Its caller asks which rows a command [lacks](StateMachine::lacks), loads them, applies the
+//! command, and finally stores the changed rows in one batch.
 
 mod draft;
 mod indexes;
@@ -21,10 +21,9 @@ use super::rows::{Dated, DatedRow, RowName, StateHead, StateRow};
 use crate::causality::{Hlc, Intent};
 use starling_types::{GroupId, HlcStamp, Key};
 
-/// A session in use is dated again after this time, in ms.
+/// The interval at which an active session's date is refreshed.
 const REDATE_MS: u64 = 3_600_000;
 
-/// See the module's head.
 #[derive(Debug)]
 pub struct StateMachine {
     group: GroupId,
@@ -33,9 +32,9 @@ pub struct StateMachine {
     /// The rows that were loaded or changed; `None` for a row that does not exist.
     rows: BTreeMap<RowName, Option<StateRow>>,
     changed: BTreeSet<RowName>,
-    /// How many values were indexed without all their terms: they are no JSON, or an array was cut.
+    /// The number of values indexed incompletely, because they are not JSON or an array was truncated.
     pub skipped_values: u64,
-    /// About how many bytes of the rows of indexes were changed.
+    /// The approximate size of the changed index rows.
     pub index_bytes: u64,
 }
 
@@ -82,17 +81,17 @@ impl StateMachine {
         needed
     }
 
-    /// Takes a row as it is stored.
+    /// Supplies a row that the caller has read from the store.
     pub fn load(&mut self, name: RowName, row: Option<StateRow>) {
         self.rows.insert(name, row);
     }
 
-    /// Applies a command. Returns the response to a transaction, except to a late copy of a request that has ended.
+    /// Applies a command. Returns a transaction's response, unless it is a late duplicate of a finished request.
     pub fn apply(&mut self, command: LogCommand) -> Option<TransactionOutcome> {
         match command.work {
             Work::Transaction(transaction) => return self.once(transaction, command.time_ms),
             Work::Tidy(mut all) => {
-                // The leader logs the others again.
+                // The leader proposes the skipped entries again.
                 let left_out = self.left_out_of_tidying(&all);
                 all.retain(|it| {
                     it.expiring_key().is_none_or(|key| has_room(key, left_out.as_ref()))
@@ -112,7 +111,7 @@ impl StateMachine {
         None
     }
 
-    /// The head, and each changed row with what it holds now.
+    /// Returns the head, and each changed row with its new content.
     pub fn into_changes(mut self) -> (StateHead, Vec<(RowName, Option<StateRow>)>) {
         let with_row = |name: RowName| self.rows.remove_entry(&name);
         (self.head, self.changed.into_iter().filter_map(with_row).collect())
@@ -161,7 +160,7 @@ impl StateMachine {
         reads.filter_map(|it| self.key(&it.key).bytes).sum::<u64>() > MOST_READ_BYTES
     }
 
-    /// Does a transaction unless a copy of it was done before, and keeps its receipt.
+    /// Executes a transaction unless it is a duplicate, and stores its receipt.
     fn once(&mut self, transaction: Transaction, time_ms: u64) -> Option<TransactionOutcome> {
         let request = transaction.request;
         let receipt = self.receipt_name(&request).and_then(|name| self.row(&name));
@@ -177,7 +176,8 @@ impl StateMachine {
         Some(outcome)
     }
 
-    /// Lists a request in its session, and drops the receipts that nobody waits for. False if the request is too late.
+    /// Registers a request in its session, and drops the receipts that nobody waits for. Returns false if the request
+    /// is too late.
     fn enter_in_session(&mut self, request: &RequestNumber, time_ms: u64) -> bool {
         let (session, name) = (request.session, RowName::Session(request.session));
         let (dated_ms, lowest, mut receipts) = match self.rows.get_mut(&name) {
@@ -205,7 +205,7 @@ impl StateMachine {
         true
     }
 
-    /// Does a transaction unless its `Idempotency-Key` is known.
+    /// Executes a transaction unless its `Idempotency-Key` is known.
     fn named_once(&mut self, transaction: Transaction, time_ms: u64) -> TransactionOutcome {
         let intent = transaction.intent;
         let known = intent.and_then(|intent| self.row(&RowName::Named(intent.key)));
@@ -267,7 +267,7 @@ impl StateMachine {
                 self.expire(&operation.key);
             }
         }
-        // Only a unique index needs them, to name the operation that it refuses.
+        // `writes` is only needed to report which operation violates a unique index.
         let writes = (0..).zip(&operations).take_while(|_| self.head.has_indexes());
         let writes = writes.filter(|(_, it)| !matches!(it.action, KeyAction::Get));
         let writes: Vec<(u32, Key)> = writes.map(|(place, it)| (place, it.key.clone())).collect();
@@ -340,7 +340,7 @@ impl StateMachine {
         *bytes = (*bytes + size(head)).saturating_sub(size(before));
     }
 
-    /// Removes what an entry of the index names, unless that has changed since the leader read the entry.
+    /// Removes the item that a dated entry refers to, unless the item has changed since the leader read the entry.
     fn tidy(&mut self, dated: Dated) {
         match &dated.row {
             DatedRow::Expiry(key) | DatedRow::Deletion(key) => {

@@ -1,8 +1,8 @@
-//! One member of a group: the crate `raft`, and the rules around it that keep it from panicking or losing data.
+//! One member of a group. Wraps the crate `raft`, and guards against its panics and against data loss.
 //!
-//! Packets, ticks and reports of the disk come in as calls. The caller then takes what there is to do: the
-//! [effects](GroupMember::take_effects), the next [write](GroupMember::take_write) of the log, and the
-//! [committed entries](GroupMember::committed). One write is under way at a time, so a failed one leaves no gap.
+//! The caller feeds in packets, ticks and completed disk writes. It then collects the resulting work: the
+//! [effects](GroupMember::take_effects), the next log [write](GroupMember::take_write), and the [committed
+//! entries](GroupMember::committed). Only one write is in flight at a time, so a failed write leaves no gap.
 
 use std::ops::Range;
 
@@ -24,55 +24,56 @@ pub const TICK_MS: u64 = 20;
 
 const HEARTBEAT_TICKS: usize = 5;
 
-/// The first voter in line stands for election after this many ticks without a leader, the others two ticks apart.
+/// The election timeout of the first voter in line. Each further voter waits two ticks longer.
 const ELECTION_TICKS: usize = 10;
 
-/// Each election in vain makes the next wait longer, up to this many ticks. Slow networks and disks need that.
+/// Each failed election lengthens the timeout, up to this many ticks. Slow networks and disks need the backoff.
 const LONGEST_ELECTION_TICKS: usize = 100;
 
 /// Entries of this size keep a node's processors busy for so long that heartbeats are late.
 const LARGE_BYTES: u64 = 4 << 20;
 
-/// For so many ticks after large entries, a member waits three times as long for the others.
+/// For this many ticks after large entries, a member waits three times as long for the others.
 const PATIENT_TICKS: usize = 250;
 
 /// A group sleeps after this many ticks without work.
 const SLEEP_TICKS: usize = 15;
 
-/// A leader that is awake sends its summary once in so many ticks.
+/// The interval at which an awake leader sends its summary.
 const SUMMARY_TICKS: usize = 10;
 
-/// A member that goes to sleep deletes its dropped entries if they are this many. Its next start would read them all.
+/// Before sleeping, a member deletes its dropped entries from disk if there are this many. Otherwise its next start
+/// would read them all.
 const WORTH_DELETING: u64 = 1_000;
 
-/// A member has caught up if it is behind by this many ticks, or by up to twice as many.
+/// The interval between commit marks. A member that lags by one to two intervals still counts as caught up.
 const CAUGHT_UP_TICKS: usize = 50;
 
-/// A leader takes no more commands while entries of this many bytes are not applied. A follower takes twice as many.
+/// A leader rejects commands while its unapplied entries exceed this size. A follower's limit is twice as high.
 const BACKLOG_BYTES: u64 = 32 << 20;
 
-/// What a member's caller has to do.
+/// An action for the member's caller to perform.
 #[derive(Debug)]
 pub enum MemberEffect {
     /// Send this packet, after [prepending](Packet::prepend) the stored entries with these indexes.
     Send(Packet, Range<u64>),
     /// The reads of this round may be answered once this index is applied.
     Confirmed {
-        /// As it was passed to [`GroupMember::confirm`].
+        /// The number that was passed to [`GroupMember::confirm`].
         round: u64,
-        /// All writes that were completed before the round began are at or below it.
+        /// Covers all writes that completed before the round began.
         index: u64,
     },
-    /// The leader's log no longer reaches back to this member's. Copy the state of that member, and call
+    /// The leader no longer has the entries that this member needs. Copy the given member's state, and call
     /// [`GroupMember::install`].
     Copy(MemberId),
-    /// The leader knows entries as stored here that this member lacks. Its id must not be used any longer.
+    /// This member lacks entries that it had acknowledged to the leader. Its id must not be used again.
     Forgotten,
-    /// This member has committed other entries than the leader. It keeps its copy, and takes no part from now on.
+    /// This member's committed entries differ from the leader's. It keeps its copy, and stops participating.
     Differs,
 }
 
-/// What Raft has handed out since a write began, and what has to wait until it is on disk.
+/// Raft output that is waiting for a log write, including the messages that may be sent only afterwards.
 #[derive(Debug, Default)]
 struct Unwritten {
     /// The number of the last `Ready`; 0 if there was none.
@@ -80,11 +81,10 @@ struct Unwritten {
     messages: Vec<Message>,
     needs_sync: bool,
     has_vote: bool,
-    /// The last index of a copy that is installed.
+    /// The last index of the copied state that this write installs.
     installs: Option<u64>,
 }
 
-/// See the module's head.
 pub struct GroupMember {
     id: MemberId,
     raw: RawNode<MemberLog>,
@@ -104,7 +104,7 @@ pub struct GroupMember {
     patient_ticks: usize,
     /// How many ticks ago a leader was known.
     leaderless_ticks: usize,
-    /// What was committed at the last two marks, the earlier one first. A member that has that much has caught up.
+    /// The commit index at the last two marks, older first. A member that has reached the older one has caught up.
     marks: [u64; 2],
     ticks: usize,
 }
@@ -117,7 +117,7 @@ impl GroupMember {
             id: id.0,
             applied,
             heartbeat_tick: HEARTBEAT_TICKS,
-            // A member that still trusts the leader ignores candidates, so trust has to end before the first election.
+            // A member ignores candidates during the leader's lease, so the lease must end before the first election.
             election_tick: ELECTION_TICKS - 1,
             min_election_tick: ELECTION_TICKS,
             max_election_tick: LONGEST_ELECTION_TICKS + 1,
@@ -151,27 +151,27 @@ impl GroupMember {
         member
     }
 
-    /// Its log, with the state that it has applied.
+    /// The member's log and applied state.
     pub fn log(&self) -> &MemberLog {
         self.raw.store()
     }
 
-    /// Whom it takes for the leader.
+    /// The leader, as far as this member knows.
     pub fn leader(&self) -> Option<MemberId> {
         Some(MemberId(self.raw.raft.leader_id)).filter(|id| id.0 != 0)
     }
 
-    /// Its term, if it is the leader.
+    /// The current term, if this member is the leader.
     pub fn leads(&self) -> Option<u64> {
         (self.raw.raft.state == StateRole::Leader).then_some(self.raw.raft.term)
     }
 
-    /// Whether it needs no ticks.
+    /// Whether the member needs no ticks.
     pub const fn is_asleep(&self) -> bool {
         self.is_asleep || self.differs
     }
 
-    /// Whether it has committed other entries than the leader.
+    /// Whether the member's committed entries differ from the leader's.
     pub const fn differs(&self) -> bool {
         self.differs
     }
@@ -181,12 +181,12 @@ impl GroupMember {
         self.raw.raft.prs().get(id.0).map_or(0, |progress| progress.matched)
     }
 
-    /// Whether a member has all that a leader had committed a second or two ago.
+    /// On a leader: whether a member has all entries that were committed a second or two ago.
     pub fn has_caught_up(&self, id: MemberId) -> bool {
         id == self.id || self.matched(id) >= self.marks[0].max(1)
     }
 
-    /// On how many disks a leader knows an entry to be. Learners count too.
+    /// On a leader: the number of disks known to have an entry, including those of learners.
     pub fn copies_of(&self, index: u64) -> u8 {
         let members = self.log().state().members.all().into_iter();
         let mut disks: Vec<_> =
@@ -200,12 +200,12 @@ impl GroupMember {
         id == self.id || self.raw.raft.prs().get(id.0).is_some_and(|it| it.recent_active)
     }
 
-    /// What there is to do since the last call.
+    /// Returns the effects that have accumulated since the last call.
     pub fn take_effects(&mut self) -> Vec<MemberEffect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// Lets [`TICK_MS`] pass.
+    /// Advances time by [`TICK_MS`].
     pub fn tick(&mut self) {
         if self.is_asleep() || self.must_not_stand() {
             return;
@@ -225,7 +225,7 @@ impl GroupMember {
             self.marks = [self.marks[1], self.raw.raft.raft_log.committed];
         }
         self.leaderless_ticks = if self.leader().is_some() { 0 } else { self.leaderless_ticks + 1 };
-        // Between two heartbeats, when the responses to the last one are there.
+        // Check midway between heartbeats, when the responses to the last one have arrived.
         let is_between = self.raw.raft.heartbeat_elapsed() == HEARTBEAT_TICKS / 2;
         if self.quiet_ticks > SLEEP_TICKS && is_between && self.may_send_to_sleep() {
             self.send_summary();
@@ -255,7 +255,7 @@ impl GroupMember {
         self.raw.mut_store().shrink();
     }
 
-    /// This node holds other committed entries than the leader. It keeps them, and takes no part from now on.
+    /// Withdraws from the group, because this node's committed entries differ from the leader's. The entries are kept.
     pub fn stand_apart(&mut self) {
         if std::mem::replace(&mut self.differs, true) {
             return;
@@ -265,8 +265,8 @@ impl GroupMember {
         self.effects.push(MemberEffect::Differs);
     }
 
-    /// Whether a message names an entry with another term than the one that this member has committed there. Raft does
-    /// not look: it takes for granted that no disk goes back.
+    /// Whether a message gives a committed index a different term than this member has. Raft does not check this,
+    /// because it assumes that disks are never rolled back.
     fn contradicts_committed(&self, message: &Message) -> bool {
         let log = &self.raw.raft.raft_log;
         let entries = message.entries.iter().map(|entry| (entry.index, entry.term));
@@ -276,8 +276,9 @@ impl GroupMember {
         })
     }
 
-    /// Raft panics at an election while a copy is being installed, and if a sole voter has unwritten entries. And a
-    /// candidate whose vote is not on disk yet has asked nobody, so it has no reason to give up.
+    /// Whether an election must wait. Raft panics if one starts while a copy is being installed, or while a sole voter
+    /// has unwritten entries. Also, a candidate sends no requests until its own vote is on disk, so it should not time
+    /// out before then.
     fn must_not_stand(&self) -> bool {
         let members = &self.log().state().members;
         let is_alone = members.voters.union(&members.outgoing).all(|id| *id == self.id);
@@ -291,7 +292,7 @@ impl GroupMember {
         is_written && self.log().state().applied == self.log().last()
     }
 
-    /// A member that is down keeps nobody awake. When it is back, it asks for votes, which wakes the others.
+    /// A member that is down does not keep the group awake. When it returns, its vote requests wake the others.
     fn may_send_to_sleep(&self) -> bool {
         let (raft, last) = (&self.raw.raft, self.log().last().index);
         self.leads().is_some()
@@ -310,7 +311,7 @@ impl GroupMember {
         others.into_iter().filter(|to| *to != id).for_each(|to| self.tell(to, body.clone()));
     }
 
-    /// There is work: all members tick again.
+    /// Wakes the group, so that all members tick again.
     pub fn wake(&mut self) {
         if self.is_asleep && !self.differs {
             self.tell_all(&PacketBody::Wake);
@@ -326,7 +327,7 @@ impl GroupMember {
         }
     }
 
-    /// Takes a packet.
+    /// Handles an incoming packet.
     pub fn receive(&mut self, Packet { from, to, body }: Packet) {
         match body {
             _ if to != self.id || self.differs => {}
@@ -355,7 +356,7 @@ impl GroupMember {
             MsgAppend, MsgHeartbeat, MsgHeartbeatResponse, MsgSnapshot, MsgTimeoutNow,
         };
         let (kind, from, log) = (message.msg_type, MemberId(message.from), self.raw.store());
-        // A member that was removed asks for votes until its node notices. That keeps nobody awake.
+        // A removed member requests votes until its node notices the removal. Those requests must not wake the group.
         if kind != MsgHeartbeatResponse && log.state().members.contains(from) {
             self.is_asleep = false;
             self.quiet_ticks = if kind == MsgHeartbeat { self.quiet_ticks } else { 0 };
@@ -381,7 +382,7 @@ impl GroupMember {
                     self.copy_asked = Some(message);
                     return self.effects.push(MemberEffect::Copy(from));
                 }
-                // Raft only answers how far this member is.
+                // Raft installs nothing here; it only responds with this member's progress.
                 message
                     .set_snapshot(StateHead { applied: at, ..log.state().clone() }.to_snapshot());
             }
@@ -392,8 +393,8 @@ impl GroupMember {
         self.pump(None);
     }
 
-    /// Offers a copied state with this head, while no entries are being applied. Returns whether the member takes it:
-    /// the next write then puts it in place. A member that has caught up meanwhile does not.
+    /// Offers a copied state. Must not be called while entries are being applied. Returns true if the next write will
+    /// install the copy, and false if it is rejected, for example because the member has caught up meanwhile.
     pub fn install(&mut self, copied: StateHead) -> bool {
         let Some(mut message) = self.copy_asked.take() else { return false };
         if self.differs || copied.trail().contradicts(&self.log().state().trail()) {
@@ -407,7 +408,7 @@ impl GroupMember {
         is_taken
     }
 
-    /// Whether a copied state is taken, and not on disk yet.
+    /// Whether a copied state was accepted and is not on disk yet.
     pub fn is_installing(&self) -> bool {
         self.writing.iter().chain([&self.unwritten]).any(|it| it.installs.is_some())
     }
@@ -415,7 +416,7 @@ impl GroupMember {
     /// Appends encoded commands to a leader's log. Returns the position of the first one; `None` if none was appended.
     pub fn propose(&mut self, commands: Vec<Bytes>) -> Option<LogPosition> {
         self.wake();
-        // A follower would pass them on to the leader, and nobody would hear of the outcome.
+        // On a follower, Raft would forward the commands to the leader, and their outcome would be lost.
         let term = self.leads().filter(|_| self.log().unapplied_bytes() <= BACKLOG_BYTES)?;
         let first = LogPosition { term, index: self.log().last().index + 1 };
         let entries = commands.into_iter().map(|data| Entry { data, ..Entry::default() }).collect();
@@ -425,7 +426,8 @@ impl GroupMember {
         Some(first)
     }
 
-    /// Has a leader make sure of its majority. False if it can't yet: Raft would drop the request silently.
+    /// Starts a read-index round, in which a leader confirms its majority. Returns false if that is not possible yet,
+    /// because Raft would drop the request silently.
     pub fn confirm(&mut self, round: u64) -> bool {
         let is_able = self.leads().is_some() && self.raw.raft.commit_to_current_term();
         if is_able {
@@ -435,7 +437,7 @@ impl GroupMember {
         is_able
     }
 
-    /// Has a leader hand over to a voter that has stored its whole log, if there is one.
+    /// Transfers leadership to a voter that has stored the whole log, if there is one.
     pub fn hand_over(&mut self) {
         let last = self.log().last().index;
         let others = self.log().state().members.voters.iter().filter(|id| **id != self.id);
@@ -448,7 +450,7 @@ impl GroupMember {
         }
     }
 
-    /// Has a leader take the next step towards the members that the ring wants.
+    /// On a leader: takes the next step towards the membership that the ring prescribes.
     pub fn steer(&mut self, wanted: &WantedMembers, applicants: &[MemberId]) {
         let raft = &self.raw.raft;
         // Raft turns a change that comes too early into an empty entry.
@@ -475,7 +477,7 @@ impl GroupMember {
         self.pump(None);
     }
 
-    /// The next write of the log, unless one is under way. Report its end with [`Self::written`].
+    /// The next log write, unless one is in flight. Call [`Self::written`] when it completes.
     pub fn take_write(&mut self) -> Option<LogWrite> {
         if self.writing.is_some() || !self.unwritten.needs_sync {
             return None;
@@ -487,7 +489,7 @@ impl GroupMember {
         Some(self.raw.mut_store().take_write())
     }
 
-    /// The last write is fsynced.
+    /// Reports that the last write is fsynced.
     pub fn written(&mut self) {
         if let Some(written) = self.writing.take() {
             self.release(written);
@@ -503,13 +505,13 @@ impl GroupMember {
         written.messages.into_iter().for_each(|message| self.send(message));
     }
 
-    /// The entries to apply next. Report with [`Self::applied`] after each change of members at the latest.
+    /// The entries to apply next. Call [`Self::applied`] at least after every membership change.
     pub fn committed(&self) -> impl Iterator<Item = LogEntry> {
         self.log().unapplied(self.committed)
     }
 
-    /// The state with this head is stored. If its members are new, it is fsynced: otherwise a restart would go back to
-    /// the old ones.
+    /// Reports that the state with this head is stored. After a membership change it must also be fsynced, or a restart
+    /// would revert to the old members.
     pub fn applied(&mut self, state: StateHead) {
         let (index, before) = (state.applied.index, &self.log().state().members);
         let change = (*before != state.members).then(|| change_between(before, &state.members));
@@ -528,21 +530,21 @@ impl GroupMember {
         self.pump(None);
     }
 
-    /// Drops applied entries that exceed a limit, but none behind `last`.
+    /// Drops applied entries that exceed `limit`, up to index `last`.
     pub fn purge(&mut self, limit: LogLimit, last: u64) {
         self.raw.mut_store().purge(limit, last);
     }
 
     fn send(&mut self, message: Message) {
         if message.msg_type == MessageType::MsgSnapshot {
-            // The receiver copies by itself. It is asked again after each heartbeat until it has caught up.
+            // The receiver fetches the state itself. It is reminded after each heartbeat until it has caught up.
             self.raw.report_snapshot(message.to, SnapshotStatus::Finish);
         }
         let packet = Packet::from_raft(message, self.log().state().applied.index);
         self.effects.extend(packet.map(|(packet, stored)| MemberEffect::Send(packet, stored)));
     }
 
-    /// Takes over all that Raft has ready. `copied` is the head of a state that Raft may have taken.
+    /// Drains Raft's ready output. `copied` is the head of a state that Raft may have accepted as a snapshot.
     fn pump(&mut self, mut copied: Option<StateHead>) {
         loop {
             if self.raw.has_ready() {
@@ -583,7 +585,7 @@ impl GroupMember {
             self.effects.push(MemberEffect::Confirmed { round, index: read.index });
         }
         let messages = ready.take_messages().into_iter().map(|message| (true, message));
-        // The response to a heartbeat promises nothing about the log. A slow disk must not silence it.
+        // A heartbeat response promises nothing about the log, so it must not wait for a slow disk.
         let needs_no_log = |it: &Message| it.msg_type == MessageType::MsgHeartbeatResponse;
         let later = ready.take_persisted_messages().into_iter();
         let later = later.map(|message| (needs_no_log(&message), message));
@@ -598,8 +600,8 @@ impl GroupMember {
         }
     }
 
-    /// Gives each voter its own place in the line for the next election. Raft's random timeouts would let two of them
-    /// stand at once, and would differ between two runs of the simulator.
+    /// Staggers the voters' election timeouts deterministically. Raft's random timeouts could start two elections at
+    /// once, and would make simulator runs irreproducible.
     fn line_up(&mut self) {
         let voters = &self.log().state().members.voters;
         let rank = voters.range(..self.id).count();
@@ -618,7 +620,7 @@ fn change_between(before: &GroupMembers, after: &GroupMembers) -> ConfChangeV2 {
         return change;
     }
     if !after.outgoing.is_empty() {
-        // With an automatic end, a leader that has to go would remove itself.
+        // If the joint phase ended automatically, an outgoing leader would remove itself.
         change.transition = ConfChangeTransition::Explicit;
     }
     let all = before.all();

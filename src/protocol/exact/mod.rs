@@ -1,6 +1,6 @@
 //! Exact buckets: all keys of such a bucket share one history (correctness, "Exact buckets").
 //!
-//! Each exact bucket is a Raft group. The crate `raft` orders the commands, and everything here decides around it:
+//! Each exact bucket is a Raft group. The crate `raft` orders the commands, and this module makes all other decisions:
 //!
 //! | file | decides |
 //! |---|---|

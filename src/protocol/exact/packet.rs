@@ -1,4 +1,4 @@
-//! What the members of a group send one another. The encoding is our own, so it does not change with the crate `raft`.
+//! The messages between the members of a group. The encoding is our own, so it does not change with the crate `raft`.
 
 use std::ops::Range;
 
@@ -10,8 +10,8 @@ use super::era::EraTrail;
 use super::group::MemberId;
 use super::log::{LogEntry, LogPosition};
 
-/// The kinds of Raft's messages that leave a member. A packet names its kind by the place in this list, so the list
-/// only grows at its end.
+/// The Raft message types that are sent over the network. A packet stores an index into this list, so only append to
+/// it.
 const KINDS: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -28,20 +28,16 @@ const KINDS: [MessageType; 10] = [
 /// A message from one member to another. It may be lost, late, or arrive twice.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Packet {
-    /// The sender.
     pub from: MemberId,
-    /// The receiver.
     pub to: MemberId,
-    /// What it says.
     pub body: PacketBody,
 }
 
-/// What a packet says.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PacketBody {
     /// One of Raft's messages.
     Raft(RaftMessage),
-    /// The leader has nothing to do. A member with this last entry, applied, stops ticking.
+    /// The leader is idle. A member stops ticking if this is its last entry and it has applied it.
     Sleep(LogPosition),
     /// The group has work, or the sender can't sleep yet.
     Wake,
@@ -58,13 +54,13 @@ pub struct RaftMessage {
     log: LogPosition,
     commit: LogPosition,
     entries: Vec<LogEntry>,
-    /// A refusal, with its hint.
+    /// Set for a rejection. Holds Raft's `reject_hint`.
     reject: Option<u64>,
     context: Bytes,
 }
 
 impl Packet {
-    /// Raft's message as a packet, and the indexes of its first entries, which have to come from the disk.
+    /// Converts a Raft message. Also returns the indexes of the leading entries that must be read from disk.
     pub(super) fn from_raft(message: Message, applied: u64) -> Option<(Self, Range<u64>)> {
         let kind = KINDS.iter().position(|kind| *kind == message.msg_type)? as u8;
         let log = match message.snapshot.as_ref().map(|snapshot| snapshot.get_metadata()) {
@@ -92,13 +88,13 @@ impl Packet {
         }
     }
 
-    /// The length of its entries, in bytes.
+    /// The total size of the packet's entries.
     pub fn entry_bytes(&self) -> u64 {
         let PacketBody::Raft(message) = &self.body else { return 0 };
         message.entries.iter().map(LogEntry::bytes).sum()
     }
 
-    /// Whether it is part of the stream of entries. All other packets may overtake that.
+    /// Whether the packet belongs to log replication. All other packets may overtake these.
     pub fn is_of_the_log(&self) -> bool {
         let PacketBody::Raft(message) = &self.body else { return false };
         matches!(message.kind(), Some(MessageType::MsgAppend | MessageType::MsgAppendResponse))
@@ -110,7 +106,7 @@ impl RaftMessage {
         KINDS.get(usize::from(self.kind)).copied()
     }
 
-    /// `None` for a message that no member makes. Raft would panic at some of those.
+    /// Returns `None` for an invalid message, which could make Raft panic.
     pub(super) fn into_raft(self, from: MemberId, to: MemberId) -> Option<Message> {
         let is_at = |(index, entry): (u64, &LogEntry)| entry.at.index == index;
         let is_in_order = (self.log.index.checked_add(1)?..).zip(&self.entries).all(is_at);

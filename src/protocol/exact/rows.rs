@@ -18,7 +18,7 @@ use starling_types::Key;
 /// if the last writes were lost.
 const GENERATION_SHIFT: u32 = 40;
 
-/// What concerns the bucket as a whole. It is stored with every change of the other rows.
+/// The bucket-wide state. It is stored with every update of the other rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateHead {
     /// The last entry that was applied.
@@ -27,7 +27,7 @@ pub struct StateHead {
     pub members: GroupMembers,
     /// The revision of the last write.
     pub revision: u64,
-    /// The list of changes is complete behind this revision. Earlier deletions may have left it.
+    /// The change list is complete after this revision. Earlier deletions may have been removed from it.
     pub complete_after: u64,
     /// How many keys have values.
     pub keys: u64,
@@ -76,7 +76,7 @@ impl StateHead {
     #[must_use]
     pub fn founded(&self, group: &ExactGroup) -> Self {
         let revision = self.revision.max(u64::from(group.generation) << GENERATION_SHIFT);
-        // The log begins behind an entry that nobody has, so each new member has to copy the state.
+        // The log starts after an entry that nobody has, which forces each new member to copy the state.
         let applied = LogPosition { term: self.applied.term + 1, index: self.applied.index + 1 };
         let members = GroupMembers { voters: group.founders(), ..GroupMembers::default() };
         let era = self.era.clone().map(|era| EraHead { generation: group.generation, ..era });
@@ -105,7 +105,8 @@ pub enum RowName {
     NamedBytes(u128),
     /// Holds [`StateRow::Indexes`].
     Indexes,
-    /// Stands for all rows of an index, which are removed together. It sorts before them, so they can be written again.
+    /// Stands for all rows of an index, to remove them together. It sorts before those rows, so the same batch can
+    /// write them again.
     WholeIndex(IndexId),
     /// Holds [`StateRow::IndexPositions`], for a key that has terms.
     IndexPositions(IndexId, Key),
@@ -114,7 +115,7 @@ pub enum RowName {
 }
 
 impl RowName {
-    /// The index that has this row.
+    /// The index that this row belongs to.
     pub(super) const fn index(&self) -> Option<IndexId> {
         match self {
             Self::IndexPositions(id, _) | Self::IndexEntry(id, _) => Some(*id),
@@ -123,7 +124,7 @@ impl RowName {
     }
 }
 
-/// What a row holds.
+/// The content of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateRow {
     /// A key's last write. Conditions need only this row.
@@ -134,9 +135,9 @@ pub enum StateRow {
     Change(Key),
     /// The row's own name.
     Dated(Dated),
-    /// What is remembered of a coordinator's process.
+    /// The deduplication state of one coordinator process.
     Session {
-        /// When it was dated last, in ms since 1970.
+        /// When the session was last refreshed, in ms since 1970.
         dated_ms: u64,
         /// Requests with lower numbers have no effect.
         lowest_open: u64,
@@ -147,33 +148,32 @@ pub enum StateRow {
     Receipt(TransactionOutcome),
     /// The hash of a request with an `Idempotency-Key`, and its response.
     Named(u64, TransactionOutcome),
-    /// The length of the values in that response. So a receipt is removed without being read.
+    /// The size of the values in a `Named` row. Stored separately, so that a receipt can be removed without reading it.
     NamedBytes(u64),
     /// The declarations of the indexes, and their progress.
     Indexes(GroupIndexes),
-    /// The sorted positions of a key in an index. Only this row says which entries a change of the key removes: during a
-    /// build, another key may hold one of its terms.
+    /// A key's sorted positions in an index. An update removes exactly these entries. They can't be derived from the
+    /// old value, because during a build another key may hold one of its terms.
     IndexPositions(Vec<Bytes>),
     /// The key at a position.
     IndexEntry(Key),
 }
 
-/// An entry in the index of what is to be removed some time.
+/// An entry in the time-ordered index of items to remove later.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Dated {
-    /// What is to be removed.
     pub row: DatedRow,
     /// When a value expires, or when anything else was written; in ms since 1970. From the first era on, receipts and
     /// sessions are dated by the [`ReceiptClock`].
     pub ms: u64,
 }
 
-/// What can be removed.
+/// An item that is eventually removed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DatedRow {
     /// A value with a `ttl`.
     Expiry(Key),
-    /// What is remembered of a deleted key.
+    /// The head of a deleted key.
     Deletion(Key),
     /// The receipt of an `Idempotency-Key`.
     Named(u128),
@@ -187,7 +187,7 @@ impl Dated {
         if let DatedRow::Expiry(key) = &self.row { Some(key) } else { None }
     }
 
-    /// The entry that a key has in this state, if it has one.
+    /// The dated entry for a key with this head, if it needs one.
     pub fn of_key(key: &Key, head: &KeyHead) -> Option<Self> {
         let (row, ms) = match head.is_live() {
             true if head.expires_ms > 0 => (DatedRow::Expiry(key.clone()), head.expires_ms),

@@ -1,42 +1,42 @@
 //! How the members of a group follow the ring, one step at a time.
 //!
-//! A new member is a learner until it has caught up. Then one joint change replaces the old voters by the new ones, so
-//! the group never has fewer copies than before. Nodes that a transition brings in stay learners until it is finished:
-//! an abort would take them away at once.
+//! A new member is a learner until it has caught up. One joint configuration change then replaces the old voters, so
+//! the group never has fewer copies than before. Nodes that a transition adds stay learners until it finishes, because
+//! an abort would remove them at once.
 
 use std::collections::BTreeSet;
 
 use super::group::{DiskTag, GroupMembers, MemberId};
 
-/// Who should be in a group, by the ring.
+/// The membership that the ring prescribes for a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WantedMembers {
     /// The present replicas of the bucket's partition.
     pub voters: Vec<WantedVoter>,
-    /// Those that the running transition adds.
+    /// The replicas that the running transition adds.
     pub learners: Vec<DiskTag>,
 }
 
 /// A present replica of the bucket's partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WantedVoter {
-    /// Its data directory.
+    /// The replica's data directory.
     pub disk: DiskTag,
-    /// It was declared dead or lost. It keeps a vote that it has, and gets no new one.
+    /// The node was declared dead or lost. It stays a voter if it is one, but is never promoted.
     pub is_gone: bool,
 }
 
-/// What a leader does next.
+/// A leader's next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SteeringStep {
     /// Proposes these members.
     Change(GroupMembers),
-    /// Hands over, because it is no voter afterwards.
+    /// Transfers leadership, because the leader is not a voter in the new configuration.
     HandOver,
 }
 
 impl WantedMembers {
-    /// The voters that may live.
+    /// The voters that are neither dead nor lost.
     pub fn live_voters(&self) -> impl Iterator<Item = DiskTag> {
         self.voters.iter().filter(|voter| !voter.is_gone).map(|voter| voter.disk)
     }
@@ -46,7 +46,7 @@ impl WantedMembers {
         self.live_voters().any(|voter| voter == disk) || self.learners.contains(&disk)
     }
 
-    /// Whether the voters are those that the ring wants.
+    /// Whether the group's voters match the ring.
     pub fn are_voters(&self, members: &GroupMembers) -> bool {
         let disks: BTreeSet<DiskTag> = members.voters.iter().map(|id| id.disk()).collect();
         members.outgoing.is_empty()
@@ -54,7 +54,7 @@ impl WantedMembers {
             && disks.iter().all(|disk| self.voters.iter().any(|voter| voter.disk == *disk))
     }
 
-    /// The next step of a leader. `applicants` are the ids that nodes have named as theirs a moment ago.
+    /// A leader's next step. `applicants` are the member ids that nodes have recently announced.
     pub(super) fn next_step(
         &self,
         members: &GroupMembers,
@@ -135,7 +135,7 @@ pub(super) mod tests {
         WantedMembers { voters: voters.iter().map(voter).collect(), learners }
     }
 
-    /// All members that the group has on its way, led by node 1, while `slow` does not catch up.
+    /// The configurations that the group passes through, led by node 1, if `slow` never catches up.
     fn way(wanted: &WantedMembers, applicants: &[MemberId], slow: u128) -> Vec<GroupMembers> {
         let (mut way, mut leader) = (vec![voting(&[1, 2, 3])], id(1));
         loop {

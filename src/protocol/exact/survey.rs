@@ -1,8 +1,8 @@
-//! What the nodes hold of a group, and what follows from that.
+//! Judges a group's health from the nodes' reports, and chooses who founds it again.
 //!
-//! A group that has lost its majority for good is founded again, in two epochs. The first one ends its generation: each
-//! node stops its member, keeps the data as a *remnant*, and draws a new id. The second one names the founder, which is
-//! the node with the latest log. So no write is acknowledged between the comparison of the logs and the founding.
+//! A group that has permanently lost its majority is founded again, in two epochs. The first ends its generation: each
+//! node stops its member, keeps the data as a *remnant*, and draws a new id. The second names the founder, which is the
+//! node with the latest log. So no write is acknowledged between comparing the logs and founding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,13 @@ use super::log::LogPosition;
 use super::rows::StateHead;
 use super::steering::WantedMembers;
 
-/// What a node says of its part in the present generation of a group.
+/// A node's report on its role in a group's current generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatReport {
-    /// Its id.
     pub id: MemberId,
-    /// Whom it takes for the leader.
+    /// The leader, as far as the node knows.
     pub leader: Option<MemberId>,
-    /// Its data; `None` if it has none yet.
+    /// `None` if the node has no data yet.
     pub held: Option<HeldState>,
 }
 
@@ -29,50 +28,48 @@ pub struct SeatReport {
 pub struct HeldState {
     /// The generation that the data belongs to.
     pub generation: u32,
-    /// How far it can be trusted.
     pub holding: Holding,
-    /// The last entry of its log.
+    /// The last log entry.
     pub last: LogPosition,
-    /// The head of its state. Its members are on disk.
+    /// The head of the applied state. The membership in it is on disk.
     pub head: StateHead,
 }
 
 /// How far a node's data can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holding {
-    /// It is that of a running member.
+    /// The data of a running member.
     Member,
-    /// It belongs to an id that is no longer used. It is whole, but may be old.
+    /// The data of a retired member id. It is intact, but may be stale.
     Remnant,
     /// Like a remnant, but parts of it may be missing.
     Damaged,
-    /// It is that of a running member which has committed other entries than the leader. Since feature level 3.
+    /// The data of a running member whose committed entries differ from the leader's. Since feature level 3.
     Differing,
 }
 
 /// A copy that an operator can choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOffer {
-    /// Where it is.
     pub disk: DiskTag,
-    /// The revision of the last write that it has applied.
+    /// The revision of the copy's last applied write.
     pub revision: u64,
-    /// How many keys have values in it.
+    /// The number of keys with values.
     pub keys: u64,
-    /// Parts of it may be missing.
+    /// Parts of the copy may be missing.
     pub is_damaged: bool,
 }
 
-/// Whether a group can still decide.
+/// Whether a group can still commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupHealth {
-    /// A majority of its voters may live, or a node that could tell has not answered.
+    /// A majority of the voters may be alive, or a relevant node has not responded.
     MayLive,
-    /// It has no majority. The survivors have all acknowledged writes, or an operator has given the others up.
+    /// The majority is lost. Either the survivors have all acknowledged writes, or an operator has accepted the loss.
     Lost,
-    /// It has no majority, and acknowledged writes may be lost. An operator has to accept that.
+    /// The majority is lost, and acknowledged writes may be too. An operator has to accept that.
     LostWithWrites,
-    /// Each of its copies may lack writes that another one has. An operator has to choose one.
+    /// Each copy may lack writes that another one has. An operator has to choose one.
     Disputed,
 }
 
@@ -81,27 +78,27 @@ pub enum GroupHealth {
 pub struct GroupSurvey {
     /// The group in that state.
     pub group: ExactGroup,
-    /// Who should be in it.
+    /// The membership that the ring prescribes.
     pub wanted: WantedMembers,
-    /// All nodes that may live.
+    /// All nodes that are neither dead nor lost.
     pub listed: BTreeSet<DiskTag>,
-    /// By node. `None` from a node that has no part in the group; no entry for one that has not answered.
+    /// `None` for a node with no role in the group. A node that did not respond has no entry.
     pub reports: BTreeMap<DiskTag, Option<SeatReport>>,
-    /// An operator has agreed to lose the writes that only the nodes had which are no longer listed.
+    /// An operator has accepted losing the writes that exist only on nodes outside `listed`.
     pub is_loss_accepted: bool,
     /// `None` below feature level 3, where an operator's choice can't be stored.
     pub orders: Option<GroupOrders>,
 }
 
 impl HeldState {
-    /// Of two copies with one history, the greater rank is the later copy.
+    /// Orders copies that share a history. The later copy has the greater rank.
     const fn rank(&self) -> (u32, LogPosition) {
         (self.generation, self.last)
     }
 }
 
 impl SeatReport {
-    /// The head of its state, if it is a running member with data.
+    /// The head of the node's state, if the node runs a member with data.
     pub fn member_head(&self) -> Option<&StateHead> {
         self.held.as_ref().filter(|held| held.holding == Holding::Member).map(|held| &held.head)
     }
@@ -123,8 +120,8 @@ impl GroupSurvey {
         self.reports.values().flatten().filter_map(|it| Some((it.id, it.held.as_ref()?)))
     }
 
-    /// The members, if every wanted voter is a voter and has stored the same set of voters. Until then a change of the
-    /// voters is not done: a node that does not know of it would still count by the old ones.
+    /// The members, once every wanted voter is a voter and has stored the same voter set. Until then a membership
+    /// change is incomplete, because some node would still count majorities among the old voters.
     pub fn agreed_members(&self) -> Option<&GroupMembers> {
         let members = &self.latest_head()?.members;
         let agrees = |disk| {
@@ -151,7 +148,7 @@ impl GroupSurvey {
         needed
     }
 
-    /// The members of the present generation, as the copy knows them that has applied the most.
+    /// The current generation's members, according to the copy that has applied the most.
     fn members(&self) -> GroupMembers {
         let present = self.held().filter(|(_, held)| held.generation == self.group.generation);
         let remnant = present.map(|(_, held)| &held.head).max_by_key(|head| head.applied);
@@ -166,7 +163,7 @@ impl GroupSurvey {
         !self.listed.contains(&id.disk()) || self.reports.get(&id.disk()).is_some_and(has_other_id)
     }
 
-    /// Whether giving up these nodes may lose acknowledged writes, because most voters would then be gone.
+    /// Whether declaring these nodes dead may lose acknowledged writes, because most voters would then be gone.
     pub fn loses_writes_without(&self, given_up: &BTreeSet<DiskTag>) -> bool {
         self.members().voter_sets().any(|voters| {
             let is_given_up = |id: &MemberId| given_up.contains(&id.disk());
@@ -175,7 +172,7 @@ impl GroupSurvey {
         })
     }
 
-    /// The latest copy among those of a kind.
+    /// The latest copy whose `Holding` satisfies the predicate.
     fn latest(&self, is: impl Fn(Holding) -> bool) -> Option<(MemberId, &HeldState)> {
         self.held().filter(|(_, held)| is(held.holding)).max_by_key(|(_, held)| held.rank())
     }
@@ -185,7 +182,7 @@ impl GroupSurvey {
         self.latest(|it| matches!(it, Holding::Member | Holding::Remnant))
     }
 
-    /// The copies that have committed other writes than the latest whole one.
+    /// The copies whose committed writes differ from the latest intact copy.
     fn differing(&self) -> impl Iterator<Item = (MemberId, &HeldState)> {
         let whole = self.latest_whole().map(|(_, held)| (held.generation, held.head.trail()));
         self.held().filter(move |(_, held)| {
@@ -196,14 +193,15 @@ impl GroupSurvey {
         })
     }
 
-    /// Whether a node has such a copy of the present generation. Between older ones, a choice was made already.
+    /// Whether a node has a differing copy of the current generation. Conflicts in older generations are already
+    /// resolved.
     pub fn differs(&self, disk: DiskTag) -> bool {
         self.differing()
             .any(|(id, held)| id.disk() == disk && held.generation == self.group.generation)
     }
 
-    /// The copies between which only an operator can choose: the latest whole one, and each that differs from it, or
-    /// a later one that is damaged. Empty if one copy is the best.
+    /// The copies that an operator must choose from: the latest intact copy, any that differ from it, and a later but
+    /// damaged one. Empty if one copy is clearly the best.
     pub fn offers(&self) -> Vec<CopyOffer> {
         let whole = self.latest_whole();
         let mut rivals: BTreeMap<_, _> = self.differing().collect();
@@ -221,7 +219,7 @@ impl GroupSurvey {
         whole.into_iter().chain(rivals).map(offer).collect()
     }
 
-    /// Whether the present generation can still decide.
+    /// Whether the current generation can still commit.
     pub fn health(&self) -> GroupHealth {
         if self.group.founding.is_none() || !self.silent().is_empty() {
             return GroupHealth::MayLive;
@@ -247,7 +245,7 @@ impl GroupSurvey {
         health
     }
 
-    /// Who founds a generation that has no founders yet; `None` while that can't be told.
+    /// Chooses the founders of a generation that has none yet. `None` while they can't be determined.
     pub fn founding(&self) -> Option<GroupFounding> {
         if self.group.founding.is_some() || !self.silent().is_empty() {
             return None;
@@ -273,7 +271,7 @@ mod tests {
     use super::*;
     use starling_types::GroupId;
 
-    /// A group whose voters all run, each with a log as long as its number.
+    /// A group whose voters are all running. Node `i` has a log of length `i`.
     fn survey(voters: &[u128]) -> GroupSurvey {
         let founding = Some(GroupFounding::Empty(voting(voters).voters));
         let report = |node: &u128| {
@@ -300,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_are_down_are_not_lost_until_they_are_given_up() {
+    fn down_nodes_are_not_lost_until_declared_dead() {
         let mut survey = survey(&[1, 2, 3]);
         survey.reports.retain(|node, _| *node == disk(1));
         assert_eq!(survey.health(), GroupHealth::MayLive);
@@ -313,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_operator_gives_up_writes_that_a_majority_has_forgotten() {
+    fn losing_writes_with_a_majority_needs_an_operators_consent() {
         let mut three = survey(&[1, 2, 3]);
         retire(&mut three, 1, Holding::Remnant);
         assert_eq!((three.health(), three.agreed_members()), (GroupHealth::MayLive, None));
@@ -368,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_done_only_when_every_voter_has_stored_it() {
+    fn a_membership_change_is_done_only_when_every_voter_has_stored_it() {
         let mut survey = survey(&[1, 2, 3]);
         assert_eq!(survey.agreed_members(), Some(&voting(&[1, 2, 3])));
         let late = survey.reports.get_mut(&disk(2)).and_then(Option::as_mut).expect("a voter");

@@ -5,46 +5,44 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use starling_types::IndexName;
 
-/// The most indexes of a bucket.
+/// The maximum number of indexes per bucket.
 pub const MOST_INDEXES: usize = 8;
 
-/// The most fields of an index.
+/// The maximum number of fields per index.
 pub(super) const MOST_FIELDS: usize = 4;
 
 /// The longest JSON Pointer, in bytes.
 const MOST_POINTER_BYTES: usize = 256;
 
-/// The most steps of a JSON Pointer. Each step parses a part of the value again.
+/// The maximum number of segments in a JSON Pointer. Each segment reparses a part of the value.
 const MOST_STEPS: usize = 32;
 
-/// Names one declaration. An index that is declared again gets another id, so its old rows never count.
+/// Identifies one declaration. A redeclared index gets a new id, so its old rows are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IndexId(pub [u8; 8]);
 
 impl IndexId {
-    /// The id of an index that is declared on top of the cluster state with this hash. After a restore of all disks, that
-    /// state can come again with another declaration.
+    /// Derives the id from the declaration and the cluster state's hash. The hash alone is not unique: after a restore
+    /// of all disks, the same state can be followed by a different declaration.
     pub fn new(name: &IndexName, definition: &IndexDefinition, state_hash: u64) -> Self {
-        let declaration = postcard::to_stdvec(&(name, definition)).expect("they have no maps");
+        let declaration = postcard::to_stdvec(&(name, definition)).expect("plain data always encodes");
         Self(xxh3_64_with_seed(&declaration, state_hash).to_be_bytes())
     }
 }
 
-/// An index as the cluster state has it.
+/// An index's entry in the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeclaredIndex {
-    /// Its name in the bucket.
     pub name: IndexName,
-    /// Names its rows.
+    /// The id under which the rows are stored.
     pub id: IndexId,
-    /// Its fields.
     pub definition: IndexDefinition,
 }
 
 /// The fields of an index, and whether it is unique.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexDefinition {
-    /// The steps of each JSON Pointer.
+    /// The segments of each JSON Pointer.
     pub(super) fields: Vec<Vec<String>>,
     is_unique: bool,
 }
@@ -53,7 +51,7 @@ impl IndexDefinition {
     /// Checks a declaration.
     ///
     /// # Errors
-    /// A sentence that says what is wrong.
+    /// A message that says what is wrong.
     pub fn new(pointers: &[impl AsRef<str>], is_unique: bool) -> Result<Self, String> {
         if !(1..=MOST_FIELDS).contains(&pointers.len()) {
             return Err(format!("it needs 1 to {MOST_FIELDS} fields, such as [\"/status\"]"));
@@ -84,12 +82,12 @@ fn steps_of(pointer: &str) -> Result<Vec<String>, String> {
     }
     if parts.next() != Some("") {
         return Err(format!(
-            "{pointer:?} is no JSON Pointer; write a slash before each name, such as /mail or /address/city"
+            "{pointer:?} is not a JSON Pointer; write a slash before each name, such as /mail or /address/city"
         ));
     }
     if pointer.split('~').skip(1).any(|rest| !rest.starts_with(['0', '1'])) {
         return Err(format!(
-            "{pointer:?} is no JSON Pointer; write ~ as ~0, and / in a name as ~1"
+            "{pointer:?} is not a JSON Pointer; write ~ as ~0, and / in a name as ~1"
         ));
     }
     Ok(parts.map(|step| step.replace("~1", "/").replace("~0", "~")).collect())

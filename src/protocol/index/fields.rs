@@ -1,7 +1,7 @@
 //! Finds fields in JSON text, and skips the rest without allocating.
 //!
-//! Fields stay text, so no number is rounded on the way. Strings are read as bytes: JavaScript writes half of a surrogate
-//! pair if a text was cut there, and such a value is still indexed.
+//! Fields stay text, so numbers are not rounded. Strings are read as bytes, so that a lone surrogate does not prevent
+//! indexing. JavaScript produces those when it truncates a string.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
-/// The JSON at each path; `None` if the text is no JSON. If a name comes twice, the last one counts.
+/// The JSON at each path. `None` if the text is not JSON. For a duplicate name, the last value wins.
 pub(super) fn pick<'j>(json: &'j str, paths: &[&[String]]) -> Option<Vec<Option<&'j str>>> {
     let json = json.trim_matches([' ', '\t', '\n', '\r']);
     let mut children = vec![None; paths.len()];

@@ -44,8 +44,8 @@ pub enum BuildState {
 }
 
 impl BuildState {
-    /// The state in the cluster, from the states on its nodes. In an ordinary bucket the slowest node counts. The members of an
-    /// exact bucket apply one log, so the first of them counts.
+    /// Combines the nodes' states. An ordinary bucket uses the slowest node's state. An exact bucket uses the most
+    /// advanced one, because its members all apply the same log.
     pub fn of_nodes<'a>(states: impl Iterator<Item = &'a Self>, is_exact: bool) -> Option<Self> {
         if is_exact { states.max() } else { states.min() }.cloned()
     }

@@ -10,15 +10,15 @@ use starling_types::Order;
 /// All positions at the start of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowPage {
-    /// In the order of the query, each once.
+    /// In query order, without duplicates.
     pub positions: Vec<Bytes>,
-    /// The last position that was looked at; `None` if the range has no further rows.
+    /// The last position scanned. `None` if the range has no further rows.
     pub last: Option<Bytes>,
 }
 
 impl RowPage {
-    /// The first positions of one scan. Each row comes with whether it is live, and `next` is the position of the first row
-    /// after the scan. The scan has to be longer than the rows of one position: a position has a row for each table.
+    /// Builds a page from one scan. Each row is paired with whether it is live. `next` is the position of the first row
+    /// after the scan. A position has one row per table, and the scan must be longer than that.
     pub fn of_scan(rows: Vec<(Bytes, bool)>, next: Option<&Bytes>, limit: usize) -> Self {
         let (mut positions, mut last) = (Vec::new(), None);
         for (position, is_live) in rows.into_iter().take_while(|(it, _)| Some(it) != next) {
@@ -33,8 +33,8 @@ impl RowPage {
         Self { positions, last: last.filter(|_| next.is_some()) }
     }
 
-    /// Merges the pages of nodes. The result ends where the first of them ends: a node may have rows after its own end
-    /// that no other node has.
+    /// Merges the nodes' pages, up to the earliest page end. Beyond its page, a node may have rows that no other node
+    /// has.
     pub fn merge(pages: Vec<Self>, order: Order, limit: usize) -> Self {
         let compare = |one: &Bytes, other: &Bytes| match order {
             Order::Ascending => one.cmp(other),

@@ -12,11 +12,11 @@ use starling_types::{IndexName, KeyRange, Order};
 /// The conditions of a query, as a client has sent them.
 #[derive(Clone, Debug, Default)]
 pub struct QueryParts {
-    /// A JSON array with the first fields.
+    /// A JSON array with the values of the leading fields.
     pub equal: Option<Bytes>,
-    /// A JSON scalar: the least value of the next field.
+    /// A JSON scalar: the inclusive lower bound of the next field.
     pub start: Option<Bytes>,
-    /// A JSON scalar: the first value of the next field that is left out.
+    /// A JSON scalar: the exclusive upper bound of the next field.
     pub end: Option<Bytes>,
     /// The text with which the next field begins.
     pub prefix: Option<Bytes>,
@@ -25,7 +25,6 @@ pub struct QueryParts {
 /// A checked query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexQuery {
-    /// The index that it reads.
     pub index: IndexName,
     range: KeyRange,
     /// How many fields have a condition.
@@ -36,7 +35,7 @@ impl IndexQuery {
     /// Checks the conditions.
     ///
     /// # Errors
-    /// A sentence that says what is wrong.
+    /// A message that says what is wrong.
     pub fn new(index: IndexName, parts: &QueryParts) -> Result<Self, String> {
         let equal = parts.equal.as_deref().map(parse_equal).transpose()?.unwrap_or_default();
         let start = parts.start.as_deref().map(|json| parse_bound("start", json)).transpose()?;
@@ -80,7 +79,7 @@ impl IndexQuery {
     /// The positions that match in an index.
     ///
     /// # Errors
-    /// A sentence that says that the index has too few fields.
+    /// A message, if the index has too few fields.
     pub fn range_in(&self, definition: &IndexDefinition) -> Result<&KeyRange, String> {
         if self.fields <= definition.fields.len() {
             return Ok(&self.range);
@@ -103,7 +102,7 @@ pub fn positions_after(range: &KeyRange, position: &Bytes, order: Order) -> KeyR
     }
 }
 
-/// The other part of the range, which ends with the position.
+/// The part of a range up to and including a position, in this order.
 pub fn positions_up_to(range: &KeyRange, position: &Bytes, order: Order) -> KeyRange {
     match order {
         Order::Ascending => range.left_from(above(position), Order::Descending),
@@ -111,7 +110,7 @@ pub fn positions_up_to(range: &KeyRange, position: &Bytes, order: Order) -> KeyR
     }
 }
 
-/// A bound between a position's rows, which have one more byte, and the next position.
+/// A bound above all rows of `position` and below the next position. A row's key is its position plus one byte.
 fn above(position: &[u8]) -> Bytes {
     [position, &[u8::MAX]].concat().into()
 }

@@ -1,4 +1,4 @@
-//! The rows of an ordinary bucket. They follow from a record alone: no clock and no bucket's `resolve` changes them.
+//! The index rows of an ordinary bucket. They depend only on the record, not on a clock or the bucket's `resolve`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,16 @@ use starling_types::Key;
 /// The rows of one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordRows {
-    /// The index and the position of each row, with the latest expiry of a value that has its term. In ms since 1970;
-    /// `u64::MAX`: never.
+    /// Maps each row's index and position to the latest expiry among the values with that term. In ms since 1970, or
+    /// `u64::MAX` for never.
     pub expiries: BTreeMap<(IndexId, Bytes), u64>,
-    /// A value could not be parsed, or an array was cut.
+    /// A value could not be parsed, or an array was truncated.
     pub is_skipped: bool,
 }
 
 impl RecordRows {
-    /// The rows of all versions, also of expired ones and of those that lose in an `lww` bucket. A document has the rows of
-    /// all that it will show until its last version has expired.
+    /// The rows of all versions, including expired ones and the losers in an `lww` bucket. A document gets rows for
+    /// every value that it will show as its versions expire.
     pub fn of(record: &Record, key: &Key, indexes: &[DeclaredIndex], is_document: bool) -> Self {
         let mut rows = Self::default();
         let mut add = |versions: &[Version]| {

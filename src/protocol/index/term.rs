@@ -9,7 +9,7 @@
 //! | position | the fields of the term, 0, the escaped key, 0, 1 |
 //! | position of a unique term | the fields of the term, 0 |
 //!
-//! Escaping writes the byte 0 as 0, 255. So no position begins with another one.
+//! Escaping writes the byte 0 as 0, 255. So no position is a prefix of another.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ use starling_types::Key;
 /// Longer strings sort by this many bytes, and then by a hash.
 pub(super) const SORTED_BYTES: usize = 256;
 
-/// The most terms that one value has in one index.
+/// The maximum number of terms per value and index.
 const MOST_ELEMENTS: usize = 256;
 
 const END_OF_TERM: u8 = 0;
@@ -33,7 +33,7 @@ const TRUE: u8 = 3;
 const NUMBER: u8 = 4;
 const STRING: u8 = 5;
 
-/// The first bytes of all positions.
+/// The range of a position's first byte.
 pub(super) const FIRST_BYTES: Range<u8> = FALSE..STRING + 1;
 
 const NUMBER_BYTES: usize = 10;
@@ -47,7 +47,7 @@ const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 pub(super) enum Scalar {
     Null,
     Boolean(bool),
-    /// The nearest double, and how far a 64-bit integer is above it.
+    /// The nearest double and, for a 64-bit integer, its offset from that double.
     Number(f64, i16),
     String(Vec<u8>),
 }
@@ -70,7 +70,7 @@ impl Scalar {
         }
     }
 
-    /// The first bytes of all scalars of this type.
+    /// The range of the first byte for scalars of this type.
     pub const fn type_bytes(&self) -> Range<u8> {
         match self {
             Self::Null => NULL..FALSE,
@@ -103,7 +103,7 @@ impl Scalar {
     }
 }
 
-/// Writes the bytes with which all strings with this prefix begin.
+/// Writes the common encoded prefix of all strings that start with `prefix`.
 pub(super) fn write_start_of_string(prefix: &[u8], out: &mut Vec<u8>) {
     out.push(STRING);
     write_escaped(prefix, out);
@@ -116,7 +116,7 @@ fn write_escaped(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Splits escaped bytes from what follows them, which begins with their end mark.
+/// Returns the unescaped bytes, and the remaining input from their end mark on.
 fn read_escaped(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let mut bytes = Vec::new();
     loop {
@@ -176,9 +176,9 @@ impl Term {
 /// The terms of one value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueTerms {
-    /// For each index: sorted, and each term once.
+    /// Each index's terms, sorted and deduplicated.
     pub by_index: Vec<Vec<Term>>,
-    /// The value could not be parsed, or an array was cut.
+    /// The value could not be parsed, or an array was truncated.
     pub is_skipped: bool,
 }
 
@@ -209,7 +209,7 @@ fn text_of(value: &Value) -> Option<&str> {
     Some(text.strip_prefix('\u{feff}').unwrap_or(text))
 }
 
-/// The terms of an index's fields, and whether an array was cut.
+/// The terms of an index's fields, and whether an array was truncated.
 fn terms_of(fields: &[Option<&str>]) -> (Vec<Term>, bool) {
     let scalar = |json: Option<&str>| json.and_then(Scalar::of).unwrap_or(Scalar::Null);
     let mut scalars: Vec<Scalar> = fields.iter().copied().map(scalar).collect();

@@ -62,7 +62,7 @@ fn compare_naively(one: &Json, other: &Json) -> Ordering {
     let rank = |it: &Json| {
         [it.is_null(), it.is_boolean(), it.is_number(), it.is_string()].iter().position(|it| *it)
     };
-    // The whole part is exact in 128 bits.
+    // The integer part is exact in 128 bits.
     let number = |it: &serde_json::Number| match it.as_i128() {
         Some(integer) => (integer, 0.0),
         None => it.as_f64().map(|it| (it.floor() as i128, it - it.floor())).expect("finite"),
@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn a_range_has_the_fields_of_its_type_between_its_bounds(field in scalars(), bound in scalars()) {
+    fn a_range_matches_only_values_of_its_type_within_its_bounds(field in scalars(), bound in scalars()) {
         let position = term(&json!(["x", field]).to_string()).position(&key("k"));
         let is_of_type = std::mem::discriminant(&field) == std::mem::discriminant(&bound);
         let (order, text) = (compare_naively(&field, &bound), bound.to_string());

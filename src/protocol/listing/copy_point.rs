@@ -1,6 +1,7 @@
-//! The place where another site's copy of a bucket goes on.
+//! The point at which another site resumes copying a bucket.
 //!
-//! Unlike a cursor, it never expires and is not signed: a copy may rest for weeks, and must outlive a change of the secret.
+//! Unlike a cursor, it never expires and is not signed: a copy may pause for weeks, and must survive a change of the
+//! secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,12 +12,12 @@ use bytes::Bytes;
 pub struct CopyPoint {
     /// The first partition that is not finished.
     pub partition: u32,
-    /// The least key that is left of it.
+    /// The lowest key that remains to be copied in that partition.
     pub start: Bytes,
 }
 
 impl CopyPoint {
-    /// The text inside a position.
+    /// The text form, which is embedded in a feed position.
     pub fn to_text(&self) -> String {
         format!("{}/{}", self.partition, URL_SAFE_NO_PAD.encode(&self.start))
     }

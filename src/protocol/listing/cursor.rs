@@ -1,7 +1,7 @@
-//! Where a listing goes on: an opaque text in the hands of a client.
+//! The point at which a listing resumes. Clients see it as opaque text.
 //!
-//! It names a partition and how far its keys were looked at, and never a node, so it stays valid while the ring
-//! changes. Its tag binds it to what was asked for.
+//! A cursor names a partition and a key bound, never a node, so it stays valid while the ring changes. Its tag binds it
+//! to the listing's parameters.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,51 +17,50 @@ use starling_types::{
 /// For how long a cursor can be used, in milliseconds.
 const LIFETIME_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The version of cursors that name no cluster. Nodes make them below feature level 3, and always take them.
+/// The version of cursors without a cluster tag. Nodes issue it below feature level 3, and always accept it.
 const FIRST_VERSION: u8 = 1;
 
 const VERSION: u8 = 2;
 
 const PURPOSE: &str = "starling 2026 cursors of listings";
 
-/// Which keys are listed, and in which order: the same from the first page to the last.
+/// The keys to list, and their order. It is the same for all pages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Selection {
-    /// Of which bucket.
     pub bucket: Bucket,
     /// Keys that begin with this.
     pub prefix: Bytes,
-    /// The least key.
+    /// The inclusive lower bound.
     pub start: Bytes,
-    /// The first key behind them.
+    /// The exclusive upper bound.
     pub end: Option<Bytes>,
-    /// By their bytes, in a group of keys. Elsewhere only the keys of one partition are in order.
+    /// The direction of the bytewise order within a key group. Other listings are sorted only within each partition.
     pub order: Order,
 }
 
-/// See the module's head.
+/// A decoded cursor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// When it was made, in milliseconds since 1970.
+    /// The creation time, in ms since 1970.
     pub made_ms: u64,
     /// Partitions before this one are done.
     pub partition: PartitionId,
-    /// How far the keys of this partition were looked at; `None`: not at all.
+    /// The bound up to which this partition was scanned. `None` if its scan has not started.
     pub bound: Option<Bytes>,
 }
 
-/// Why a text is no cursor for a listing.
+/// The text is not a valid cursor for this listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CursorError {
     /// Altered, cut off, or made by another cluster or for another listing.
     #[error(
         "the cursor was not made for this list: send `next` as it was, with the same bucket, prefix, start, end and \
-         reverse, or begin anew without a cursor"
+         reverse, or start again without a cursor"
     )]
     Foreign,
     /// Too old.
     #[error(
-        "the cursor is older than 24 hours; begin anew without one (`starling export`: with --fresh)"
+        "the cursor is older than 24 hours; start again without one (`starling export`: with --fresh)"
     )]
     Old,
 }
@@ -76,14 +75,14 @@ impl Selection {
         }
     }
 
-    /// Names it for cursors. A bucket that got other groups is another one to them.
+    /// The bytes that a cursor is bound to. They include the separator, so changing `group_by` invalidates cursors.
     fn to_bytes(&self, separator: Option<&Separator>) -> Vec<u8> {
         postcard::to_stdvec(&(self, separator)).expect("plain data always encodes")
     }
 }
 
 impl Cursor {
-    /// The text for the client. `separator` is that of the bucket.
+    /// Encodes and signs the cursor. `separator` is the bucket's.
     pub fn seal(
         &self,
         (selection, separator): (&Selection, Option<&Separator>),
@@ -93,7 +92,8 @@ impl Cursor {
         self.seal_for(&selection.to_bytes(separator), key, of)
     }
 
-    /// The text for the client. `subject` names what was asked for; only that of a query of an index begins with 0.
+    /// Encodes and signs the cursor for `subject`, which identifies the request. Only an index query's subject begins
+    /// with 0.
     pub fn seal_for(
         &self,
         subject: &[u8],
@@ -109,7 +109,7 @@ impl Cursor {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Opens a text that this cluster has made for this selection.
+    /// Verifies and decodes a cursor that this cluster issued for this selection.
     ///
     /// # Errors
     /// [`CursorError`].
@@ -122,7 +122,7 @@ impl Cursor {
         Self::open_for(text, &selection.to_bytes(separator), of, now_ms)
     }
 
-    /// Opens a text that this cluster has made for this subject.
+    /// Verifies and decodes a cursor that this cluster issued for this subject.
     ///
     /// # Errors
     /// [`CursorError`].
@@ -147,7 +147,7 @@ impl Cursor {
     }
 }
 
-/// Names a cluster in a cursor. The key does not: two clusters may have the same `cluster.secret`.
+/// Identifies the cluster in a cursor. The signing key can't, because two clusters may share a `cluster.secret`.
 fn tag_of(cluster: ClusterId) -> [u8; 8] {
     xxh3_64(&cluster.get().to_be_bytes()).to_be_bytes()
 }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_comes_back_for_its_own_list_within_a_day() {
+    fn a_cursor_is_valid_for_its_own_listing_for_a_day() {
         let key = TokenKey::from_secret(b"secret");
         let bound = Some(Bytes::from_static(b"a/\xff\0"));
         let cursor = Cursor { made_ms: 1_000, partition: PartitionId::new(7), bound };

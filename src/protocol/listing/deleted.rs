@@ -1,12 +1,12 @@
 //! Comparing long runs of deleted keys, so that a list can skip them.
 //!
-//! A deleted key leaves a record on each replica until it is purged. To send such records one by one would make a list
-//! slower with every key that was ever deleted. So each replica adds up the hashes of its deleted records, and answers
-//! with *checkpoints*: keys up to which all of its records are deleted ones, with the sum so far. Replicas that have a
-//! checkpoint in common hold the same records up to there, and the list goes on behind it.
+//! A deleted key leaves a record on each replica until it is purged. Sending these records one by one would make
+//! listings slower with every delete. Instead, each replica sums the hashes of consecutive deleted records and responds
+//! with *checkpoints*: a key, and the sum up to that key. Replicas with a common checkpoint hold the same records up to
+//! it, so the listing resumes after it.
 //!
-//! *Border keys* divide the records into runs, and each run has a checkpoint. So one record that differs spoils only the
-//! checkpoints behind it. Hashes choose the border keys, so all replicas choose the same ones.
+//! *Border keys* divide the records into runs, each with a checkpoint. So a differing record invalidates only the later
+//! checkpoints. Border keys are chosen by hash, so all replicas choose the same ones.
 
 use std::collections::BTreeSet;
 
@@ -17,18 +17,18 @@ use super::merge::{FoundRecord, ListedPage, ListedRecord};
 use crate::causality::BodyLengths;
 use starling_types::Key;
 
-/// In which steps a list reads.
+/// The batch sizes of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListSteps {
-    /// A replica reads at least so many records at once, as all may be deleted ones. After so many deleted keys in a
-    /// row a list tries to skip the next ones.
+    /// The minimum number of records that a replica reads at once, since all may be deleted. After this many deleted
+    /// keys in a row, a listing tries to skip ahead.
     pub least_records: usize,
     /// How many records a run has on average.
     pub run_records: u64,
 }
 
 impl ListSteps {
-    /// So short that a few keys make several runs: for simulations.
+    /// For simulations: even a few keys make several runs.
     pub const SHORT: Self = Self { least_records: 1, run_records: 2 };
 
     /// Whether a run ends with this key. `path` is the key with its bucket.
@@ -43,17 +43,17 @@ impl Default for ListSteps {
     }
 }
 
-/// All records of a replica up to this key are deleted ones.
+/// States that all of a replica's records in the range, up to a key, are deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The last of them, in the order of the list.
+    /// The last deleted key, in listing order.
     pub key: Key,
-    /// The sum of their hashes ([`crate::merkle::entry_hash`]).
+    /// The sum of the records' hashes ([`crate::merkle::entry_hash`]).
     pub sum: u64,
 }
 
 impl From<Checkpoint> for ListedRecord {
-    /// As it is sent. The empty record tells it from the digest of a single record.
+    /// The wire form. The empty record distinguishes a checkpoint from a single record's digest.
     fn from(Checkpoint { key, sum }: Checkpoint) -> Self {
         let found = FoundRecord { record: Bytes::new(), lengths: BodyLengths::default() };
         Self { key, digest: sum, found: Some(found) }
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_goes_on_behind_the_last_checkpoint_that_all_replicas_have() {
+    fn a_listing_resumes_after_the_last_common_checkpoint() {
         let (one, other) = (page(&[("b", 1), ("d", 2), ("f", 3)]), page(&[("b", 1), ("d", 2)]));
         assert_eq!(last_common(&[one.clone(), other.clone()]).as_deref(), Some("d"));
         assert_eq!(last_common(&[other, one.clone()]).as_deref(), Some("d"));

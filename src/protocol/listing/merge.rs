@@ -1,8 +1,8 @@
 //! Merges the pages of several replicas.
 //!
-//! A replica's page has all records, tombstones too, and says how far the replica looked. The merged page ends at
-//! the least of these ends. Behind it, a key that one replica shows may be deleted on another one that has not
-//! looked there yet.
+//! A replica's page has all records, including tombstones, and says how far the replica scanned. The merged page ends
+//! where the shortest scan ended. Beyond that point, a key that one replica returned may be deleted on a replica that
+//! has not scanned that far.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +15,15 @@ use starling_types::{Key, Order};
 /// Some of a replica's records, in the order that was asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedPage {
-    /// All that it has there but husks, which count as absent records.
+    /// All scanned records except husks, which count as absent.
     pub records: Vec<ListedRecord>,
-    /// How far it looked: the bound of what is left of the range. `None`: nothing is left.
+    /// The bound at which the scan stopped. `None` at the end of the range.
     pub rest: Option<Bytes>,
 }
 
 /// One record of a [`ListedPage`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedRecord {
-    /// Whose record.
     pub key: Key,
     /// The record's digest.
     pub digest: u64,
@@ -41,13 +40,12 @@ pub struct FoundRecord {
     pub lengths: BodyLengths,
 }
 
-/// What several replicas have in a part of a range.
+/// The merged records of several replicas for part of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergedPage {
-    /// Each key with its record. `None`: the replicas differ, or no record was sent; the key has to be read by
-    /// itself.
+    /// Each key with its record. `None` if the replicas differ or sent no record; the key then needs a separate read.
     pub keys: Vec<(Key, Option<FoundRecord>)>,
-    /// The bound of what is left of the range. `None`: nothing is left.
+    /// The bound at which to resume. `None` at the end of the range.
     pub rest: Option<Bytes>,
 }
 
@@ -102,7 +100,7 @@ mod tests {
         FoundRecord { record, lengths: BodyLengths::default() }
     }
 
-    /// What a replica answers that looks at so many records of a range.
+    /// The response of a replica that scans up to `most` records of a range.
     fn page(replica: &Replica, range: &KeyRange, order: Order, most: usize) -> ListedPage {
         let mut there: Vec<_> =
             replica.iter().filter(|(key, _)| range.contains(&[**key])).collect();
@@ -130,7 +128,7 @@ mod tests {
     }
 
     proptest! {
-        /// Page after page, every key comes once and in order, whatever each replica looks at.
+        /// Paging returns every key once and in order, whatever each replica's scan limit.
         #[test]
         fn all_keys_come_once_and_in_order(
             replicas in replicas(), limits in proptest::collection::vec(1..9_usize, 3), up: bool,
@@ -162,7 +160,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_left_of_a_range_begins_behind_the_last_key(byte in any::<u8>(), other in any::<u8>()) {
+        fn the_remaining_range_starts_after_the_last_key(byte in any::<u8>(), other in any::<u8>()) {
             for (order, is_left) in [(Order::Ascending, other > byte), (Order::Descending, other < byte)] {
                 let left = KeyRange::all().left_from(order.behind(&[byte]), order);
                 prop_assert_eq!(left.contains(&[other]), is_left);
@@ -171,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_only_one_replica_sends_does_for_all_that_have_the_same() {
+    fn one_replicas_record_suffices_if_all_digests_match() {
         let bare = ListedRecord { key: key(1), digest: 5, found: None };
         let whole = ListedRecord { found: Some(found(5)), ..bare.clone() };
         let page = |record: &ListedRecord| ListedPage { records: vec![record.clone()], rest: None };

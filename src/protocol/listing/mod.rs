@@ -1,5 +1,4 @@
-//! Listing the keys of a bucket: what replicas answer, how their answers become one page, and where the next page
-//! begins.
+//! Listing a bucket's keys: the replicas' responses, their merge into one page, and the cursor of the next page.
 
 mod copy_point;
 mod cursor;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use starling_types::KeyPath;
 
-/// Which records two replicas have to exchange.
+/// The records that two replicas have to exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
     /// Keys whose records the other side has to send: they are missing here, or differ.
@@ -13,7 +13,7 @@ pub struct Comparison {
     pub given: Vec<KeyPath>,
 }
 
-/// Compares this replica's keys and digests with another one's, both by key.
+/// Compares this replica's keys and digests with another replica's.
 pub fn compare(mine: &[(KeyPath, u64)], theirs: &[(KeyPath, u64)]) -> Comparison {
     let theirs: BTreeMap<&KeyPath, u64> =
         theirs.iter().map(|(path, digest)| (path, *digest)).collect();
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_goes_both_ways_and_what_is_missing_one_way() {
+    fn differing_records_go_both_ways_and_missing_ones_one_way() {
         let mine = [(path("a"), 1), (path("b"), 2), (path("c"), 3)];
         let theirs = [(path("b"), 2), (path("c"), 4), (path("d"), 5)];
         let comparison = compare(&mine, &theirs);

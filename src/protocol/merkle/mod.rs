@@ -5,10 +5,9 @@
 //! root ─ branches ─ leaves ─ (key, digest) lists ─ records
 //! ```
 //!
-//! A leaf is the XOR over its keys of a hash of (key, digest), so that one record's change is one
-//! XOR. Branches and the root are XORs over hashes of (place, child): a change costs the same
-//! whatever the size of the vnode. All numbers are hashes of 64 bits; two vnodes that differ are
-//! taken for equal with a probability of about 2^-64.
+//! A leaf is the XOR of the hashes of its (key, digest) pairs, so updating a record takes one XOR. Branches and the
+//! root are XORs of the hashes of (index, child), so an update costs the same for any size of vnode. All hashes have 64
+//! bits: two different vnodes compare equal with a probability of about 2^-64.
 
 mod lists;
 mod shape;

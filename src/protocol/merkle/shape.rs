@@ -4,8 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use starling_types::{PartitionCount, Token};
 
-/// The leaves of all partitions together, unless each tree would have too few
-/// ([`LEAST_LEAF_BITS`]).
+/// Log2 of the total number of leaves across all partitions, subject to the minimum per tree ([`LEAST_LEAF_BITS`]).
 const RING_LEAF_BITS: u32 = 20;
 
 /// A tree has 16 leaves at least.
@@ -16,8 +15,8 @@ const LEAST_LEAF_BITS: u32 = 4;
 #[serde(transparent)]
 pub struct LeafIndex(pub u32);
 
-/// The shape of every tree of a cluster: max(16, 2^20 / partitions) leaves, in as many branches as
-/// each has leaves, or half of that.
+/// The shape shared by all trees of a cluster: max(16, 2^20 / partitions) leaves. The number of branches is the square
+/// root of that, rounded down to a power of two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     partition_bits: u32,
@@ -25,7 +24,6 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The shape for a ring with so many partitions.
     pub const fn of(partitions: PartitionCount) -> Self {
         let partition_bits = partitions.get().trailing_zeros();
         let leaf_bits = match RING_LEAF_BITS.checked_sub(partition_bits) {

@@ -1,4 +1,4 @@
-//! One tree: its leaves, and what is derived from them.
+//! One hash tree: its leaves, branches and root.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -15,23 +15,22 @@ pub struct Tree {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Branch {
     hash: u64,
-    /// `None`: all are 0.
+    /// `None` stands for all zeros.
     leaves: Option<Box<[u64]>>,
 }
 
-/// What a key with a record of this digest adds to its leaf: xxh3-64 of the bytes of its path, seeded
-/// with the digest.
+/// A record's contribution to its leaf: xxh3-64 of its path, seeded with its digest.
 pub fn entry_hash(path: &[u8], digest: u64) -> u64 {
     xxh3_64_with_seed(path, digest)
 }
 
-/// How a key changes its leaf as its digest goes from one to another; `None` is that of no record.
+/// The value to XOR into a leaf when a key's digest changes. `None` stands for no record.
 pub fn change_hash(path: &[u8], before: Option<u64>, after: Option<u64>) -> u64 {
     let digests = before.into_iter().chain(after);
     digests.fold(0, |hash, digest| hash ^ entry_hash(path, digest))
 }
 
-/// What a child adds to its parent's hash: 0 if it holds no key.
+/// A child's contribution to its parent's hash, or 0 if the child has no keys.
 fn place_hash(place: usize, child: u64) -> u64 {
     if child == 0 {
         return 0;
@@ -48,8 +47,7 @@ impl Tree {
         Self { shape, root: 0, branches: vec![Branch::default(); shape.branches()].into() }
     }
 
-    /// Updates a leaf after a record was added, removed or changed. `change` is the XOR of what its
-    /// key added before and adds now ([`change_hash`]).
+    /// Updates a leaf after a record was added, removed or modified. `change` comes from [`change_hash`].
     pub fn change(&mut self, leaf: LeafIndex, change: u64) {
         if change == 0 {
             return;
@@ -65,7 +63,7 @@ impl Tree {
         self.root ^= place_hash(at, before) ^ place_hash(at, branch.hash);
     }
 
-    /// Two trees have equal roots exactly if they are equal (but for collisions).
+    /// Except for hash collisions, equal roots mean equal trees.
     pub fn root(&self) -> u64 {
         self.root
     }
@@ -94,13 +92,13 @@ impl Tree {
         leaves.as_ref().map_or(0, |leaves| leaves[leaf.0 as usize % width])
     }
 
-    /// The leaf of this place in a branch.
+    /// Converts an offset within a branch to a leaf index.
     pub fn leaf_index(&self, branch: u32, within: u32) -> LeafIndex {
         LeafIndex(branch * self.shape.leaves_of_a_branch() as u32 + within)
     }
 }
 
-/// The places where two lists of hashes differ; `None` where they are not of one length.
+/// The indexes at which two lists of hashes differ. `None` if their lengths differ.
 pub fn differing(mine: &[u64], theirs: &[u64]) -> Option<Vec<u32>> {
     let places = || (0..).zip(mine.iter().zip(theirs));
     (mine.len() == theirs.len())
@@ -120,7 +118,7 @@ mod tests {
         Shape::of(PartitionCount::new(65_536).expect("a power of two"))
     }
 
-    /// A tree the naive way: from all its keys.
+    /// Builds a tree from scratch.
     fn naive(entries: &BTreeMap<(u32, u8), u64>) -> Tree {
         let mut tree = Tree::empty(shape());
         for ((leaf, _), hash) in entries {
@@ -131,7 +129,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_tree_is_the_same_however_it_came_to_be(
+        fn incremental_updates_match_a_rebuilt_tree(
             changes in proptest::collection::vec((0..16_u32, 0..4_u8, any::<u64>(), any::<bool>()), 0..60),
         ) {
             let (mut entries, mut tree) = (BTreeMap::new(), Tree::empty(shape()));
@@ -154,7 +152,7 @@ mod tests {
         }
 
         #[test]
-        fn one_key_more_shows_on_its_way_to_the_root_and_nowhere_else(
+        fn adding_a_key_changes_only_its_path_to_the_root(
             entries in proptest::collection::btree_map((0..16_u32, 0..4_u8), any::<u64>(), 0..40),
             leaf in 0..16_u32,
             hash in 1..u64::MAX,
@@ -174,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_leaf_at_another_place_is_another_tree() {
+    fn the_root_depends_on_the_index_of_a_leaf() {
         let [mut a, mut b] = [0, 1].map(|_| Tree::empty(shape()));
         a.change(LeafIndex(1), 7);
         b.change(LeafIndex(2), 7);
@@ -184,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_two_lengths_are_not_compared() {
+    fn lists_of_different_lengths_are_not_compared() {
         assert_eq!(differing(&[1], &[1, 2]), None);
     }
 }

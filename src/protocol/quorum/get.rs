@@ -19,20 +19,19 @@ use crate::causality::{Context, Summary};
 
 /// The state of a key on a replica, as reads merge it: a record, or its heads.
 pub trait Mergeable {
-    /// Joins another replica's into this one.
+    /// Merges another replica's state into this one.
     fn merge_in(&mut self, other: &Self);
     /// Equal contents have equal digests.
     fn digest(&self) -> u64;
-    /// Whether read repair sends it to replicas that lack it. A husk is not sent: it is all that is
-    /// left of a deletion that is being purged.
+    /// Whether read repair sends this state to stale replicas. Husks are not sent, because they are being purged.
     fn is_pushed(&self) -> bool {
         true
     }
-    /// Whether it has all that a replica sends when asked for [`Want::Full`]. A page of digests has not.
+    /// Whether this is a complete response to [`Want::Full`]. False for a page of digests.
     fn is_full(&self) -> bool {
         true
     }
-    /// Whether it has seen these writes. Only reads of one key have a demand.
+    /// Whether this state has seen the given writes. Only single-key reads have a demand.
     fn covers(&self, _demand: &Context) -> bool {
         true
     }
@@ -57,62 +56,58 @@ impl Mergeable for Summary {
     }
 }
 
-/// What to ask a replica for.
+/// The data to request from a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Want {
-    /// All that is merged.
+    /// The full state, for merging.
     Full,
-    /// Its digest.
+    /// Only the digest.
     Digest,
 }
 
-/// What a replica answered.
+/// A replica's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaAnswer<D> {
-    /// All of it.
     Full(D),
-    /// The digest of it.
     Digest(u64),
 }
 
 /// When stale replicas are repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairMode {
-    /// A read of a majority or more waits until a majority holds the merge.
+    /// A read at majority level or above waits until a majority holds the merged state.
     Blocking,
-    /// After the answer.
+    /// After responding to the client.
     Async,
     /// Not at all.
     Off,
 }
 
-/// How a read is to be done.
+/// The parameters of a read.
 #[derive(Clone, Debug)]
 pub struct GetPlan {
-    /// The sets that are read, each with its R.
+    /// The quorums to read, each with its R.
     pub groups: SmallVec<[Quorum; 2]>,
-    /// The sets in each of which a majority must hold the merge, once it had to be sent to any
-    /// replica.
+    /// If any replica needs repair, a majority in each of these sets must end up with the merged state.
     pub mended: SmallVec<[Places; 2]>,
     /// How many replicas all sets have together.
     pub places: u8,
-    /// Replicas that may be asked, and sent the merge, the best first. Those known to be down are
-    /// not among them.
+    /// The replicas that may be read or repaired, best first. Excludes replicas known to be down.
     pub candidates: SmallVec<[ReplicaIndex; 5]>,
-    /// Whether all but one are asked for digests only.
+    /// Whether to request the full state from one replica, and only digests from the others.
     pub digests: bool,
-    /// What to do about stale replicas.
+    /// When to repair stale replicas.
     pub repair: RepairMode,
 }
 
-/// What the coordinator is to do.
+/// An action for the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GetCommand {
     /// Ask this replica.
     Ask(ReplicaIndex, Want),
-    /// Send the merge to this replica and tell [`Get::repaired`] or [`Get::repair_failed`].
+    /// Send the merged state to this replica, then call [`Get::repaired`] or [`Get::repair_failed`].
     Repair(ReplicaIndex),
-    /// Answer the client with what [`Get::finish`] returns.
+    /// Respond to the client with the result of [`Get::finish`].
     Finish,
     /// The level can no longer be reached.
     Fail,
@@ -121,13 +116,13 @@ pub enum GetCommand {
 /// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finished<D> {
-    /// The merge of all answers that count.
+    /// The merge of all counted responses.
     pub merged: D,
-    /// How many answers count.
+    /// The number of counted responses.
     pub got: u8,
-    /// Replicas that may lack some of it, and are still to be sent it.
+    /// Replicas that may be stale and still need a repair.
     pub stale: SmallVec<[ReplicaIndex; 5]>,
-    /// Replicas that lack some of it, and did not take it when they were sent it.
+    /// Stale replicas whose repair failed.
     pub unrepaired: SmallVec<[ReplicaIndex; 5]>,
 }
 
@@ -136,14 +131,14 @@ enum Heard {
     Nothing,
     Asked(Want),
     Digest(u64),
-    /// Its contents are in the merge; this was their digest.
+    /// The replica's state was merged. Holds that state's digest.
     Merged(u64),
     Repairing,
     Unrepaired,
     Failed,
 }
 
-/// The state of one read. See the module's head.
+/// The state machine of one read.
 #[derive(Debug)]
 pub struct Get<D> {
     plan: GetPlan,
@@ -151,9 +146,9 @@ pub struct Get<D> {
     heard: SmallVec<[Heard; 5]>,
     merged: Option<D>,
     merged_digest: u64,
-    /// How many answers count. Set once enough are merged; only repairs follow.
+    /// The number of counted responses. Set once enough are merged; only repairs follow.
     settled: Option<u8>,
-    /// Whether the merge was sent to a replica that lacked some of it.
+    /// Whether any repair was sent.
     was_sent: bool,
     done: bool,
 }
@@ -174,13 +169,13 @@ impl<D: Mergeable> Get<D> {
         }
     }
 
-    /// Has the read ask further replicas until the merge covers these dots. It also finishes when no replica is left, so the
-    /// caller has to check [`Get::is_uncovered`].
+    /// Makes the read ask further replicas until the merged state covers these dots. The read also finishes when no
+    /// replica is left, so the caller must check [`Get::is_uncovered`].
     pub fn demand(&mut self, dots: Context) {
         self.demand = Some(Box::new(dots));
     }
 
-    /// Whether the read has its level, and lacks some of its demand.
+    /// Whether the read has met its level but not its demand.
     pub fn is_uncovered(&self) -> bool {
         let (Some(demand), Some(merged)) = (&self.demand, &self.merged) else { return false };
         (self.settled.is_some() || self.has_level()) && !merged.covers(demand)
@@ -200,19 +195,19 @@ impl<D: Mergeable> Get<D> {
         self.plan.groups.iter().map(|quorum| quorum.members).fold(Places::default(), Places::and)
     }
 
-    /// Begins the read, or begins it again. The commands ask as many of the first candidates as the levels need.
+    /// Starts or restarts the read. Returns requests to as many of the best candidates as the levels need.
     pub fn begin(&mut self) -> Vec<GetCommand> {
         self.heard = SmallVec::from_elem(Heard::Nothing, self.plan.places as usize);
         (self.merged, self.settled, self.was_sent, self.done) = (None, None, false, false);
         self.step()
     }
 
-    /// Ends the read, and drops what was merged.
+    /// Ends the read, and drops the merged state.
     pub fn forget(&mut self) {
         (self.merged, self.done) = (None, true);
     }
 
-    /// A replica answered.
+    /// Handles a replica's response.
     pub fn answered(&mut self, from: ReplicaIndex, answer: ReplicaAnswer<D>) -> Vec<GetCommand> {
         if self.settled.is_some() || !matches!(self.heard[from.index()], Heard::Asked(_)) {
             return Vec::new();
@@ -237,7 +232,7 @@ impl<D: Mergeable> Get<D> {
         self.step()
     }
 
-    /// A replica failed to answer. It counts no more.
+    /// Handles a failed request. The replica no longer counts.
     pub fn failed(&mut self, from: ReplicaIndex) -> Vec<GetCommand> {
         if !matches!(self.heard[from.index()], Heard::Asked(_)) {
             return Vec::new();
@@ -246,7 +241,7 @@ impl<D: Mergeable> Get<D> {
         self.step()
     }
 
-    /// A replica did not take the merge.
+    /// Handles a failed repair.
     pub fn repair_failed(&mut self, replica: ReplicaIndex) -> Vec<GetCommand> {
         if self.heard[replica.index()] != Heard::Repairing {
             return Vec::new();
@@ -255,7 +250,7 @@ impl<D: Mergeable> Get<D> {
         self.step()
     }
 
-    /// A replica took the merge.
+    /// Handles a successful repair.
     pub fn repaired(&mut self, replica: ReplicaIndex) -> Vec<GetCommand> {
         if self.heard[replica.index()] != Heard::Repairing {
             return Vec::new();
@@ -264,20 +259,20 @@ impl<D: Mergeable> Get<D> {
         self.step()
     }
 
-    /// Replicas are slow. If they are slow to answer, this asks one more, if there is one. If they
-    /// are slow to take the merge, this sends it to one that has not answered.
+    /// Hedges against slow replicas. While reading, asks one more replica, if any is left. While repairing, sends the
+    /// merged state to a replica that has not responded.
     pub fn hedge(&mut self) -> Vec<GetCommand> {
         if self.settled.is_some() {
             return self.mend_spare().into_iter().collect();
         }
-        // While no record has arrived, the slow replica may be the one that was asked for it, so
-        // this one is asked for a record too.
+        // If no record has arrived yet, the slow replica may be the one that owes it. So ask the spare for a full
+        // record too.
         self.ask_spare(self.members(), self.merged.as_ref().is_some_and(D::is_full))
             .into_iter()
             .collect()
     }
 
-    /// The answers that count so far, of the first set.
+    /// The number of counted responses so far in the first quorum.
     pub fn got(&self) -> u8 {
         self.plan.groups.first().map_or(0, |quorum| self.got_of(quorum.members))
     }
@@ -286,14 +281,13 @@ impl<D: Mergeable> Get<D> {
         self.count(set, |heard| matches!(heard, Heard::Digest(_) | Heard::Merged(_)))
     }
 
-    /// What to answer, after [`GetCommand::Finish`].
+    /// The read's result. Call after [`GetCommand::Finish`].
     pub fn finish(&mut self) -> Finished<D> {
         let got = self.settled.expect("a read finishes once its answers are fixed");
         let mut stale = SmallVec::new();
         if self.plan.repair != RepairMode::Off && self.merged.as_ref().is_some_and(D::is_pushed) {
             stale = self.stale();
-            // Their repair has begun, and may be cut off with this read. Sending the merge again
-            // does no harm.
+            // Repairs in flight may be cancelled along with this read. Repeating them is harmless.
             stale.extend(self.replicas(|heard| *heard == Heard::Repairing));
         }
         let unrepaired = self.replicas(|heard| *heard == Heard::Unrepaired);
@@ -301,7 +295,7 @@ impl<D: Mergeable> Get<D> {
         Finished { merged, got, stale, unrepaired }
     }
 
-    /// The merge, once a repair was asked for.
+    /// The merged state, which a repair sends.
     pub fn merged(&self) -> Option<&D> {
         self.merged.as_ref()
     }
@@ -319,7 +313,7 @@ impl<D: Mergeable> Get<D> {
         self.mend()
     }
 
-    /// Gathers answers until as many as each level needs are in the merge.
+    /// Gathers responses until each quorum has enough in the merged state.
     fn collect(&mut self) -> Vec<GetCommand> {
         let mut commands = Vec::new();
         for index in 0..self.plan.groups.len() {
@@ -356,8 +350,8 @@ impl<D: Mergeable> Get<D> {
         commands
     }
 
-    /// Replicas that sent only a digest and must now send their record: those that differ from
-    /// every merged one. If nothing was merged and no record is on its way, only the first.
+    /// The replicas whose digest matches no merged record, and whose record must therefore be fetched. If nothing is
+    /// merged and no record is in flight, returns only the first.
     fn unmerged(&self) -> SmallVec<[ReplicaIndex; 5]> {
         let merged = |digest: &u64| self.heard.contains(&Heard::Merged(*digest));
         let differing = self.replicas(|heard| match heard {
@@ -368,13 +362,14 @@ impl<D: Mergeable> Get<D> {
             return differing;
         }
         if self.heard.contains(&Heard::Asked(Want::Full)) {
-            // A spare was asked in place of a failed one: its record will settle most of these.
+            // A spare was asked in place of a failed replica. Wait for its record, which will probably match these
+            // digests.
             return SmallVec::new();
         }
         differing.into_iter().take(1).collect()
     }
 
-    /// Repairs stale replicas, as far as the answer has to wait for it.
+    /// Issues the repairs that the response has to wait for.
     fn mend(&mut self) -> Vec<GetCommand> {
         let is_quorum = |quorum: &Quorum| quorum.required >= majority(quorum.members.count());
         let blocking = self.plan.repair == RepairMode::Blocking;
@@ -409,8 +404,8 @@ impl<D: Mergeable> Get<D> {
         targets.into_iter().map(GetCommand::Repair).collect()
     }
 
-    /// Whether enough replicas hold the merge: a majority of each set that was read, if it was not
-    /// sent to any; or else a majority of each set in `mended`.
+    /// Whether enough replicas hold the merged state: a majority of each set in `mended` or, if no repair was sent, of
+    /// each set that was read.
     fn stands(&self) -> bool {
         let is_on = |set: Places| self.standing(set) >= majority(set.count());
         (!self.was_sent && self.plan.groups.iter().all(|quorum| is_on(quorum.members)))
@@ -444,7 +439,7 @@ impl<D: Mergeable> Get<D> {
         vec![command]
     }
 
-    /// Replicas of a set known to hold all of the merge.
+    /// The number of replicas in `set` known to hold the merged state.
     fn standing(&self, set: Places) -> u8 {
         let digest = self.merged_digest;
         let holds =

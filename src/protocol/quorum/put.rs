@@ -4,14 +4,14 @@ use smallvec::SmallVec;
 
 use super::{Places, Quorum, ReplicaIndex};
 
-/// Where a write stands.
+/// The status of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PutProgress {
     /// The level may still be reached.
     Waiting,
-    /// It was reached.
+    /// The level was reached.
     Reached,
-    /// It can no longer be reached.
+    /// The level can no longer be reached.
     OutOfReach,
 }
 
@@ -30,8 +30,8 @@ pub struct Put {
 }
 
 impl Put {
-    /// A write that is being sent to all of `places` replicas but those that `is_down` names, and
-    /// is done when it has reached each group's level.
+    /// Tracks a write to `places` replicas, except those for which `is_down` is true. The write succeeds once every
+    /// quorum meets its level.
     pub fn start(
         quorums: SmallVec<[Quorum; 2]>,
         places: u8,
@@ -41,29 +41,28 @@ impl Put {
         Self { quorums, fates: (0..places).map(fate).collect() }
     }
 
-    /// A replica has it, durable to the level of `durability`.
+    /// Records that a replica has stored the write, as durably as `durability` requires.
     pub fn acknowledged(&mut self, replica: ReplicaIndex) -> PutProgress {
         self.fates[replica.index()] = Fate::Acknowledged;
         self.progress()
     }
 
-    /// A replica does not have it, or did not say so.
+    /// Records that a replica failed or did not respond.
     pub fn failed(&mut self, replica: ReplicaIndex) -> PutProgress {
         self.fates[replica.index()] = Fate::Failed;
         self.progress()
     }
 
-    /// How many replicas of the first group have it.
+    /// The number of acknowledgements in the first quorum.
     pub fn got(&self) -> u8 {
         self.quorums.first().map_or(0, |quorum| self.count(quorum.members, Fate::Acknowledged))
     }
 
-    /// Whether a replica has it.
+    /// Whether a replica has acknowledged the write.
     pub fn has(&self, replica: ReplicaIndex) -> bool {
         self.fates[replica.index()] == Fate::Acknowledged
     }
 
-    /// Where it stands.
     pub fn progress(&self) -> PutProgress {
         let got = |quorum: &Quorum| self.count(quorum.members, Fate::Acknowledged);
         let open = |quorum: &Quorum| self.count(quorum.members, Fate::Sent);

@@ -1,17 +1,15 @@
-//! The first step of placement: complete rows that keep as many old replicas as each partition by
-//! itself can.
+//! The first step of placement: fills each partition's row (its replica set), keeping as many old replicas as possible.
 
 use super::ideal::{Ideal, NodeIndex, ZoneRule};
 use super::plan::{Plan, Previous, Scatter};
 use super::ranking::Ranking;
 
-/// The cheapest rows within the zones' bounds, whatever the nodes' bounds. Ties go to the node that
-/// lacks most, which leaves the next step little to do.
+/// The cheapest rows within the zones' bounds, ignoring the nodes' bounds. Ties go to the most underloaded node, which
+/// leaves the next step little to do.
 pub(super) fn fill(ideal: Ideal, previous: Previous, partitions: usize) -> Plan {
     let mut filler = Filler::new(&ideal, &previous);
     let mut cells = Vec::with_capacity(partitions * ideal.width);
-    // First settle what stays in all partitions, so that the second pass knows what each node
-    // lacks.
+    // First decide which replicas stay in all partitions, so that the second pass knows each node's deficit.
     let kept: Vec<Vec<NodeIndex>> =
         (0..partitions).map(|partition| filler.keep(previous.row(partition))).collect();
     let mut completer = Completer::new(filler);
@@ -23,10 +21,10 @@ pub(super) fn fill(ideal: Ideal, previous: Previous, partitions: usize) -> Plan 
 
 struct Filler<'a> {
     ideal: &'a Ideal,
-    /// Replicas that each node lacks; negative: it has too many.
+    /// Each node's deficit of replicas. Negative if the node has too many.
     node_lacks: Vec<f64>,
     zone_lacks: Vec<f64>,
-    /// Replicas in each zone of the row at hand; zeroed between rows.
+    /// The current row's replicas per zone. Zeroed between rows.
     counts: Vec<usize>,
 }
 
@@ -70,8 +68,7 @@ impl<'a> Filler<'a> {
         }
     }
 
-    /// Drops as few old replicas as make the row fit: those beyond a zone's upper bound, and those
-    /// that leave no place for zones still to be reached.
+    /// Drops the fewest old replicas needed to meet the zones' upper bounds, and to leave space for their lower bounds.
     fn keep(&mut self, old: &[NodeIndex]) -> Vec<NodeIndex> {
         let mut row = old.to_vec();
         self.count(&row);
@@ -85,7 +82,7 @@ impl<'a> Filler<'a> {
         row
     }
 
-    /// The place of the replica to drop next: of those that can go, the most overloaded node's.
+    /// The index of the next replica to drop: the eligible one on the most overloaded node.
     fn surplus(&self, row: &[NodeIndex]) -> Option<usize> {
         let zones = &self.ideal.zones;
         let zone_of = |place: &usize| self.zone_of(row[*place]);
@@ -104,9 +101,9 @@ impl<'a> Filler<'a> {
             .or_else(|| places.filter(|_| too_wide).filter(spare).min_by(least_lacking))
     }
 
-    /// Replicas that the row at hand still needs for the lower bounds of zones.
+    /// The number of replicas that the current row still needs to meet the zones' lower bounds.
     fn unreached(&self) -> usize {
-        // Without lower bounds, which is the rule, this must not cost a pass over 1,000 zones.
+        // Usually there are no lower bounds. Avoid scanning a thousand zones in that case.
         if self.ideal.zones.first().is_none_or(|zone| zone.least == 0) {
             return 0;
         }
@@ -115,12 +112,11 @@ impl<'a> Filler<'a> {
     }
 }
 
-/// Fills rows up. Zones and nodes stand ranked by what they lack, so that a place costs
-/// logarithmic time even among thousands of them.
+/// Completes rows. Zones and nodes are ranked by deficit, so each choice takes logarithmic time.
 struct Completer<'a> {
     filler: Filler<'a>,
     zones: Ranking,
-    /// For each zone its nodes, as places in the zone.
+    /// Each zone's nodes, by their index within the zone.
     nodes: Vec<Ranking>,
     ties: Scatter,
 }
@@ -151,7 +147,7 @@ impl<'a> Completer<'a> {
         row
     }
 
-    /// The zone that lacks most, of those that may take one more while `free` places are left.
+    /// The zone with the largest deficit that may take another replica, given `free` empty cells in the row.
     fn hungriest_zone(&mut self, free: usize) -> usize {
         let Filler { ideal, counts, zone_lacks, .. } = &self.filler;
         let owed = self.filler.unreached();
@@ -159,13 +155,12 @@ impl<'a> Completer<'a> {
             let (rule, count) = (&ideal.zones[zone], counts[zone]);
             count < rule.least || (count < rule.most && free > owed)
         };
-        // A zone may be taken twice in one row, and a closed one may open, so each choice starts
-        // from all of them.
+        // Reconsider all zones for each choice: a row may use a zone twice, and a skipped zone may become eligible.
         self.zones.restore(|zone| zone_lacks[zone], &mut self.ties);
         self.zones.take(open).expect("the bounds leave room for the width")
     }
 
-    /// The node of a zone that lacks most and is not in the row yet.
+    /// The zone's node with the largest deficit that is not in the row yet.
     fn hungriest_node(&mut self, zone: usize, row: &[NodeIndex]) -> NodeIndex {
         let (filler, nodes) = (&self.filler, &self.filler.ideal.zones[zone].nodes);
         let ranking = &mut self.nodes[zone];

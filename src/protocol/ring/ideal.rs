@@ -1,17 +1,17 @@
 //! Ideal shares: as proportional to the weights as distinct nodes and zones allow.
 //!
-//! Water-filling on two levels. With `level` replicas for a unit of weight, a node wants
-//! `level * weight` replicas, at most one of each partition. A zone wants the sum over its nodes,
-//! held within its bounds for one set times the number of partitions. The level at which the zones'
-//! totals add up to all replicas is unique where it matters, and gives each zone its total. Only +,
-//! -, * and / on f64 are used, in a fixed order: every node computes the same bits.
+//! Shares are computed by water-filling, first over zones and then over nodes. At a given `level`, a node's target is
+//! `level * weight` replicas, capped at one per partition. A zone's target is the sum over its nodes, clamped to its
+//! per-set bounds times the number of partitions. The level at which the zones' targets add up to all replicas
+//! determines each zone's total. Only +, -, * and / on f64 are used, in a fixed order, so every node computes the same
+//! bits.
 
 use std::collections::BTreeMap;
 
 use super::Member;
 use starling_types::Zone;
 
-/// A node by its place among the nodes that may hold something, sorted by id.
+/// An index into the nodes with a weight above zero, sorted by id.
 pub(super) type NodeIndex = u16;
 
 /// Smaller differences are rounding errors. Even summed over 65,535 nodes they stay below one
@@ -28,7 +28,7 @@ pub(super) struct ZoneRule {
     pub(super) most: usize,
 }
 
-/// What the members alone decide: the zones' bounds and the nodes' ideals.
+/// The zones' bounds and the nodes' ideal shares. They do not depend on the previous table.
 #[derive(Clone, Debug)]
 pub(super) struct Ideal {
     /// The size of each replica set.
@@ -54,14 +54,14 @@ impl Ideal {
         Self { width, zones, zone_of, shares }
     }
 
-    /// The fewest and the most replicas that count as a node's ideal.
+    /// A node's ideal share, rounded down and rounded up.
     pub(super) fn bounds(&self, node: usize) -> (u32, u32) {
         let share = self.shares[node];
         ((share + NOISE).floor() as u32, (share - NOISE).ceil().max(0.0) as u32)
     }
 }
 
-/// Groups members by zone and finds the evenest bounds for one set of `width` nodes.
+/// Groups members by zone, and finds the most even bounds for a set of `width` nodes.
 fn zones(members: &[Member], width: usize) -> (Vec<ZoneRule>, Vec<u16>) {
     let mut by_zone: BTreeMap<&Zone, Vec<NodeIndex>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -82,14 +82,14 @@ fn zones(members: &[Member], width: usize) -> (Vec<ZoneRule>, Vec<u16>) {
     (rules, zone_of)
 }
 
-/// What a zone would hold at a level, within its bounds.
+/// A zone's number of replicas at a level, clamped to its bounds.
 fn zone_total(zone: &ZoneRule, weights: &[f64], level: f64, partitions: f64) -> f64 {
     let wanted: f64 =
         zone.nodes.iter().map(|&i| (level * weights[usize::from(i)]).min(partitions)).sum();
     wanted.clamp(zone.least as f64 * partitions, zone.most as f64 * partitions)
 }
 
-/// Replicas for each zone: bisects for the level at which they add up to all that there are.
+/// Each zone's number of replicas. Bisects for the level at which they add up to the total.
 fn zone_totals(zones: &[ZoneRule], weights: &[f64], width: usize, partitions: f64) -> Vec<f64> {
     let totals = |level: f64| zones.iter().map(move |z| zone_total(z, weights, level, partitions));
     let wanted = width as f64 * partitions;
@@ -108,7 +108,7 @@ fn zone_totals(zones: &[ZoneRule], weights: &[f64], width: usize, partitions: f6
     }
 }
 
-/// Shares a zone's total out by weight; what a node can't take goes to the lighter ones.
+/// Divides a zone's total by weight. A node's excess over `cap` goes to the lighter nodes.
 fn share_out(zone: &ZoneRule, weights: &[f64], total: f64, cap: f64, shares: &mut [f64]) {
     let mut heaviest_first: Vec<usize> = zone.nodes.iter().map(|&i| usize::from(i)).collect();
     heaviest_first.sort_by(|&a, &b| weights[b].total_cmp(&weights[a]));
@@ -138,8 +138,7 @@ mod tests {
 
     const PARTITIONS: usize = 1_024;
 
-    /// Whether one level explains every zone's total: only a bound may hold it above or below what
-    /// its nodes want at that level.
+    /// Whether every zone's total equals its nodes' targets at `level`, except where a bound clamps it.
     fn is_water_level(ideal: &Ideal, weights: &[f64], level: f64) -> bool {
         let near = |a: f64, b: f64| (a - b).abs() < 1e-3;
         ideal.zones.iter().all(|zone| {
@@ -166,7 +165,8 @@ mod tests {
             let total: f64 = ideal.shares.iter().sum();
             prop_assert!((total - (n.min(nodes.len()) * PARTITIONS) as f64).abs() < 1e-6);
             prop_assert!(ideal.shares.iter().all(|&share| share <= cap + 1e-6));
-            // In a zone: shares below the cap are proportional, those at it would be above it.
+            // Within a zone, uncapped shares are proportional to weight, and capped ones would otherwise exceed the
+            // cap.
             let mut levels = vec![cap / weights.iter().copied().fold(f64::INFINITY, f64::min)];
             for zone in &ideal.zones {
                 let zone = || zone.nodes.iter().map(|&i| usize::from(i));

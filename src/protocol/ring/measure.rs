@@ -1,4 +1,4 @@
-//! What a table costs and how good it is.
+//! Measures a table: data movement, balance and zone spread.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +34,8 @@ impl Table {
         loads
     }
 
-    /// The greatest ratio of a node's share to its ideal, which is proportional to its weight as
-    /// far as zones and "each partition at most once" allow. 1 is perfect; shares are whole
-    /// numbers, so nodes with few partitions are above it. Infinite if a node holds something and
-    /// should hold nothing; 1 if there are no replicas.
+    /// The greatest ratio of a node's load to its ideal share. 1 is perfect, but rounding puts nodes with few
+    /// partitions above it. Infinite if a node that should be empty has replicas; 1 if there are no replicas.
     pub fn balance(&self, members: &[Member]) -> f64 {
         let members = holders(members);
         let partitions = self.partitions().get() as usize;

@@ -4,37 +4,34 @@
 //! strategy 3). A [`Table`] gives each partition its replica set. Sets are computed rather than
 //! walked along the ring: walking gives random shares and moves more than it must.
 //!
-//! # What holds of every computed table
+//! # Guarantees for every computed table
 //! - Each set has min(n, nodes with weight above zero) distinct nodes.
-//! - It spans min(that size, zones) distinct zones, and no zone holds more of it than the most
-//!   even spread over the zones makes necessary: losing a zone costs as few replicas as possible.
-//! - Each node holds its ideal share, rounded down or up. The ideal (`ideal`) is proportional to
-//!   the weights as far as "at most once in a set" and the zones allow.
-//! - Among all tables of which this is true, none keeps more of the previous table's replicas.
+//! - Each set spans min(its size, zones) distinct zones, as evenly as possible. So losing a zone costs as few replicas
+//!   as possible.
+//! - Each node holds its ideal share, rounded down or up. The ideal (`ideal`) is proportional to the weights, as far as
+//!   the two rules above allow.
+//! - No other table with these properties keeps more of the previous table's replicas.
 //! - Each node is the primary of one n-th of its sets, rounded down or up.
 //!
-//! # How
-//! Seen as a flow, a table is one unit from each partition for each replica, through a pair
-//! (partition, zone) with the bounds of the zone, through a pair (partition, node) with capacity 1,
-//! into a node with the bounds [floor, ceil] of its ideal; a pair that the previous table lacks
-//! costs 1. The fractional ideal is such a flow, so an integral one exists (flows with integral
-//! bounds have integral vertices). The cheapest one is found in three steps:
+//! # Algorithm
+//! Placement is a min-cost flow. Each partition emits one unit per replica. The unit passes through a (partition, zone)
+//! pair with the zone's bounds, then a (partition, node) pair with capacity 1, and ends at a node bounded by the floor
+//! and ceiling of its ideal share. A (partition, node) pair costs 1 unless the previous table has it. The fractional
+//! ideal is a valid flow and all bounds are integers, so an integral flow exists. The table is computed in three steps:
 //!
-//! 1. `fill`: each partition by itself keeps as many old replicas as the zones let it; what is
-//!    missing goes to the zone, and in it to the node, that lacks most. This is the cheapest
-//!    assignment of all if loads didn't matter, so it leaves no cycle of negative cost.
-//! 2. `rebalance`: successive shortest paths move load from nodes above their bounds to nodes
-//!    below. A shortest path leaves no negative cycle either; so the end is an optimum. The
-//!    graph is searched over the nodes only (`search`: some 1,000 vertices instead of 65 million
-//!    pairs, which the rows imply), and one search serves many paths (`walk`).
-//! 3. `primaries`: shortest paths again choose the first node of each set.
+//! 1. `fill`: each partition independently keeps as many old replicas as the zones allow. Missing replicas go to the
+//!    zone, and then the node, with the largest deficit. This is optimal if loads are ignored, so it leaves no
+//!    negative-cost cycle.
+//! 2. `rebalance`: successive shortest paths move load from overloaded to underloaded nodes. Shortest paths create no
+//!    negative cycles, so the result is optimal. The search visits only nodes (`search`: about 1,000 vertices instead
+//!    of 65 million pairs), and one search serves many paths (`walk`).
+//! 3. `primaries`: more shortest paths choose the first node of each set.
 //!
 //! Ties are broken by hashes of positions, which spreads the partners of a node: when it dies, its
 //! load falls on many others instead of on a neighbour.
 //!
-//! Garage solves the same flow (its "optimal layout" report): a maximum flow, then cancelling of
-//! negative cycles on the explicit graph of pairs. Starting from the optimum without loads needs no
-//! cancelling.
+//! Garage solves the same problem (see its "optimal layout" report) with a maximum flow, followed by negative-cycle
+//! cancelling on the explicit graph of pairs. Starting from the result of `fill` makes cancelling unnecessary.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,11 +58,9 @@ pub use table::{Table, TableError};
     Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 pub struct Member {
-    /// Its name.
     pub id: NodeId,
-    /// Its zone.
     pub zone: Zone,
-    /// Its share of the data; with zero it holds nothing.
+    /// The node's share of the data. With zero it holds nothing.
     pub weight: Weight,
 }
 
@@ -74,9 +69,9 @@ pub fn token_of(path: &KeyPath) -> Token {
     token_of_key(&path.bucket, path.key.as_bytes())
 }
 
-/// Like [`token_of`], for a key, or the beginning of one, beside its bucket.
+/// Like [`token_of`], for a bucket and a key or key prefix.
 pub fn token_of_key(bucket: &Bucket, key: &[u8]) -> Token {
-    // In one piece: hashing in several costs several times as much.
+    // Hash one contiguous buffer: incremental hashing costs several times as much.
     let (bucket, mut short) = (bucket.as_str().as_bytes(), [0; 128]);
     let Some(path) = short.get_mut(..bucket.len() + 1 + key.len()) else {
         return token_of_bytes(&[bucket, &[0], key].concat());

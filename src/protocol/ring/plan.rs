@@ -1,4 +1,4 @@
-//! A table in the making: the rows so far, what they cost, and the swaps that are allowed.
+//! A table under construction: its rows, their cost, and the allowed swaps.
 
 use super::Member;
 use super::ideal::{Ideal, NodeIndex};
@@ -32,7 +32,7 @@ impl Previous {
         Self { starts, cells }
     }
 
-    /// The nodes that held a partition and still may, in the old order.
+    /// A partition's previous holders that are still eligible, in their old order.
     pub(super) fn row(&self, partition: usize) -> &[NodeIndex] {
         &self.cells[self.starts[partition] as usize..self.starts[partition + 1] as usize]
     }
@@ -43,7 +43,7 @@ impl Previous {
     }
 }
 
-/// The rows so far and the loads that they make.
+/// The current rows and the resulting node loads.
 pub(super) struct Plan {
     pub(super) ideal: Ideal,
     pub(super) previous: Previous,
@@ -53,12 +53,12 @@ pub(super) struct Plan {
     bounds: Vec<(u32, u32)>,
     /// Replicas above the nodes' upper bounds.
     excess: u64,
-    /// Replicas missing to the nodes' lower bounds.
+    /// Replicas needed to reach the nodes' lower bounds.
     lack: u64,
 }
 
 impl Plan {
-    /// Takes complete rows that keep the zones' bounds.
+    /// The rows must be complete and within the zones' bounds.
     pub(super) fn new(
         ideal: Ideal,
         previous: Previous,
@@ -101,34 +101,34 @@ impl Plan {
         self.excess == 0 && self.lack == 0
     }
 
-    /// Whether a path may begin here: if the load is above its upper bound, or, while more replicas
-    /// are missing than in excess, above its lower bound.
+    /// Whether a path may start at this node: its load exceeds its upper bound. While the total deficit exceeds the
+    /// total excess, the lower bound is used instead.
     pub(super) fn gives(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         let floor = if self.lack > self.excess { least } else { most };
         self.loads[node] > floor
     }
 
-    /// Whether a path may end here; the reverse of [`Plan::gives`].
+    /// Whether a path may end at this node. The mirror image of [`Plan::gives`].
     pub(super) fn takes(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         let ceiling = if self.excess > self.lack { most } else { least };
         self.loads[node] < ceiling
     }
 
-    /// Whether a node within its bounds can hold one more and stay there.
+    /// Whether a node is within its bounds, and would still be with one more replica.
     pub(super) fn has_room(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         (least..most).contains(&self.loads[node])
     }
 
-    /// Whether a node within its bounds can hold one less and stay there.
+    /// Whether a node is within its bounds, and would still be with one replica fewer.
     pub(super) fn has_spare(&self, node: usize) -> bool {
         let (least, most) = self.bounds[node];
         (least + 1..=most).contains(&self.loads[node])
     }
 
-    /// How much a node wants another replica; comparable between nodes.
+    /// A node's deficit: its ideal share minus its load.
     pub(super) fn hunger(&self, node: usize) -> f64 {
         self.ideal.shares[node] - f64::from(self.loads[node])
     }
@@ -137,12 +137,12 @@ impl Plan {
         usize::from(self.ideal.zone_of[usize::from(node)])
     }
 
-    /// How many of a partition's replicas stand in a zone.
+    /// The number of a partition's replicas in a zone.
     pub(super) fn zone_count(&self, partition: usize, zone: usize) -> usize {
         self.row(partition).iter().filter(|&&node| self.zone_of(node) == zone).count()
     }
 
-    /// Whether a partition's set may lose one in the first zone and gain one in the second.
+    /// Whether the zones' bounds allow moving one of a partition's replicas from zone `from` to zone `to`.
     pub(super) fn may_cross(&self, partition: usize, from: usize, to: usize) -> bool {
         let zones = &self.ideal.zones;
         from == to
@@ -150,7 +150,7 @@ impl Plan {
                 && self.zone_count(partition, to) < zones[to].most)
     }
 
-    /// Whether the set stays a set, and within the zones' bounds, when `to` replaces `from`.
+    /// Whether the swap keeps the row's nodes distinct and within the zones' bounds.
     pub(super) fn may_swap(&self, swap: Swap) -> bool {
         let Swap { partition, from, to } = swap;
         let row = self.row(partition);
@@ -192,13 +192,13 @@ pub(super) fn row_of(cells: &[NodeIndex], width: usize, partition: usize) -> &[N
     &cells[partition * width..][..width]
 }
 
-/// What breaks ties: scattered numbers from a position, the same on every node (splitmix64, Steele
-/// et al., *Fast Splittable Pseudorandom Number Generators*, 2014).
+/// A deterministic tie-breaker: pseudorandom numbers seeded by a position (splitmix64, Steele et al., *Fast Splittable
+/// Pseudorandom Number Generators*, 2014).
 pub(super) struct Scatter(u64);
 
 impl Scatter {
     pub(super) fn new(position: usize) -> Self {
-        // Spread apart, so that neighbours don't share most of their sequences.
+        // Spread the seeds, so that neighbouring positions get different sequences.
         Self((position as u64).wrapping_mul(0xd134_2543_de82_ef95))
     }
 
@@ -210,8 +210,8 @@ impl Scatter {
         bits ^ (bits >> 31)
     }
 
-    /// Picks one of the allowed items with the greatest value, each about as likely. `allowed` may
-    /// be slow: it is called for few items.
+    /// Picks an allowed item with the greatest value, breaking ties about uniformly. `allowed` may be slow: it is
+    /// called for few items.
     pub(super) fn pick_max<T: Copy>(
         &mut self,
         items: impl Iterator<Item = T>,

@@ -1,9 +1,8 @@
 //! The third step of placement: which node of each set comes first.
 //!
-//! Each node becomes the primary of one n-th of its sets, rounded down or up. In fractions such a
-//! choice exists: each member of a set is 1/n of its primary. So one in whole numbers exists too,
-//! and shortest paths of hand-overs lead to it from any start. The start is the previous table's
-//! primaries.
+//! Each node becomes the primary of one n-th of its sets, rounded down or up. A fractional solution exists (each member
+//! gets 1/n of each set), so an integral one does too. Starting from the previous table's primaries, shortest chains of
+//! hand-overs reach it.
 
 use std::collections::VecDeque;
 
@@ -45,7 +44,7 @@ impl<'a> Choice<'a> {
         row_of(self.cells, self.width, partition)
     }
 
-    /// Keeps a previous primary if the bounds allow it; else takes the node that lacks most.
+    /// Keeps each previous primary if the bounds allow. Otherwise picks the node with the largest deficit.
     fn start(&mut self, previous: &Previous) {
         for partition in 0..self.cells.len() / self.width {
             let row = self.row(partition);
@@ -60,7 +59,7 @@ impl<'a> Choice<'a> {
         }
     }
 
-    /// Primaries that a node may have beyond those it has.
+    /// How many more primaries a node may have.
     fn lacks(&self, node: NodeIndex) -> i64 {
         let node = usize::from(node);
         i64::from(self.bounds[node].1) - i64::from(self.counts[node])

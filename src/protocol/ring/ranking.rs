@@ -1,12 +1,12 @@
-//! A queue of candidates, those that lack most first, with scattered order among equals.
+//! A priority queue of candidates by deficit, with pseudorandom tie-breaking.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use super::plan::Scatter;
 
-/// Candidates, the neediest first. Those that [`Ranking::take`] has looked at leave the ranking
-/// until [`Ranking::restore`] ranks them by their new need.
+/// Candidates, largest deficit first. [`Ranking::take`] sets aside every candidate that it examines, until
+/// [`Ranking::restore`] reinserts them.
 pub(super) struct Ranking {
     ranked: BinaryHeap<Candidate>,
     aside: Vec<usize>,
@@ -26,7 +26,7 @@ impl Ranking {
         ranking
     }
 
-    /// Takes out the neediest that is allowed, and those before it.
+    /// Pops candidates until one is allowed, and returns that one.
     pub(super) fn take(&mut self, allowed: impl Fn(usize) -> bool) -> Option<usize> {
         loop {
             let item = self.ranked.pop()?.item;
@@ -37,7 +37,7 @@ impl Ranking {
         }
     }
 
-    /// Ranks again what was taken out.
+    /// Reinserts the popped candidates with their current deficits.
     pub(super) fn restore(&mut self, lack: impl Fn(usize) -> f64, ties: &mut Scatter) {
         let back = self.aside.drain(..);
         self.ranked.extend(back.map(|item| Candidate { lack: lack(item), tie: ties.next(), item }));

@@ -1,17 +1,16 @@
 //! The second step of placement: brings every node's load within its bounds, at the least cost.
 //!
-//! Successive shortest paths (Ahuja, Magnanti, Orlin, *Network Flows*, sections 9.7 and 9.8). The
-//! paths' costs, and at one cost their lengths, never fall from one search to the next; so after
-//! each search a whole batch of paths of that very cost and length is taken, as in Dinic's maximum
-//! flow, and each is still a shortest one. The number of searches is then that of different
-//! lengths, which is small.
+//! Uses successive shortest paths (Ahuja, Magnanti, Orlin, *Network Flows*, sections 9.7 and 9.8). A shortest path's
+//! (cost, length) never decreases from one search to the next. So each search can augment a whole batch of paths with
+//! equal cost and length, as in Dinic's maximum flow. That needs only one search per distinct cost and length, and
+//! there are few of those.
 
 use super::ideal::NodeIndex;
 use super::plan::{Plan, Scatter, Swap};
 use super::search::Search;
 use super::walk::Walk;
 
-/// Balances a plan that is the cheapest for its loads, and keeps it the cheapest.
+/// Balances a plan. The plan must have the minimum cost for its loads, and keeps that property.
 pub(super) fn rebalance(plan: &mut Plan) {
     while !plan.is_balanced() {
         let search = Search::run(plan);
@@ -22,7 +21,7 @@ pub(super) fn rebalance(plan: &mut Plan) {
         } else {
             Walk::new(plan, &search, end).take_all()
         };
-        assert!(taken > 0, "the path that was found is there");
+        assert!(taken > 0, "the search found a path, so at least one is taken");
     }
 }
 
@@ -30,8 +29,8 @@ pub(super) fn rebalance(plan: &mut Plan) {
 /// many.
 fn take_single_swaps(plan: &mut Plan, cost: i64) -> usize {
     let mut receivers = Receivers::new(plan);
-    // In scattered order, and one replica of a set at a time, so that the sets that a node gives
-    // away or takes have many different partners.
+    // Visit partitions in pseudorandom order, moving one replica per set at a time, so that each node shares sets with
+    // many different partners.
     let mut order: Vec<usize> = (0..plan.partitions()).collect();
     order.sort_by_cached_key(|&partition| Scatter::new(partition).next());
     let mut taken = 0;
@@ -57,7 +56,7 @@ fn take_single_swaps(plan: &mut Plan, cost: i64) -> usize {
     taken
 }
 
-/// The nodes that take, by zone: the zones' bounds open a set to all nodes of a zone, or to none.
+/// The nodes that can receive load, by zone. The zones' bounds admit either all nodes of a zone to a set, or none.
 struct Receivers {
     zones: Vec<(usize, Vec<NodeIndex>)>,
 }
@@ -70,7 +69,7 @@ impl Receivers {
         receivers
     }
 
-    /// Removes the nodes that take no more.
+    /// Removes the nodes that can receive no more load.
     fn retain(&mut self, plan: &Plan) {
         self.zones.retain_mut(|(_, nodes)| {
             nodes.retain(|&node| plan.takes(usize::from(node)));
@@ -78,14 +77,14 @@ impl Receivers {
         });
     }
 
-    /// The affordable swap to the hungriest receiver.
+    /// The swap within `cost` to the receiver with the largest deficit.
     fn best_swap(&self, plan: &Plan, partition: usize, from: NodeIndex, cost: i64) -> Option<Swap> {
         let swap_to = |to| Swap { partition, from, to };
         let hunger = |to| plan.hunger(usize::from(to));
         let mut ties = Scatter::new(partition * plan.nodes() + usize::from(from));
         let old = plan.previous.row(partition);
         let best = if i64::from(old.contains(&from)) > cost {
-            // Only a node that held it before is cheap enough.
+            // Only a previous holder of the partition is cheap enough.
             let back = old.iter().copied().filter(|&to| plan.takes(usize::from(to)));
             ties.pick_max(back, hunger, |to| plan.may_swap(swap_to(to)))
         } else {

@@ -1,12 +1,13 @@
-//! Shortest paths through the swaps of a plan: which chains of swaps bring load from nodes that
-//! give to nodes that take, and at what cost in moved replicas.
+//! Finds the cheapest chains of swaps that move load from overloaded to underloaded nodes. Cost is measured in moved
+//! replicas.
 //!
-//! The vertices are the nodes and the *pool*, the slack between the nodes' bounds: a node with room
-//! can take a replica for good and one with spare load can give it in its stead. An edge from i to
-//! j is a partition in which j may replace i. It costs 1 if i held the partition before, less 1 if
-//! j did. The plan has no cycle of negative cost, so label correcting (Bellman, Ford, Moore) ends.
-//! Among the cheapest paths those with the fewest edges are looked for: they never meet a
-//! (partition, zone) twice, as there would be a shortcut, so their swaps don't disturb one another.
+//! The vertices are the nodes and the *pool*, which models the slack within the nodes' bounds: a path may enter the
+//! pool at a node with room, and leave it at a node with spare load. An edge from i to j is a partition in which j may
+//! replace i. It costs 1 if i held the partition before, minus 1 if j did. The plan has no negative-cost cycle, so
+//! label correcting (Bellman, Ford, Moore) terminates.
+//!
+//! Among equally cheap paths, the search prefers the fewest edges. Such a path never visits a (partition, zone) twice,
+//! because that would allow a shortcut. So its swaps don't interfere with one another.
 //!
 //! Nearly every node may replace nearly every other at cost 0 or 1. Those edges are not tried one
 //! by one: the nodes whose labels can still fall are listed by zone, and a node leaves the list
@@ -17,8 +18,7 @@ use std::collections::VecDeque;
 use super::ideal::NodeIndex;
 use super::plan::{Plan, Swap};
 
-/// How far a vertex is: the cost of the path to it and, in the lower half, its edges. Ordered by
-/// cost first.
+/// The distance to a vertex: the path's cost in the high 32 bits, and its number of edges in the low 32 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Label(i64);
 
@@ -41,7 +41,7 @@ impl Label {
     }
 }
 
-/// The labels of one search over a plan as it was then.
+/// The result of one search. It does not reflect later swaps.
 pub(super) struct Search {
     labels: Vec<Label>,
     holdings: Holdings,
@@ -73,7 +73,7 @@ impl Search {
         search
     }
 
-    /// The label of the nearest node that takes: the cheapest, and of those the shortest, path.
+    /// The lowest label among the nodes that can receive load.
     pub(super) fn nearest_end(&self, plan: &Plan) -> Option<Label> {
         let ends = (0..plan.nodes()).filter(|&node| plan.takes(node));
         ends.map(|node| self.labels[node]).min().filter(|&label| label != Label::UNREACHED)
@@ -84,7 +84,7 @@ impl Search {
         self.labels[vertex]
     }
 
-    /// Which partitions each node held when the search ran.
+    /// The partitions that each node held when the search ran.
     pub(super) fn holdings(&self) -> &Holdings {
         &self.holdings
     }
@@ -131,7 +131,7 @@ impl Search {
     }
 }
 
-/// Which partitions each node held at the start of a search.
+/// The partitions that each node held at the start of a search.
 pub(super) struct Holdings {
     starts: Vec<u32>,
     partitions: Vec<u32>,
@@ -162,7 +162,7 @@ impl Holdings {
     }
 }
 
-/// The nodes whose labels an edge of one cost out of one node could still lower, by zone.
+/// For a given source node and edge cost: the nodes whose labels could still be lowered, by zone.
 struct Open {
     zones: Vec<(usize, Vec<NodeIndex>)>,
 }

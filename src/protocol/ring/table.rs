@@ -9,26 +9,25 @@ use super::plan::{Previous, row_of};
 use super::{Member, fill, primaries, rebalance};
 use starling_types::{NodeId, PartitionCount, PartitionId, ReplicationFactor};
 
-/// The most nodes of a table, because an index has two bytes.
+/// Limited by the two bytes of a node index.
 const MAX_NODES: usize = NodeIndex::MAX as usize;
 
 /// The replica sets of all partitions, for one replication factor.
 ///
-/// Two bytes for each replica, and the names of the nodes once. Every table is whole: each set has
-/// the same size, min(n, nodes), and distinct members.
+/// Stores two bytes per replica, and each node's name once. Invariant: every set has exactly min(n, nodes) distinct
+/// members.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Raw", into = "Raw")]
 pub struct Table {
     factor: ReplicationFactor,
     partitions: PartitionCount,
-    /// All that may hold something, sorted.
+    /// The nodes with a weight above zero, sorted.
     nodes: Vec<NodeId>,
-    /// For each partition its set, primary first, as places in `nodes`.
+    /// Each partition's replica set, primary first, as indexes into `nodes`.
     cells: Vec<NodeIndex>,
 }
 
-/// Why decoded data is no [`Table`]. It was damaged or made by something else; retrying does not
-/// help.
+/// The decoded data is not a valid [`Table`]. Retrying does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
     /// More nodes than indexes.
@@ -37,12 +36,11 @@ pub enum TableError {
     /// Node ids out of order, or one twice.
     #[error("the table's nodes are not sorted and distinct")]
     UnsortedNodes,
-    /// The number of replicas is not what factor, nodes and partitions make.
+    /// The number of replicas does not match the factor, nodes and partitions.
     #[error("the table has {found} replicas instead of {expected}")]
     WrongLength {
         /// Partitions times the size of a set.
         expected: usize,
-        /// What was read.
         found: usize,
     },
     /// A replica set with an unknown node, or with one twice.
@@ -77,9 +75,9 @@ impl TryFrom<Raw> for Table {
 }
 
 impl Table {
-    /// Assigns every partition its replica set; see the module's head for what then holds. The same
-    /// arguments give the same table on every node, in whatever order the members come. Of two
-    /// members with one id, the smaller counts.
+    /// Assigns every partition its replica set, with the guarantees that the `ring` module lists. The result is
+    /// deterministic, and independent of the order of `members`. If two members share an id, the one that sorts first
+    /// is used.
     ///
     /// `previous` may have another replication factor.
     ///
@@ -129,7 +127,7 @@ impl Table {
         }
     }
 
-    /// N: how many replicas a partition has where there are as many nodes.
+    /// N: the number of replicas per partition, given enough nodes.
     pub const fn factor(&self) -> ReplicationFactor {
         self.factor
     }
@@ -139,7 +137,7 @@ impl Table {
         self.partitions
     }
 
-    /// All nodes that may hold something, sorted.
+    /// The nodes with a weight above zero, sorted.
     pub fn nodes(&self) -> &[NodeId] {
         &self.nodes
     }
@@ -192,11 +190,11 @@ impl Table {
             .iter()
             .chain(&self.cells[..partition.index() * self.width()])
             .map(|&node| usize::from(node));
-        // Nodes that hold nothing at all, where there are fewer partitions than nodes, come last.
+        // Nodes without any replica come last. That can happen with fewer partitions than nodes.
         let all = clockwise.chain(0..self.nodes.len());
         let mut left = self.nodes.len() - self.width();
         let mut unseen = all.filter(move |&node| !std::mem::replace(&mut seen[node], true));
-        // Stops at the last one, instead of walking the rest of the ring for more.
+        // Stop after the last unseen node, instead of walking the rest of the ring.
         std::iter::from_fn(move || {
             left = left.checked_sub(1)?;
             unseen.next().map(|node| &self.nodes[node])
@@ -208,7 +206,7 @@ impl Table {
         self.nodes.len().min(usize::from(self.factor.get()))
     }
 
-    /// A replica set as places in [`Table::nodes`].
+    /// A replica set, as indexes into [`Table::nodes`].
     pub(super) fn row(&self, partition: usize) -> &[NodeIndex] {
         row_of(&self.cells, self.width(), partition)
     }
@@ -244,7 +242,7 @@ impl std::fmt::Debug for Table {
     }
 }
 
-/// The members that may hold something: sorted by id, each once.
+/// The members with a weight above zero, sorted and deduplicated by id.
 pub(super) fn holders(members: &[Member]) -> Vec<Member> {
     let mut holders = members.to_vec();
     holders.sort();
@@ -253,7 +251,7 @@ pub(super) fn holders(members: &[Member]) -> Vec<Member> {
     holders
 }
 
-/// Whether a row has distinct nodes out of so many.
+/// Whether a row's indexes are distinct and below `nodes`.
 fn is_set(row: &[NodeIndex], nodes: usize) -> bool {
     let known = row.iter().all(|&node| usize::from(node) < nodes);
     known && row.iter().enumerate().all(|(place, node)| !row[..place].contains(node))

@@ -1,5 +1,4 @@
-//! Checks what the module's head promises, for small rings in all their corner cases and for large
-//! ones.
+//! Checks the placement guarantees, on the corner cases of small rings and on large rings.
 
 mod fewest;
 
@@ -46,14 +45,14 @@ pub(super) fn compute(
     Table::compute(previous, members, factor(n), count(partitions))
 }
 
-/// Checks what the head of the module promises of every table, but for the movement.
+/// Checks all placement guarantees except minimal movement.
 fn check(table: &Table, members: &[Member]) {
     let members = holders(members);
     check_sets(table, &members);
     check_loads(table, &members);
 }
 
-/// The smallest cap on the replicas in each zone under which a set still finds its nodes.
+/// The smallest per-zone cap that still allows a full replica set.
 fn evenest_cap(zone_sizes: &BTreeMap<&Zone, usize>, width: usize) -> usize {
     let reached = |cap: usize| zone_sizes.values().map(|&size| size.min(cap)).sum::<usize>();
     (0..=width).find(|&cap| reached(cap) >= width).expect("all nodes suffice")
@@ -163,7 +162,7 @@ proptest! {
         check(&old, &before);
         let new = compute(Some(&old), &after, n, partitions);
         check(&new, &after);
-        // The search begins at a table that knows nothing of the old one.
+        // Start the search from a table that was computed without the old one.
         let unrelated = compute(None, &after, n, partitions);
         let fewest = fewest_moves(&old, &unrelated, &after);
         prop_assert_eq!(Table::moves(&old, &new), fewest);
@@ -187,7 +186,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn the_order_of_members_and_their_gateways_change_nothing(
+    fn member_order_and_gateways_do_not_affect_the_table(
         (before, after) in two_memberships(),
         n in 1..5_u8,
         seed in 0..100_usize,
@@ -237,7 +236,7 @@ fn a_cluster_grows_to_a_hundred_nodes_and_back_with_the_fewest_moves() {
 }
 
 #[test]
-fn a_node_in_place_of_another_takes_its_partitions_alone() {
+fn a_replacement_node_takes_exactly_the_old_nodes_partitions() {
     let before = equal_members(0..30, 3);
     let old = compute(None, &before, 3, 1_024);
     let mut after = before.clone();
@@ -251,7 +250,7 @@ fn a_node_in_place_of_another_takes_its_partitions_alone() {
 }
 
 #[test]
-fn a_table_of_another_factor_keeps_what_fits() {
+fn changing_the_factor_keeps_as_many_replicas_as_possible() {
     let members = equal_members(0..12, 4);
     let three = compute(None, &members, 3, 256);
     let five = compute(Some(&three), &members, 5, 256);

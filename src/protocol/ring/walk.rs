@@ -1,4 +1,4 @@
-//! Takes the shortest paths that a search has found: all it can find of one cost and length.
+//! Applies the shortest paths of a search: as many as possible of one cost and length.
 //!
 //! Depth first along the edges that lead from each label to the next (Dinic's blocking flow). A
 //! vertex that turned out to lead nowhere is not entered again, and an edge that was found useless
@@ -21,7 +21,7 @@ pub(super) struct Walk<'a> {
     plan: &'a mut Plan,
     search: &'a Search,
     end: Label,
-    /// The nodes with each label and in each zone, less those that lead nowhere.
+    /// The nodes by label and zone, excluding dead ends.
     nodes: BTreeMap<Label, BTreeMap<usize, Vec<NodeIndex>>>,
     /// The vertices that lead nowhere.
     dead: Vec<bool>,
@@ -147,7 +147,7 @@ impl<'a> Walk<'a> {
     fn make(&mut self, edges: &[Edge]) {
         for edge in edges {
             if let Edge::Swap(swap) = *edge {
-                // The shortest paths meet each (partition, zone) once, so none bars another.
+                // A shortest path visits each (partition, zone) once, so its swaps can't block one another.
                 debug_assert!(self.plan.may_swap(swap), "{swap:?} is barred by its own path");
                 self.plan.swap(swap);
             }

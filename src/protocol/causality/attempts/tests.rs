@@ -1,4 +1,4 @@
-//! The rule against a model that knows which write has replaced which.
+//! Checks the hiding of late attempts against a model that knows which write replaced which.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,8 @@ struct Replicas {
 }
 
 impl Replicas {
-    /// Does nothing if the replica knows the write, as a minter does. `-` is a delete without a key.
+    /// Like a real minter, does nothing if the replica already knows the write. `-` is a delete without an
+    /// `Idempotency-Key`.
     fn mint(&mut self, at: usize, name: char, seen: Context, origin: Origin) -> Option<Dot> {
         self.now_ms += 1;
         let record = &mut self.records[at];
@@ -125,7 +126,7 @@ fn a_late_attempt_with_a_context_is_hidden_too() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
-    /// Every write is shown, or a chain of writes over its attempts ends in one that is shown.
+    /// Every write is either shown, or was replaced by a chain of writes whose last one is shown.
     #[test]
     fn no_write_is_lost(steps in vec((0..3_usize, 0..3_usize, 0..8_u8, 0..4_u8), 1..12)) {
         let mut replicas = Replicas::default();

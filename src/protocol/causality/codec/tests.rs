@@ -1,4 +1,4 @@
-//! Records come back from their bytes, have one form, and garbage is an error.
+//! Records round-trip and have one encoding. Garbage is rejected.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -31,7 +31,7 @@ fn any_value() -> impl Strategy<Value = Value> {
     )
 }
 
-/// A history and one rich value on top.
+/// A random history, optionally followed by a write that uses the optional fields.
 fn any_record() -> impl Strategy<Value = Record> {
     let more = (0..3_u8, option::of(1..u64::MAX), option::of((any::<u128>(), any::<u64>())));
     (histories(2), option::of(any_value()), (any::<u64>(), any::<u32>()), more).prop_map(
@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn no_byte_of_a_stored_record_can_change(record in any_record(), at in any::<Index>(), flip in 1u8..) {
+    fn any_corrupt_byte_in_a_stored_record_is_detected(record in any_record(), at in any::<Index>(), flip in 1u8..) {
         let mut bytes = record.to_stored_bytes().to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= flip;
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn what_decodes_has_one_form(record in any_record(), at in any::<Index>(), new in any::<u8>(), cut in any::<bool>()) {
+    fn only_canonical_records_decode(record in any_record(), at in any::<Index>(), new in any::<u8>(), cut in any::<bool>()) {
         let mut bytes = without_checksum(&record).to_vec();
         let at = at.index(bytes.len());
         if cut { bytes.truncate(at) } else { bytes[at] = new }
@@ -176,9 +176,9 @@ fn values_are_not_copied_when_decoded() {
     assert_eq!(Content::Value(Value { body, ..Value::default() }), value("a value"));
 }
 
-/// Stored data outlives releases: this must read for as long as format 1 is read.
+/// Stored data outlives releases: these bytes must decode for as long as format 1 is supported.
 #[test]
-fn format_1_stays_what_it_is() {
+fn format_1_is_stable() {
     let mut record = Record::absent();
     let content = Content::Value(Value {
         content_type: Some("a/b".into()),

@@ -1,12 +1,12 @@
 //! Contexts as bytes.
 //!
-//! The canonical bytes begin with the number of actors. For each actor follow:
+//! The canonical encoding begins with the number of actors. Then, for each actor:
 //! - its id (8 bytes, big-endian);
-//! - its entry in the vector, doubled, plus one if it has single dots above that;
-//! - if it has, the number of their runs, less one, and for each run its distance from the last dot
-//!   below, less two, and its length, less one.
+//! - twice its entry in the vector, plus 1 if it has single dots above that entry;
+//! - if it has single dots: the number of runs minus 1, and for each run its distance from the previous dot minus 2 and
+//!   its length minus 1.
 //!
-//! All numbers but the ids are varints.
+//! All numbers except the ids are varints.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -17,7 +17,7 @@ use super::{Context, Run};
 use starling_types::ActorId;
 
 impl Context {
-    /// The canonical bytes: equal contexts, and only those, have equal ones.
+    /// The canonical encoding: two contexts are equal if and only if their bytes are.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.encoded_len());
         self.encode_into(&mut out);
@@ -119,7 +119,7 @@ fn decode_group(
     }
     let mut below = entry;
     for _ in 0..=reader.count(2)? {
-        // `below` is at most MAX_COUNTER, so only what was read can overflow.
+        // `below` is at most MAX_COUNTER, so only adding a decoded number can overflow.
         let first = (below + 2).checked_add(reader.varint()?).ok_or(Malformed::Counter)?;
         let last = first.checked_add(reader.varint()?).filter(|last| *last <= MAX_COUNTER);
         below = last.ok_or(Malformed::Counter)?;
@@ -129,10 +129,10 @@ fn decode_group(
 }
 
 impl Context {
-    /// Adds the runs of `whole` that contain a dot of `part`. If they do not all fit into
-    /// `max_bytes`, it adds, in their order, those that do.
+    /// Adds the runs of `whole` that contain a dot of `part`, in order. Skips runs that would make the encoding exceed
+    /// `max_bytes`.
     ///
-    /// This context must consist of runs of `whole` alone.
+    /// `self` must contain only runs of `whole`.
     pub(in crate::causality) fn take_runs(&mut self, whole: &Self, part: &Self, max_bytes: usize) {
         let runs = whole.runs_that_hold(part);
         let mut all = self.clone();
@@ -141,8 +141,8 @@ impl Context {
             *self = all;
             return;
         }
-        // A run takes no more room beside others of its actor than alone. The number of actors is
-        // the only length that actors share; it grows by 2 bytes at most.
+        // A run's size when encoded alone is an upper bound on its cost. The actor count is the only shared field, and
+        // grows by at most 2 bytes.
         let mut room = max_bytes.saturating_sub(self.encoded_len() + 2);
         for run in runs.runs {
             let bytes = group_len(&[run]);

@@ -1,4 +1,4 @@
-//! Contexts against the plain set of dots that they stand for.
+//! Checks contexts against a plain set of dots.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ fn dot(actor: u64, counter: u64) -> Dot {
     Dot::new(ActorId::new(actor), counter).expect("in range")
 }
 
-/// Few actors and counters, so that dots meet, adjoin and leave gaps.
+/// Few actors and counters, so that duplicates, adjacent dots and gaps are common.
 fn any_dot() -> impl Strategy<Value = Dot> {
     (0u64..3, 1u64..12).prop_map(|(actor, counter)| dot(actor, counter))
 }
@@ -32,7 +32,7 @@ fn all_dots() -> impl Iterator<Item = Dot> {
 fn assert_same(context: &Context, set: &Set) {
     let contained: Set = all_dots().filter(|dot| context.contains(*dot)).collect();
     assert_eq!(&contained, set);
-    // Equal sets are equal values, however they came about.
+    // Equality does not depend on the order of insertion.
     assert_eq!(context, &set.iter().rev().copied().collect::<Context>());
     let actors: BTreeSet<ActorId> = set.iter().map(|dot| dot.actor()).collect();
     assert_eq!(context.actors().collect::<Vec<_>>(), actors.into_iter().collect::<Vec<_>>());
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn covering_is_the_superset(ours in any_dots(), theirs in any_dots()) {
+    fn covers_is_the_superset_relation(ours in any_dots(), theirs in any_dots()) {
         let (a, b): (Context, Context) = (ours.iter().copied().collect(), theirs.iter().copied().collect());
         let (ours, theirs): (Set, Set) = (ours.into_iter().collect(), theirs.into_iter().collect());
         assert_eq!(a.covers(&b), ours.is_superset(&theirs));
@@ -100,14 +100,14 @@ proptest! {
     }
 
     #[test]
-    fn what_decodes_is_canonical(bytes in vec(any::<u8>(), 0..40)) {
+    fn only_canonical_contexts_decode(bytes in vec(any::<u8>(), 0..40)) {
         if let Ok(context) = Context::from_bytes(&bytes) {
             assert_eq!(context.to_bytes(), bytes);
         }
     }
 
     #[test]
-    fn a_damaged_context_is_another_one_or_none(
+    fn corrupt_bytes_never_decode_to_the_original_context(
         dots in vec(any_dot(), 1..24), at in any::<proptest::sample::Index>(), new in any::<u8>(),
     ) {
         let context: Context = dots.into_iter().collect();
@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn runs_are_taken_as_far_as_there_is_room(
+    fn take_runs_respects_the_size_limit(
         dots in vec((0u64..40, 1u64..30), 1..200), chosen in 0usize..20, room in 0usize..400,
     ) {
         let whole: Context = dots.iter().map(|(actor, counter)| dot(*actor, *counter)).collect();

@@ -1,4 +1,4 @@
-//! A cover names what the client has seen, no survivor beyond that, and stays small.
+//! A cover includes the versions that the client has seen, excludes all other survivors, and stays small.
 
 use proptest::collection::vec;
 use proptest::prelude::{any, proptest};
@@ -41,7 +41,7 @@ fn sync(replicas: &mut [Record]) {
 
 proptest! {
     #[test]
-    fn a_cover_after_a_write_names_no_survivor_unseen(
+    fn a_cover_after_a_write_excludes_unseen_survivors(
         records in histories(2), token_of in 0usize..2, others in vec(any::<bool>(), 3),
     ) {
         let (mut record, stale) = (records[0].clone(), &records[token_of]);
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cover_of_one_version_hides_all_but_that_one_and_its_twins(records in histories(3)) {
+    fn a_cover_of_one_version_excludes_all_different_siblings(records in histories(3)) {
         let record = &records[0];
         for shown in record.versions() {
             let cover = token_cover_for_version(record, shown.dot(), room()).expect("it survives");
@@ -76,7 +76,7 @@ proptest! {
         assert_eq!(&token_cover_for_get(record, room()), record.context());
     }
 
-    /// P6, for writes through any replicas that have or have not heard of one another.
+    /// P6, for writes through any replicas, whether or not they have synchronized.
     #[test]
     fn a_chain_of_writes_ends_in_its_last_value(steps in vec((0usize..3, any::<bool>()), 1..40)) {
         let mut replicas = vec![Record::absent(); 3];
@@ -131,7 +131,7 @@ fn tokens_of_five_hundred_interleaved_writes_stay_at_a_few_entries() {
     let mut replicas = vec![Record::absent(); 3];
     let mut clients = [Client::default(), Client::default()];
     for turn in 0..500 {
-        // Both move from replica to replica, at different paces, and replicas hear of each other.
+        // Both clients rotate through the replicas at different rates, and the replicas synchronize.
         let at = (turn / 2 + turn % 2 * (turn / 7)) % 3;
         clients[turn % 2].write(&mut replicas[at], at as u64, &format!("write {turn}"));
         sync(&mut replicas);
@@ -152,7 +152,7 @@ fn a_token_stays_small_beside_a_sibling_that_is_never_read() {
     assert_eq!(record.versions().len(), 3);
 }
 
-/// A record after so many unclean restarts: each left an actor, and all but the last value is gone.
+/// A record after `times` unclean restarts. Each restart left an actor; only the last value survives.
 fn restarted(times: u64) -> Record {
     let mut record = Record::absent();
     for retired in 1..=times {
@@ -169,7 +169,7 @@ fn chars(cover: &Context) -> usize {
 }
 
 #[test]
-fn tokens_keep_what_survives_however_many_actors_there_were() {
+fn tokens_include_surviving_versions_with_any_number_of_actors() {
     let mut record = restarted(1_000);
     put(&mut record, &Context::new(), 500 << 50, "sibling", 0);
     let seen = token_cover_for_get(&record, room());
@@ -187,7 +187,7 @@ fn tokens_of_keys_with_fewer_actors_name_everything() {
 }
 
 #[test]
-fn the_token_gives_way_to_headers_of_the_user_down_to_a_quarter_of_the_head() {
+fn large_user_headers_shrink_the_token_down_to_its_minimum_budget() {
     let record = restarted(1_000);
     let chars_beside =
         |users_bytes| chars(&token_cover_for_get(&record, room().beside(users_bytes)));
@@ -199,8 +199,7 @@ fn the_token_gives_way_to_headers_of_the_user_down_to_a_quarter_of_the_head() {
     assert!((LEAST_CHARS - 32..=LEAST_CHARS).contains(&chars_beside(4_000)));
 }
 
-/// As many as `max_siblings` lets in, each by another actor, among a thousand: all are named, so that
-/// one write resolves them.
+/// The most siblings that `max_siblings` allows, by different actors among a thousand. The token must name them all.
 #[test]
 fn a_hundred_siblings_are_resolved_by_one_write() {
     let mut record = restarted(1_000);
@@ -222,7 +221,7 @@ fn a_hundred_siblings_are_resolved_by_one_write() {
     assert!(record.version(own).is_some());
 }
 
-/// A chain of writes that no quorum holds: each through a replica that has drawn a new actor.
+/// A chain of writes that reach no quorum, each through a replica with a new actor.
 #[test]
 fn the_history_of_a_client_that_only_writes_is_kept_through_forty_new_actors() {
     let mut record = restarted(1_000);

@@ -1,4 +1,4 @@
-//! What a GET shows of each kind of record.
+//! The result of a GET for each kind of record.
 
 use super::super::tests::{actor, put, value};
 use super::super::{Content, Context, Intent, Liveness, New, Origin, Record, Summary};
@@ -29,7 +29,7 @@ fn one(shown: Shown) -> Content {
 }
 
 #[test]
-fn nothing_is_shown_of_what_was_never_written_or_is_a_husk() {
+fn absent_keys_and_husks_show_nothing() {
     let mut record = Record::absent();
     for policy in [Resolve::Siblings, Resolve::Lww] {
         assert_eq!(record.shown(policy), Shown::Nothing { deleted: false });
@@ -46,7 +46,7 @@ fn write(record: &mut Record, by: u64, origin: Origin, key: Option<u128>) {
 }
 
 #[test]
-fn equal_values_are_one_unless_that_hides_an_update() {
+fn equal_values_collapse_unless_that_hides_an_update() {
     use Origin::{Condition, Context, Plain};
     for (one, other, count) in [
         ((Plain, None), (Plain, None), 1),
@@ -67,7 +67,7 @@ fn equal_values_are_one_unless_that_hides_an_update() {
 }
 
 #[test]
-fn a_value_between_two_updates_does_not_make_them_one() {
+fn a_third_equal_value_does_not_collapse_two_updates() {
     let mut record = Record::absent();
     for (by, key) in [(1, Some(1)), (2, None), (3, Some(2))] {
         write(&mut record, by, Origin::Context, key);
@@ -76,7 +76,7 @@ fn a_value_between_two_updates_does_not_make_them_one() {
 }
 
 #[test]
-fn values_that_differ_are_shown_though_their_writes_had_one_key() {
+fn different_values_with_the_same_idempotency_key_are_both_shown() {
     let mut record = Record::absent();
     for (by, body) in [(1, "a"), (2, "b")] {
         let intent = Some(Intent { key: 7, request: by });
@@ -111,7 +111,7 @@ fn a_live_value_beside_a_tombstone_is_two_siblings() {
 }
 
 #[test]
-fn twins_are_shown_as_one_by_the_later_of_them() {
+fn duplicates_collapse_into_the_later_version() {
     let mut record = Record::absent();
     put_unseen(&mut record, 1, "same", 7);
     put_unseen(&mut record, 2, "same", 9);
@@ -136,7 +136,7 @@ fn lww_shows_the_latest_alone_even_if_that_is_a_tombstone() {
     assert_eq!(record.shown(Resolve::Lww), Shown::Nothing { deleted: true });
 }
 
-/// A value that expires, written beside what is there.
+/// Writes an expiring value as a sibling of the existing versions.
 fn put_until(record: &mut Record, by: u64, text: &str, expires_ms: u64) {
     let new = New { expires_ms, ..New::from(value(text)) };
     record.update(&Context::new(), new, HlcStamp::new(by, 0), actor(by), 0);
@@ -166,7 +166,7 @@ fn an_expired_value_counts_as_a_tombstone_from_its_date_on() {
 }
 
 #[test]
-fn lww_chooses_the_winner_before_it_looks_whether_that_has_expired() {
+fn lww_chooses_the_winner_before_checking_expiry() {
     let mut record = Record::absent();
     put_unseen(&mut record, 1, "loser", 1);
     put_until(&mut record, 2, "winner", 100);
@@ -182,7 +182,7 @@ fn lww_chooses_the_winner_before_it_looks_whether_that_has_expired() {
 }
 
 #[test]
-fn equal_values_are_one_whatever_their_expiry() {
+fn equal_values_collapse_regardless_of_expiry() {
     let mut record = Record::absent();
     put_until(&mut record, 1, "same", 200);
     put_until(&mut record, 2, "same", 100);
@@ -192,8 +192,8 @@ fn equal_values_are_one_whatever_their_expiry() {
     assert_eq!(siblings(&record.at(100)), [value("same"), Content::Tombstone]);
 }
 
-/// A write with an `Idempotency-Key` that was done by two nodes, whose clocks differ: of the copies, one expires at 100
-/// and the other at 200.
+/// Mints one write with an `Idempotency-Key` on two nodes whose clocks differ. One copy expires at 100, the other at
+/// 200.
 fn put_twice(record: &mut Record, by: [u64; 2], text: &str) {
     for (by, expires_ms) in by.into_iter().zip([100, 200]) {
         let intent = Some(Intent { key: 1, request: value(text).checksum() });
@@ -228,7 +228,7 @@ fn a_write_that_was_done_twice_is_shown_until_its_last_copy_expires() {
 }
 
 #[test]
-fn a_record_may_go_once_no_value_lives_and_no_write_is_remembered() {
+fn a_record_is_purgeable_once_its_values_and_receipts_expire() {
     const DAY_MS: u64 = 24 * 3_600 * 1_000;
     let mut record = Record::absent();
     delete_unseen(&mut record, 1, 5);

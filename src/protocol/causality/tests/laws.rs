@@ -40,7 +40,7 @@ proptest! {
     }
 
     #[test]
-    fn digests_are_equal_where_records_are(records in histories(2)) {
+    fn digests_are_equal_exactly_if_records_are(records in histories(2)) {
         let (a, b) = (&records[0], &records[1]);
         assert_eq!(a.digest() == b.digest(), a == b);
         let same_versions = a.dots().eq(b.dots());
@@ -103,7 +103,7 @@ fn one_dot_with_two_stamps_is_an_alarm_too() {
 }
 
 #[test]
-fn counters_go_on_from_single_dots_as_well_as_from_the_vector() {
+fn a_new_counter_exceeds_both_single_dots_and_the_vector() {
     let mut record = Record::absent();
     let seen: Context = [dot(1, 1), dot(1, 5)].into_iter().collect();
     assert_eq!(put(&mut record, &seen, 1, "x", 0), dot(1, 6));
@@ -130,7 +130,7 @@ fn a_floor_seeds_only_the_record_that_is_absent() {
 }
 
 #[test]
-fn what_is_ahead_of_an_actors_own_record_and_floor_is_noticed() {
+fn a_counter_above_the_record_and_the_floor_is_detected() {
     let record = holding(1, 4, "mine", 0);
     let elsewhere = |counter| [dot(1, counter)].into_iter().collect::<Context>();
     assert!(!record.context().lacks_history_of(actor(1), 0, &elsewhere(4)));

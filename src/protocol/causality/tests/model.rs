@@ -1,14 +1,14 @@
-//! A deliberately naive second implementation: every replica holds the explicit set of all write
-//! events that it knows of, and every event the set of those that it had seen.
+//! A deliberately naive second implementation. Each replica stores the set of all write events that it knows, and each
+//! event stores the set of events that it had seen.
 //!
-//! An event survives where no known event has seen it and it was not stripped. Nothing else is
-//! needed: no counters, no contexts, no folding.
+//! An event survives unless it was stripped or a known event has seen it. The model needs no counters, contexts or
+//! runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::Dot;
 
-/// The events, by the order of their minting.
+/// A set of events, numbered in minting order.
 pub(super) type Events = BTreeSet<usize>;
 
 /// One write.
@@ -18,14 +18,14 @@ pub(super) struct Event {
     pub(super) is_tombstone: bool,
 }
 
-/// All writes there ever were.
+/// All writes so far.
 #[derive(Default)]
 pub(super) struct History {
     events: Vec<Event>,
     by_dot: BTreeMap<Dot, usize>,
 }
 
-/// What one replica knows.
+/// One replica's knowledge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Known {
     pub(super) events: Events,
@@ -54,12 +54,12 @@ impl History {
         self.by_dot[&dot]
     }
 
-    /// The events whose dots satisfy this.
+    /// The events whose dots satisfy `holds`.
     pub(super) fn events_where(&self, holds: impl Fn(Dot) -> bool) -> Events {
         (0..self.len()).filter(|event| holds(self.events[*event].dot)).collect()
     }
 
-    /// The events that survive for a replica that knows these.
+    /// The events that survive on a replica with this knowledge.
     pub(super) fn survivors(&self, known: &Known) -> Events {
         let is_seen = |event: &usize| {
             known.events.iter().any(|later| self.events[*later].seen.contains(event))

@@ -1,9 +1,9 @@
-//! Checks tokens that name as little as they may, on three replicas with quorums of two: a quorum
-//! read shows what a naive model says, which knows what each writer had seen.
+//! Checks minimal tokens on three replicas with quorums of two. Quorum reads must match a naive model that tracks the
+//! versions that each writer had seen.
 //!
-//! A write may reach one replica alone, like one that ends in a 504, and its client goes on with
-//! the token of that write. Reads are answered once two replicas hold what they show. Here that
-//! goes for the reads of writes without a token too; `cover` says what follows if it does not.
+//! A write may reach only one replica, as after a 504, and its client continues with that write's token. A read returns
+//! once two replicas hold its result. Here that also applies to the read before a write without a token; `cover`
+//! describes what happens otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,12 +28,12 @@ enum Step {
     Read { client: usize, skips: usize },
     /// A client reads one of the versions that two replicas hold.
     ReadVersion { client: usize, skips: usize, nth: usize },
-    /// A client writes with its token through a replica; some of the others take it.
+    /// A client writes with its token through a replica, and some other replicas receive the write.
     Write { client: usize, at: usize, receivers: u8 },
     /// A client writes without a token through a replica, which first reads from itself and one
     /// other: the next, or with `skips` a later one.
     WriteBlindly { client: usize, at: usize, skips: usize, receivers: u8 },
-    /// One replica's record comes to another.
+    /// One replica's record is merged into another's.
     Merge { from: usize, into: usize },
     /// A replica draws a new actor.
     Retire { at: usize },
@@ -57,7 +57,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 #[derive(Clone, Default)]
 struct Client {
     token: Context,
-    /// All versions that it was shown, and those that their writers had been shown.
+    /// All versions that the client was shown, and transitively all that their writers were shown.
     knows: Dots,
 }
 
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    /// Reads from the two replicas other than this one; both hold the result afterwards.
+    /// Reads from the two replicas other than `skips`. Both hold the result afterwards.
     fn read(&mut self, skips: usize) -> Record {
         self.read_both((skips + 1) % REPLICAS, (skips + 2) % REPLICAS)
     }
@@ -164,7 +164,7 @@ impl World {
         merged
     }
 
-    /// These versions and what their writers knew.
+    /// The given versions, plus all versions that their writers knew.
     fn known_with(&self, dots: impl IntoIterator<Item = Dot>) -> Dots {
         dots.into_iter().flat_map(|dot| self.writes[&dot].iter().copied().chain([dot])).collect()
     }
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// Once all have merged, what survives is what no later writer had seen.
+    /// After merging all replicas, exactly the versions that no later writer had seen must survive.
     fn check_convergence(&self) {
         let mut all = self.merged(0, 1);
         let _ = all.merge(&self.replicas[2]);

@@ -11,11 +11,11 @@ use super::world::{REPLICAS, World};
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Mints at a replica, with one of the tokens given out (or, beyond them, none).
+    /// Mints at a replica with an issued token, or with no token if the index is out of range.
     Write { at: usize, token: usize, deletes: bool },
-    /// Mints at a replica, having seen what it and another one hold.
+    /// Mints at a replica, after reading it and one other replica.
     WriteOverRead { at: usize, other: usize, deletes: bool },
-    /// Gives out the token of what these two replicas hold.
+    /// Issues a token for the merged records of two replicas.
     Read { at: usize, other: usize },
     /// Gives out the token of one version that a replica holds.
     ReadVersion { at: usize, nth: usize },
@@ -23,7 +23,7 @@ enum Step {
     Merge { from: usize, into: usize },
     /// Sets a replica's record aside, as a hint or a slow message does.
     Send { from: usize },
-    /// Delivers something that was set aside, perhaps not for the last time.
+    /// Delivers a record that was set aside. It may be delivered again later.
     Deliver { nth: usize, into: usize },
     /// Draws a new actor at a replica.
     Retire { at: usize },
@@ -51,8 +51,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A delete that reaches all replicas, and what a purge of it takes: random steps alone would
-/// rarely get that far.
+/// A delete that reaches all replicas, followed by the steps of a purge. Random steps alone would rarely get that far.
 fn any_purge() -> impl Strategy<Value = Vec<Step>> {
     (0..REPLICAS, 1u8..8, 1u8..8).prop_map(|(at, strips, purges)| {
         let others = || (0..REPLICAS).filter(|other| *other != at);
@@ -106,7 +105,7 @@ fn read_version(world: &mut World, at: usize, nth: usize) {
     let dot = history.get(shown).dot;
     let cover = token_cover_for_version(&copy.record, dot, TokenRoom::default());
     let cover = cover.expect("it survives there");
-    // No two values here are equal; tombstones are all alike, and so are seen together.
+    // All values here differ, but tombstones are equal: reading one counts as seeing them all.
     let is_deleted = |event: usize| history.get(event).is_tombstone;
     let is_shown = |event: &usize| *event == shown || (is_deleted(*event) && is_deleted(shown));
     let hidden: Events = survivors.into_iter().filter(|event| !is_shown(event)).collect();
@@ -136,7 +135,7 @@ proptest! {
 
     /// No false supersession, no false sibling, one dot one value, no resurrection after a purge.
     #[test]
-    fn records_hold_what_the_whole_history_says(schedule in any_schedule()) {
+    fn records_match_the_model_of_the_full_history(schedule in any_schedule()) {
         let mut world = World::new();
         for step in &schedule {
             run(&mut world, step);

@@ -1,4 +1,4 @@
-//! Replicas of one key: their real records and, beside them, what the model says they know.
+//! The replicas of one key, each with its real record and its state in the model.
 
 use super::super::{Content, Context, Dot, Record};
 use super::model::{Events, History, Known};
@@ -7,7 +7,7 @@ use starling_types::{ActorId, HlcStamp};
 
 pub(super) const REPLICAS: usize = 3;
 
-/// A record, and the same in the model.
+/// A record and its counterpart in the model.
 #[derive(Clone, Default)]
 pub(super) struct Copy {
     pub(super) record: Record,
@@ -23,7 +23,7 @@ pub(super) struct Replica {
 pub(super) struct World {
     pub(super) history: History,
     pub(super) replicas: Vec<Replica>,
-    /// The covers of the tokens given out, and what they should cover.
+    /// The cover of each issued token, and the events that it should cover.
     pub(super) tokens: Vec<(Context, Events)>,
     pub(super) in_flight: Vec<Copy>,
     actors: u64,
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// What a read of two replicas shows.
+    /// The result of reading two replicas.
     pub(super) fn read(&self, at: usize, other: usize) -> Copy {
         let mut read = self.replicas[at].copy.clone();
         read.merge(&self.replicas[other].copy);
@@ -106,11 +106,11 @@ impl World {
             replica.floor = replica.floor.max(highest);
             replica.copy = Copy::default();
         }
-        // The fence: what was read before is refused from now on.
+        // The fence: records that were read before the purge are rejected from now on.
         self.in_flight.clear();
     }
 
-    /// Every replica holds, and every token covers, what the model says.
+    /// Asserts that every replica and every token matches the model.
     pub(super) fn check(&self) {
         for replica in &self.replicas {
             replica.copy.check(&self.history);
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// Merged in any order, the replicas come to the same record, which is the model's.
+    /// Asserts that merging the replicas in either order gives the model's record.
     pub(super) fn check_convergence(&self) {
         let (mut forwards, mut backwards) = (Copy::default(), Copy::default());
         self.replicas.iter().for_each(|replica| forwards.merge(&replica.copy));

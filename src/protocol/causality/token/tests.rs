@@ -1,4 +1,4 @@
-//! Tokens come back for their own key, and nothing else opens.
+//! Tokens round-trip for their own key, and all other input is rejected.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -31,7 +31,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_is_altered_is_refused(at in any::<proptest::sample::Index>(), new in any::<char>()) {
+    fn an_altered_token_is_rejected(at in any::<proptest::sample::Index>(), new in any::<char>()) {
         let (path, key) = (path("b", b"k"), cluster_key(1));
         let context: Context = [dot(1, 3), dot(2, 1)].into_iter().collect();
         let token = ContextToken::seal(&context, &path, &key);
@@ -50,7 +50,7 @@ proptest! {
 }
 
 #[test]
-fn having_seen_nothing_makes_a_token_too() {
+fn an_empty_context_has_a_token() {
     let (path, key) = (path("b", b"k"), cluster_key(1));
     let token = ContextToken::seal(&Context::empty(), &path, &key);
     assert_eq!(token.len(), 24);
@@ -82,7 +82,7 @@ fn versions_lengths_and_encodings_are_checked() {
     assert_eq!(open(&URL_SAFE_NO_PAD.encode([1; 12])), Err(TokenError::Tag), "no room for a tag");
     assert_eq!(open("AQAAAAAAAAAAAAAAAAAAAA=="), Err(TokenError::Base64), "padded");
     assert_eq!(open("AQAAAAAAAAAAAAAAAAA+AA"), Err(TokenError::Base64), "not the URL alphabet");
-    // The tag of a secret that leaked does not make anything else pass.
+    // A malformed context is rejected even with a valid tag, as from a leaked secret.
     let tagged = |context: &[u8]| open(&seal_bytes(context, &path("b", b"k"), &cluster_key(1)));
     assert_eq!(tagged(&[0, 0]), Err(TokenError::Malformed(Malformed::TrailingBytes)));
     let mut huge = vec![1, 0, 0, 0, 0, 0, 0, 0, 1];
@@ -91,7 +91,7 @@ fn versions_lengths_and_encodings_are_checked() {
 }
 
 #[test]
-fn what_does_not_fit_is_left_out() {
+fn an_oversized_context_is_truncated() {
     let (path, key) = (path("b", b"k"), cluster_key(1));
     let context: Context = (0..5_000).map(|actor| dot(actor, 9)).collect();
     let token = ContextToken::seal(&context, &path, &key);
@@ -101,7 +101,7 @@ fn what_does_not_fit_is_left_out() {
 }
 
 #[test]
-fn a_key_can_be_replaced_without_making_tokens_void() {
+fn rotating_the_signing_key_keeps_old_tokens_valid() {
     let path = path("b", b"k");
     let (old, new) = (TokenKey::from_secret(b"old"), TokenKey::from_secret(b"new"));
     let of_both = new.clone().or(old.clone());

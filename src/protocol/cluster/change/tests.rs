@@ -79,7 +79,7 @@ fn a_node_joins_and_leaves_again() {
 }
 
 #[test]
-fn only_those_that_take_something_in_are_waited_for() {
+fn only_nodes_that_receive_data_are_waited_for() {
     let five = state(&["a", "b", "c", "d", "e"]);
     let replace = Change { replace: [(id("b"), joiner("x", 9))].into(), ..Change::default() };
     let begun = replace.begin(&five).expect("fits");
@@ -109,9 +109,9 @@ fn an_aborted_change_leaves_the_old_sets() {
     }
 }
 
-/// It comes back after an abort, with records of which the others know no more.
+/// Otherwise the node could return after an abort, with records that the other nodes no longer track.
 #[test]
-fn what_a_dead_node_has_yet_to_drop_is_forgotten_only_with_the_node() {
+fn a_dead_nodes_pending_drops_are_kept_until_it_is_removed() {
     let four = state(&["a", "b", "c", "d"]);
     let join = Change { join: vec![joiner("e", 9)], ..Change::default() };
     let five = through(&four, &join);
@@ -143,7 +143,7 @@ fn a_lost_disk_is_replaced_by_itself() {
 }
 
 #[test]
-fn another_node_takes_the_very_place() {
+fn a_replacement_takes_the_exact_place_of_the_old_node() {
     let three = state(&["a", "b", "c"]);
     let change = Change { replace: [(id("b"), joiner("x", 9))].into(), ..Change::default() };
     let after = through(&three, &change);
@@ -160,7 +160,7 @@ fn one_at_a_time() {
 }
 
 #[test]
-fn too_few_survivors_have_to_be_accepted() {
+fn too_few_survivors_require_accept_loss() {
     let three = state(&["a", "b", "c"]);
     let dead: BTreeSet<NodeId> = [id("a"), id("b")].into();
     let change = Change { dead: dead.clone(), leave: dead, ..Change::default() };
@@ -235,7 +235,7 @@ fn weighing(node: &str, weight: Weight) -> Change {
     Change { weight: [(id(node), weight)].into(), ..Change::default() }
 }
 
-/// Whether a node is listed for what a bucket has left in its vnodes of the main table.
+/// Whether a node is listed as a former holder of the bucket's data in the main table.
 fn is_listed(state: &ClusterState, node: &str, bucket: &Bucket) -> bool {
     let mut former = state.former.iter();
     former.any(|former| {
@@ -245,7 +245,7 @@ fn is_listed(state: &ClusterState, node: &str, bucket: &Bucket) -> bool {
 }
 
 #[test]
-fn a_table_comes_back_once_all_that_was_held_of_it_is_dropped() {
+fn a_table_is_reused_only_after_its_old_data_is_dropped() {
     let five = state(&["a", "b", "c", "d", "e"]);
     let [first, second] = ["first", "second"].map(|name| Bucket::new(name).expect("valid"));
     let wide = release_all(&through(&five, &resized(&first, Some(5))));
@@ -262,9 +262,9 @@ fn a_table_comes_back_once_all_that_was_held_of_it_is_dropped() {
     assert_eq!(taken.factor_of(&second), n);
 }
 
-/// A vnode that waits to be dropped keeps its data if its node is assigned it again first.
+/// A vnode that is waiting to be dropped keeps its data if it is reassigned to the same node first.
 #[test]
-fn what_a_bucket_has_left_is_not_forgotten_when_its_vnode_is_held_again() {
+fn a_moved_buckets_old_data_stays_tracked_when_its_vnode_is_reassigned() {
     let five = state(&["a", "b", "c", "d", "e"]);
     let bucket = Bucket::new("first").expect("valid");
     let light = through(&five, &weighing("d", Weight::ZERO));
@@ -284,7 +284,7 @@ fn what_a_bucket_has_left_is_not_forgotten_when_its_vnode_is_held_again() {
 }
 
 #[test]
-fn what_a_bucket_has_brought_in_vain_is_not_forgotten_when_its_vnode_is_held_again() {
+fn data_of_an_aborted_bucket_move_stays_tracked_when_its_vnode_is_reassigned() {
     let five = state(&["a", "b", "c", "d", "e"]);
     let bucket = Bucket::new("first").expect("valid");
     let wide = release_all(&through(&five, &resized(&bucket, Some(5))));

@@ -24,7 +24,7 @@ fn state() -> ClusterState {
     *state
 }
 
-/// A next state that can be told from others.
+/// A distinct candidate state for each `number`.
 fn value(base: &ClusterState, number: u64) -> ClusterState {
     let layout_version = LayoutVersion::new(100 + number);
     ClusterState { epoch: base.epoch.next(), layout_version, ..base.clone() }
@@ -58,7 +58,7 @@ impl World {
 
     fn propose(&mut self, round: u64) {
         let number = self.proposals.len() as u64;
-        // Each node makes several attempts, also of the same round at once.
+        // Each node makes several attempts, including concurrent ones in the same round.
         let proposer = node(&format!("p{}", number % 2));
         let ballot =
             Ballot { round, proposer, attempt: number.wrapping_mul(0x9e37_79b9_7f4a_7c15) };
@@ -73,7 +73,7 @@ impl World {
         }
     }
 
-    /// Delivers one message of those that are under way; it may stay there, and come again.
+    /// Delivers one in-flight message. With `is_repeated`, the message stays in flight.
     fn deliver(&mut self, choice: usize, is_repeated: bool) {
         if self.network.is_empty() {
             return;
@@ -137,7 +137,7 @@ proptest! {
 }
 
 #[test]
-fn a_later_proposer_goes_on_with_what_may_have_been_decided() {
+fn a_later_proposer_adopts_a_possibly_decided_state() {
     let mut world = World::new(3);
     world.propose(1);
     // All promise and accept, but the proposer does not hear that they accepted.

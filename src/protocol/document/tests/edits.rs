@@ -11,7 +11,7 @@ fn edited(before: &str, edit: &str) -> Result<String, DocumentError> {
 
 /// Members of exact buckets compute these bytes, so no release may change them.
 #[test]
-fn json_has_one_form_and_numbers_stay_as_they_were_written() {
+fn json_is_canonical_and_numbers_stay_as_written() {
     let before = r#" { "z" : [ 1.50, {"b": 1E400, "a": [ ]} ], "é": "\u00e9\/\ud83d\ude00\u0001\n\"\\\u007f",
         "a\tb": 123456789012345678901234567890123456789012345, "A": -0, "": null } "#;
     let after = r#"{"":null,"A":-0,"a\tb":123456789012345678901234567890123456789012345,"n":1,"z":[1.50,{"a":[],"b":1E400}],"é":"é/😀\u0001\n\"\\␡"}"#;

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::*;
 
-/// Writes that meet in few paths, with all types.
+/// Writes of all types on a few paths, so that they often conflict.
 fn any_write() -> impl Strategy<Value = (WriteKind, String)> {
     let path = || select(&["/a", "/b", "/a/a", "/a/b", "/a/a/a"][..]);
     let value =
@@ -80,7 +80,8 @@ struct Done {
     seen: BTreeSet<usize>,
 }
 
-/// The number and the elements that these writes leave. A write counts unless a write that had seen it removes it.
+/// The expected counter and elements after the `known` writes. A write counts unless it was seen and removed by a later
+/// one.
 fn naive(history: &[Done], known: &BTreeSet<usize>) -> (Option<i64>, Vec<u64>) {
     let is_removed = |at: usize| {
         known.iter().any(|it| {

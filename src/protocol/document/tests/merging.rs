@@ -152,7 +152,7 @@ fn a_retry_counts_in_a_new_document_if_its_first_attempt_has_expired() {
 }
 
 #[test]
-fn a_sender_keeps_its_receipt_behind_any_number_of_other_senders_writes() {
+fn a_senders_receipt_survives_any_number_of_writes_by_other_senders() {
     for (sender, is_remembered) in [(Some(2), true), (None, false)] {
         let [mut a] = replicas();
         a.write(named(plus(1), 0, Some(1)));
@@ -172,7 +172,7 @@ fn a_repeated_write_gets_its_first_counters_and_another_request_is_refused() {
     assert!(draft.replay(&plus(4).named(Some(Intent { key: 1, request: 2 }), None)).is_err());
 }
 
-/// The joined state has no root marker, and a repeated write would store it so.
+/// The joined state has no root marker. A retried write must not store it without one.
 #[test]
 fn a_repeated_write_keeps_an_edit_that_has_outlived_a_delete() {
     let [mut b, mut c, mut d] = replicas();
@@ -201,7 +201,7 @@ fn a_write_after_a_purge_is_not_seen_by_an_older_state() {
 }
 
 #[test]
-fn a_context_holds_only_for_the_document_that_was_read() {
+fn a_context_matches_only_the_document_that_was_read() {
     let [mut a, mut b] = replicas();
     b.take(a.write(parsed(WriteKind::Whole, r#"{"n": 7}"#, "1s")));
     let (seven, ten) = (a.record.context().clone(), a.write(plus(3)).record.context().clone());
@@ -216,7 +216,7 @@ fn a_context_holds_only_for_the_document_that_was_read() {
     );
 }
 
-/// Stored data opens for ever.
+/// Stored data must stay readable in all later releases.
 #[test]
 fn a_state_of_format_1_is_read_and_written_unchanged() {
     let [mut a, mut b] = replicas();

@@ -18,7 +18,8 @@ pub(super) struct Draft<'a> {
     ttl: Option<Ttl>,
     pub revision: u64,
     pub written: BTreeMap<Key, KeyState>,
-    /// The length of the values that edits have parsed. It bounds the time that a transaction takes on every member.
+    /// The total size of the values that edits have parsed. Limiting it bounds a transaction's run time on every
+    /// member.
     edited_bytes: u64,
 }
 
@@ -47,7 +48,7 @@ impl<'a> Draft<'a> {
         Self { machine, time_ms, ttl, revision, written: BTreeMap::new(), edited_bytes: 0 }
     }
 
-    /// Does the operations. Returns how the transaction ends, as an error if nothing may be written.
+    /// Executes the operations and returns the outcome. `Err` means that nothing may be written.
     pub fn perform_all(
         &mut self,
         operations: Vec<KeyOperation>,
@@ -62,7 +63,7 @@ impl<'a> Draft<'a> {
                     counted.extend((!counters.is_empty()).then_some((place, counters)));
                 }
                 Err(OperationFailure::Condition) => refused.push((place, before)),
-                // It may have failed only because an earlier operation was left out.
+                // This failure may only be a consequence of skipping an earlier operation.
                 Err(_) if !refused.is_empty() => {}
                 Err(OperationFailure::Edit(error)) => {
                     return Err(TransactionEnd::Uneditable(place, error));
@@ -128,7 +129,7 @@ impl<'a> Draft<'a> {
         Ok((KeyState { head, value: None }, counters))
     }
 
-    /// A key before the transaction. A draft that only tries the operations meets expired values, which count as absent.
+    /// A key's head before the transaction. A dry run may still find expired values; they count as absent.
     fn stored(&self, key: &Key) -> KeyHead {
         Some(self.machine.key(key))
             .filter(|head| !head.has_expired(self.time_ms))

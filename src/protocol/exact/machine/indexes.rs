@@ -1,4 +1,4 @@
-//! Keeps the rows of an exact bucket's indexes, and its unique terms unique (correctness, section 16).
+//! Maintains an exact bucket's index rows, and enforces unique indexes (correctness, section 16).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +14,20 @@ use crate::exact::rows::{Dated, RowName, StateRow};
 use crate::index::{DeclaredIndex, IndexId, ValueTerms};
 use starling_types::{IndexName, Key};
 
-/// A command takes no further key once the old rows of its keys, or their new ones, have this many bytes. A small value
-/// can have megabytes of rows, so no other limit bounds them.
+/// A command processes no more keys once their old or their new index rows reach this size. The other limits are not
+/// enough, because a small value can have megabytes of rows.
 const MOST_ROW_BYTES: u64 = 8 << 20;
 
-/// A row counts with this many bytes more than its position.
+/// The bytes counted for a row in addition to its position.
 const ROW_OVERHEAD: u64 = 64;
 
 /// The positions that keys are about to get.
 #[derive(Default)]
 pub(super) struct NewPositions {
     all: Vec<KeyPositions>,
-    /// The first key that has no room ([`MOST_ROW_BYTES`]). Those after it are missing too.
+    /// The first key that exceeds the budget ([`MOST_ROW_BYTES`]). All later keys are omitted too.
     pub left_out: Option<Key>,
-    /// How many values could not be parsed, or had an array cut.
+    /// The number of values that could not be parsed, or had an array truncated.
     skipped: u64,
 }
 
@@ -93,7 +93,7 @@ pub(super) fn has_room(key: &Key, left_out: Option<&Key>) -> bool {
 }
 
 impl StateMachine {
-    /// Adds the rows of indexes that a command needs. All its other rows have to be loaded.
+    /// Adds the index rows that a command needs. The command's other rows must already be loaded.
     pub(super) fn add_index_rows(&self, command: &LogCommand, needed: &mut BTreeSet<RowName>) {
         let (indexes, time_ms) = (self.kept_indexes(), command.time_ms);
         if indexes.is_empty() {
@@ -143,7 +143,7 @@ impl StateMachine {
             && self.first_without_room(&self.keys_changed_by(operations, time_ms)).is_some()
     }
 
-    /// The first expired key that a tidying leaves out, because those before it have too many rows.
+    /// The first expired key that a `Tidy` command skips, because the earlier keys have used up the row budget.
     pub(super) fn left_out_of_tidying(&self, all: &[Dated]) -> Option<Key> {
         self.first_without_room(&all.iter().filter_map(Dated::expiring_key).collect()).cloned()
     }
@@ -159,8 +159,8 @@ impl StateMachine {
         operations.iter().filter(may_change).map(|it| &it.key).collect()
     }
 
-    /// Loading more rows can only make the result earlier. It is final once the rows of all keys before it are loaded, so
-    /// it is the same on all members.
+    /// The first key that exceeds the row budget. Loading more rows can only move it earlier. It is final once the rows
+    /// of all earlier keys are loaded, so all members agree on it.
     fn first_without_room<'a>(&self, keys: &BTreeSet<&'a Key>) -> Option<&'a Key> {
         let (indexes, mut bytes) = (self.kept_indexes(), 0);
         for key in keys {
@@ -185,8 +185,8 @@ impl StateMachine {
         NewPositions::of(values, &self.kept_indexes())
     }
 
-    /// Checks the unique terms as they will be once all keys have their new positions. Returns the expired keys that still
-    /// hold some of them.
+    /// Checks uniqueness as if all keys had their new positions. Returns the expired keys that still hold a claimed
+    /// term.
     pub(super) fn check_claims(
         &self,
         new: &NewPositions,
@@ -208,7 +208,7 @@ impl StateMachine {
         Ok(expired)
     }
 
-    /// Replaces the rows of keys. All old rows go first, because one key may take over the term of another.
+    /// Replaces the keys' index rows. All old rows are removed first, because one key may take over another's term.
     pub(super) fn set_positions(&mut self, new: NewPositions) {
         self.skipped_values += new.skipped;
         let mut changes = Vec::with_capacity(new.all.len());
@@ -237,7 +237,7 @@ impl StateMachine {
         self.set_positions(NewPositions::of([(key, None)].into_iter(), &self.kept_indexes()));
     }
 
-    /// Takes the declarations of a cluster state, unless the group has later ones.
+    /// Adopts a cluster state's index declarations, unless the group has newer ones.
     pub(super) fn declare_indexes(&mut self, stamp: StateStamp, declared: Vec<DeclaredIndex>) {
         let before = self.indexes().cloned().unwrap_or_default();
         let Some(era) =
@@ -260,7 +260,7 @@ impl StateMachine {
         );
     }
 
-    /// Indexes the keys of a step that have room, if it continues the build.
+    /// Indexes a step's keys, as far as the row budget allows. Ignores a step that does not continue the build.
     pub(super) fn build_index(&mut self, step: &BuildStep, time_ms: u64) {
         let Some(mut indexes) = self.indexes().cloned() else { return };
         let Some((_, build)) = indexes.all.iter_mut().find(|(it, _)| it.id == step.id) else {
@@ -313,7 +313,7 @@ impl StateMachine {
         }
     }
 
-    /// The unique terms of a transaction's writes, if it succeeds. Conditions only decide whether it does.
+    /// The unique terms that a transaction would claim if it succeeded. Its conditions do not affect these terms.
     fn possible_claims(&self, transaction: &Transaction, time_ms: u64) -> NewPositions {
         let mut unique = self.kept_indexes();
         unique.retain(|index| index.definition.is_unique());

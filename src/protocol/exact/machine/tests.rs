@@ -66,7 +66,7 @@ impl TestBucket {
         outcome
     }
 
-    /// The next request of a coordinator that waits for no other.
+    /// The next request of a coordinator with no other request outstanding.
     fn request(&mut self, operations: Vec<KeyOperation>) -> Transaction {
         self.requests += 1;
         let request =
@@ -119,7 +119,7 @@ fn one_failed_condition_keeps_all_operations_from_taking_effect() {
 }
 
 #[test]
-fn each_operation_sees_those_before_it() {
+fn each_operation_sees_the_effects_of_earlier_ones() {
     let all = vec![
         put("a", "none"),
         operation("a", KeyAction::Delete),
@@ -216,7 +216,7 @@ fn a_clock_raises_revisions_within_a_limit_and_leaves_the_generation_alone() {
 }
 
 #[test]
-fn full_receipts_take_no_more_values_and_lose_none() {
+fn at_the_receipt_limit_new_values_are_rejected_and_old_ones_kept() {
     let mut bucket = TestBucket::default();
     bucket.begin_era(1);
     let send = |bucket: &mut TestBucket, key, reads: bool| {

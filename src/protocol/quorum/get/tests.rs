@@ -58,7 +58,7 @@ fn equal_replicas_cost_one_record_and_digests() {
 }
 
 #[test]
-fn a_differing_digest_is_fetched_and_the_stale_one_mended_before_the_answer() {
+fn a_digest_mismatch_fetches_the_record_and_repairs_before_responding() {
     let (mut get, _) = start(plan(2, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     let fetch = get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1, 2]).digest()));
@@ -81,7 +81,7 @@ fn a_repair_that_fails_goes_to_a_replica_that_was_not_asked() {
 }
 
 #[test]
-fn a_replica_that_refuses_its_repair_is_told_of() {
+fn a_replica_that_rejects_its_repair_is_reported() {
     let (mut get, _) = start(plan(3, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1, 2])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1]).digest()));
@@ -98,7 +98,7 @@ fn a_replica_that_refuses_its_repair_is_told_of() {
 }
 
 #[test]
-fn a_replica_that_is_silent_about_its_repair_is_passed_over() {
+fn a_slow_repair_is_hedged_to_another_replica() {
     let (mut get, _) = start(plan(2, 3, RepairMode::Blocking));
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
     get.answered(r(1), ReplicaAnswer::Digest(Writes::of(&[1, 2]).digest()));
@@ -123,7 +123,7 @@ fn at_level_all_one_stale_replica_of_three_does_not_hold_up_the_answer() {
 }
 
 #[test]
-fn a_failed_replica_is_replaced_and_the_last_failure_is_told_at_once() {
+fn a_failed_replica_is_replaced_and_the_read_fails_once_none_is_left() {
     let (mut get, _) = start::<Writes>(plan(2, 3, RepairMode::Blocking));
     assert_eq!(get.failed(r(0)), [GetCommand::Ask(r(2), Want::Full)]);
     assert_eq!(get.failed(r(2)), [GetCommand::Fail]);
@@ -154,7 +154,7 @@ fn changing(is_switched: bool) -> GetPlan {
 }
 
 #[test]
-fn before_the_switch_the_old_set_is_read_and_a_repair_stands_on_both() {
+fn before_the_switch_the_old_set_is_read_and_both_sets_are_repaired() {
     let (mut get, commands) = start(changing(false));
     assert_eq!(commands.len(), 2, "two of the old set");
     get.answered(r(0), ReplicaAnswer::Full(Writes::of(&[1])));
@@ -181,7 +181,7 @@ fn after_the_switch_both_sets_are_read() {
 }
 
 #[test]
-fn below_a_majority_nothing_is_waited_for() {
+fn a_read_below_a_majority_does_not_wait_for_repairs() {
     let mut plan = plan(1, 3, RepairMode::Blocking);
     plan.candidates = smallvec![r(2), r(0), r(1)];
     let (mut get, commands) = start(plan);
@@ -201,8 +201,8 @@ fn luck() -> impl Strategy<Value = Luck> {
 }
 
 proptest! {
-    /// Whatever fails, and in any order of answers, a read ends. If it succeeds, its merge contains
-    /// all that some `required` replicas held, and a majority holds it where that is promised.
+    /// A read terminates under any failures and any order of responses. A successful read includes all writes of
+    /// `required` replicas, and a majority holds its result if the plan promises that.
     #[test]
     fn a_read_ends_and_shows_all_that_its_replicas_held(
         n in 1u8..=5,

@@ -10,7 +10,7 @@ fn raw(change: impl FnOnce(&mut Raw)) -> Raw {
     raw
 }
 
-/// Encodes what may be no valid table, and decodes it as one.
+/// Encodes a possibly invalid table, and decodes it with validation.
 fn decode(raw: &Raw) -> Result<Table, String> {
     let bytes = postcard::to_stdvec(raw).expect("encodes");
     let json = serde_json::to_string(raw).expect("encodes");
@@ -20,7 +20,7 @@ fn decode(raw: &Raw) -> Result<Table, String> {
 }
 
 #[test]
-fn tables_come_back_from_both_encodings() {
+fn tables_round_trip_in_both_encodings() {
     for nodes in [0, 1, 2, 5, 40] {
         let table = compute(None, &equal_members(0..nodes, 3), 3, 64);
         assert_eq!(decode(&Raw::from(table.clone())), Ok(table));
@@ -35,7 +35,7 @@ fn a_large_table_takes_two_bytes_for_a_replica() {
 }
 
 #[test]
-fn what_is_no_table_is_refused() {
+fn invalid_tables_are_rejected() {
     let error = |change: fn(&mut Raw)| Table::try_from(raw(change)).expect_err("damaged");
     assert_eq!(error(|raw| raw.nodes.swap(0, 1)), TableError::UnsortedNodes);
     assert_eq!(error(|raw| raw.nodes[1] = raw.nodes[0].clone()), TableError::UnsortedNodes);
@@ -66,7 +66,7 @@ fn gateways_hold_nothing() {
 }
 
 #[test]
-fn vnodes_replicas_and_loads_tell_the_same() {
+fn vnodes_replicas_and_loads_are_consistent() {
     let table = compute(None, &equal_members(0..9, 4), 3, 64);
     for (node, load) in table.nodes().iter().zip(table.loads()) {
         let vnodes: Vec<PartitionId> = table.vnodes_of(node).collect();

@@ -1,11 +1,9 @@
-//! Computes the fewest replicas that any balanced table has to make anew, to check the real
-//! placement.
+//! An oracle for placement: computes the minimum number of replicas that any balanced table has to move.
 //!
-//! This is the slow and obvious way, and shares only the bounds with the placement: the flow that
-//! the head of the module `ring` describes, with every pair of partition and node as an edge. A
-//! flow is the cheapest one if, and only if, nothing can be sent around a cycle of negative cost
-//! (Klein 1967; Ahuja, Magnanti, Orlin, *Network Flows*, theorem 9.1). So a finished table is
-//! proven to move the least, or improved until it does.
+//! The oracle is slow and simple, and shares only the bounds with the real code. It builds the flow that the `ring`
+//! module describes, with an edge for every pair of partition and node. A flow has minimum cost if and only if it has
+//! no negative-cost cycle (Klein 1967; Ahuja, Magnanti, Orlin, *Network Flows*, theorem 9.1). So the oracle cancels
+//! such cycles until none is left.
 
 use crate::ring::Member;
 use crate::ring::ideal::Ideal;

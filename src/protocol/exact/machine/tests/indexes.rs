@@ -82,7 +82,7 @@ impl TestBucket {
         }
     }
 
-    /// The keys of the entries, in their order.
+    /// The keys of the index entries, in index order.
     fn entries(&self) -> Vec<Key> {
         let key_in = |row: &StateRow| {
             if let StateRow::IndexEntry(key) = row { Some(key.clone()) } else { None }
@@ -90,7 +90,7 @@ impl TestBucket {
         self.rows.values().filter_map(key_in).collect()
     }
 
-    /// Each term of each stored value, in their order.
+    /// Each term of each stored value, sorted.
     fn terms(&self, index: &DeclaredIndex) -> Vec<(Term, Key)> {
         let terms_of = |(key, _, value): (&Key, _, &Value)| {
             let terms = ValueTerms::of(value, &[&index.definition]).by_index.remove(0);
@@ -101,7 +101,7 @@ impl TestBucket {
 }
 
 #[test]
-fn a_batch_is_judged_by_its_result() {
+fn uniqueness_is_checked_on_the_result_of_a_batch() {
     let mut bucket = TestBucket::with_unique_index();
     assert!(is_done(&bucket.run(vec![mail("a", 1), mail("b", 2)])));
     assert_eq!(bucket.run(vec![mail("c", 3), mail("d", 1), mail("e", 4)]), not_unique(1));
@@ -157,7 +157,7 @@ fn an_index_with_duplicates_fails_and_enforces_nothing() {
 }
 
 #[test]
-fn deleting_an_unbuilt_duplicate_leaves_the_holder_its_term() {
+fn deleting_an_unindexed_duplicate_keeps_the_other_keys_entry() {
     let mut bucket = TestBucket::with_era();
     bucket.run(vec![mail("a", 1), mail("b", 1)]);
     bucket.apply(declare(1, vec![by_mail(true)]));
@@ -184,7 +184,7 @@ enum Event {
     Declare(bool),
     /// The leader reads the next step.
     ReadStep,
-    /// The step that it read last is applied, perhaps late or twice.
+    /// The most recently read step is applied, perhaps late or twice.
     ApplyStep,
     Tidy,
     SecondPasses,
@@ -221,14 +221,14 @@ fn events() -> impl Strategy<Value = Event> {
 
 proptest! {
     #[test]
-    fn entries_follow_the_values_however_members_divide_the_log(events in vec(events(), 1..60), is_unique in any::<bool>()) {
+    fn index_entries_match_the_values_however_the_log_is_batched(events in vec(events(), 1..60), is_unique in any::<bool>()) {
         let (mut leader, index) = (TestBucket::with_era(), by_mail(is_unique));
         let (mut follower, mut round, mut step) = (leader.clone(), Vec::new(), None);
         for (epoch, event) in (1..).zip(events) {
             let work = match event {
                 Event::Write(operations) => Some(Work::Transaction(leader.request(operations))),
                 Event::Declare(is_on) => {
-                    // Only here does an id come twice, so a step of its first build must not count for the second.
+                    // Only this test reuses an index id, so discard any step left from the previous build.
                     step = step.filter(|_| is_on && leader.build().is_some());
                     Some(declare(epoch, Vec::from_iter(is_on.then(|| index.clone()))))
                 }
@@ -278,7 +278,7 @@ fn with_heavy_keys(count: u32, lifespan: &str) -> TestBucket {
 }
 
 #[test]
-fn a_step_of_a_build_leaves_keys_to_the_next_once_it_has_too_many_rows() {
+fn a_build_step_defers_keys_that_exceed_the_row_budget() {
     let mut bucket = with_heavy_keys(35, "none");
     let keys = bucket.values().map(|(key, head, _)| (key.clone(), head.revision)).collect();
     bucket.apply(Work::BuildIndex(BuildStep { id: ID, after: None, keys, is_last: true }));
