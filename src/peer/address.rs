@@ -1,4 +1,4 @@
-//! Where a peer listens.
+//! The address that a peer listens on.
 
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -10,14 +10,13 @@ use serde::{Deserialize, Serialize};
 /// The longest name of a host, in bytes (RFC 1035, section 2.3.4).
 const MAX_HOST_BYTES: usize = 253;
 
-/// Why a text is no address of a peer.
+/// The text is not a valid peer address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a peer address is host:port, the host a name, an IPv4 or a [bracketed] IPv6 address")]
 pub struct PeerAddressError;
 
-/// `host:port` as it was written, checked in form: the host is a name, an IPv4 address or an IPv6
-/// address in brackets, the port is not 0. Names are looked up when connecting, each time anew, so
-/// that a peer may move.
+/// A well-formed `host:port`, kept as written. The host is a name, an IPv4 address or an IPv6 address in brackets; the
+/// port is not 0. Names are resolved on every connection attempt, so that a peer may move.
 ///
 /// Two addresses are equal if their text is; ordered and hashed by text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -25,10 +24,10 @@ pub struct PeerAddressError;
 pub struct PeerAddress(Arc<str>);
 
 impl PeerAddress {
-    /// Checks and takes an address.
+    /// Parses an address.
     ///
     /// # Errors
-    /// [`PeerAddressError`] unless it is `host:port`.
+    /// [`PeerAddressError`] unless the text is `host:port`.
     pub fn new(text: &str) -> Result<Self, PeerAddressError> {
         let (host, port) = text.rsplit_once(':').ok_or(PeerAddressError)?;
         let digits = port.bytes().all(|b| b.is_ascii_digit());
@@ -43,8 +42,8 @@ impl PeerAddress {
 
     /// The host as it is written, and the port.
     pub fn host_and_port(&self) -> (&str, u16) {
-        let (host, port) = self.0.rsplit_once(':').expect("checked when it was made");
-        (host, port.parse().expect("checked when it was made"))
+        let (host, port) = self.0.rsplit_once(':').expect("validated by the constructor");
+        (host, port.parse().expect("validated by the constructor"))
     }
 }
 

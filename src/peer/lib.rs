@@ -1,11 +1,10 @@
-//! Between nodes: how a message reaches a peer, and how its answer comes back.
+//! Communication between nodes: the messages and the transports that carry them.
 //!
-//! [`transport`] is the seam that `node` is written against. [`http`] is the real transport, over
-//! the peer port; [`loopback`] connects several nodes of one process, with faults to inject, so
-//! that the very same node runs in a simulation. A transport moves opaque bytes: it knows neither
-//! messages nor epochs. What the bytes say is in [`messages`].
+//! [`transport`] is the interface that `node` is written against. [`http`] is the real transport, over the peer port.
+//! [`loopback`] connects several nodes in one process and injects faults, so that simulations run the real node code. A
+//! transport moves opaque bytes: it knows neither messages nor epochs. [`messages`] defines the meaning of the bytes.
 //!
-//! This crate must never contain the handling of a message, or a disk: both belong to `node`.
+//! This crate must never handle messages or access a disk: both belong to `node`.
 
 pub mod address;
 pub mod http;

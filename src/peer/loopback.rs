@@ -1,16 +1,14 @@
-//! A transport within one process, for tests and simulations: several nodes, faults to inject.
+//! An in-process transport with fault injection, for tests and simulations.
 //!
-//! Works on any tokio runtime. On one of a single thread with paused time, the same seed and the
-//! same calls give the same run: the only random numbers (delays, losses) come from one generator,
-//! drawn in the order of sending, and nothing is decided by iteration over an unordered map.
+//! Works on any tokio runtime. On a single-threaded runtime with paused time, the same seed and calls give the same
+//! run: delays and losses are drawn from one generator in sending order, and nothing depends on the iteration order of
+//! a hash map.
 //!
-//! Faults hold for one direction, so an answer can be lost though its request arrived. A message is
-//! subject to the faults at its sending (loss, delay) and again at its arrival (cut, isolation,
-//! detachment). Not simulated: queues that fill up, and messages of one direction keeping their
-//! order under random delays.
+//! Faults apply per direction, so a response can be lost although its request arrived. They are applied when a message
+//! is sent (loss, delay) and again when it arrives (cut, isolation, detachment). Full queues are not simulated, and
+//! random delays may reorder messages.
 //!
-//! A real connection delivers each request at most once; here one may arrive again, as it would
-//! from a sender that repeats it.
+//! A real connection delivers each request at most once. Here a request may arrive twice, as if its sender had retried.
 
 mod state;
 #[cfg(test)]
@@ -55,7 +53,7 @@ impl LoopbackNetwork {
         self.state.lock().expect("nothing panics while it holds the network")
     }
 
-    /// Attaches a node, in place of one that had the address before, and gives it its transport.
+    /// Attaches a node, replacing any node at that address, and returns its transport.
     pub fn attach(&self, address: PeerAddress, handler: Arc<dyn Handler>) -> Arc<dyn Transport> {
         self.attach_speaking(Release::THIS.messages, address, handler)
     }
@@ -71,8 +69,8 @@ impl LoopbackNetwork {
         Arc::new(LoopbackTransport { network: self.clone(), address, versions })
     }
 
-    /// Removes a node, as a crash of its process would: calls to it that are in flight break, later ones
-    /// are not sent. Requests that it works on run on, but their answers are lost.
+    /// Removes a node as if it had crashed. Calls in flight to it break, and later calls are not sent. Its running
+    /// handlers continue, but their responses are lost.
     pub fn detach(&self, address: &PeerAddress) {
         self.lock().detach(address);
     }
@@ -89,7 +87,7 @@ impl LoopbackNetwork {
         state.break_calls(from, to);
     }
 
-    /// Delays what is sent one way, each message by a random time of the range.
+    /// Delays each message in one direction by a random duration from `range`.
     pub fn delay(&self, from: &PeerAddress, to: &PeerAddress, range: RangeInclusive<Duration>) {
         self.lock().faults(from, to).delay = range;
     }
@@ -104,12 +102,12 @@ impl LoopbackNetwork {
         self.lock().set_climate(climate);
     }
 
-    /// Delivers at once what is under way with a delay of a second or more.
+    /// Immediately delivers all messages in flight whose delay is a second or more.
     pub fn hurry(&self) {
         self.lock().hurry();
     }
 
-    /// Reports everything that happens to a witness, which must not use the network.
+    /// Sets the observer of all network events. The observer must not use the network.
     pub fn set_witness(&self, witness: Witness) {
         self.lock().set_witness(witness);
     }
@@ -141,7 +139,7 @@ impl LoopbackNetwork {
         self.lock().heal_all();
     }
 
-    /// Waits until a message arrives, and returns its receiver; `None` if it was swallowed on the way.
+    /// Waits until a message arrives, and returns its receiver. `None` if the message was dropped in transit.
     async fn land(&self, direction: &Direction, delay: Duration) -> Option<Arc<dyn Handler>> {
         self.travel(delay).await;
         self.lock().arrival(direction)
@@ -163,7 +161,7 @@ impl LoopbackNetwork {
         }
     }
 
-    /// Delivers a request, has it handled and delivers the answer, unless a fault prevents that.
+    /// Delivers a request, runs its handler and delivers the response, unless a fault intervenes.
     async fn exchange(
         self,
         direction: Direction,
@@ -333,8 +331,7 @@ async fn call(
     result
 }
 
-/// What comes first: the answer, the end of the connection, the deadline. In that order if they
-/// come together.
+/// Waits for the response, a broken connection or the deadline. Ties are resolved in that order.
 async fn outcome(
     answer: oneshot::Receiver<Result<Bytes, BreakReason>>,
     broken: OwnedNotified,

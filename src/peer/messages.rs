@@ -1,12 +1,12 @@
 //! The messages between nodes. Each is a version byte, then postcard; from version 12 on, tagged fields
 //! follow, and those that a receiver does not know are skipped.
 //!
-//! Every request names its sender, the sender's data directory and its cluster state (rule 1 of
-//! correctness, section 7). A receiver refuses a version that it does not know, and names the newest one
-//! that it does: nothing was begun then, and the sender can write the message again.
+//! Every request names its sender, the sender's data directory and its cluster state (rule 1 of correctness, section
+//! 7). A receiver rejects an unknown version and reports its own newest version. The request then had no effect, so the
+//! sender can encode it again and retry.
 //!
-//! Version 11 is that of release 0.1.0, byte for byte. So no type here ever changes, but that enums get
-//! more variants at their ends. [`Versioned`] says which version first had them.
+//! Version 11 is the format of release 0.1.0, byte for byte. So the types here never change, except that variants are
+//! appended to enums. [`Versioned`] gives the version that introduced each variant.
 
 mod answer;
 mod asker;
@@ -66,10 +66,9 @@ pub use upgrade::{Abilities, UpgradeAsk};
 #[doc(hidden)]
 pub use starling_types::FIRST_MESSAGE_VERSION as MESSAGE_VERSION;
 
-/// A request with the fields that go along with each.
+/// A request with the fields common to all requests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Envelope {
-    /// The sender.
     pub from: NodeId,
     /// The sender's data directory.
     #[serde(with = "fixed")]
@@ -85,14 +84,12 @@ pub struct Envelope {
     pub timeout_ms: u32,
     /// The client's request, for logs.
     pub request_id: Option<RequestId>,
-    /// What the sender wants.
     pub request: Request,
 }
 
-/// An [`Envelope`] as it is written.
+/// A borrowed [`Envelope`], for encoding.
 #[derive(Debug, Serialize)]
 pub struct EnvelopeRef<'a> {
-    /// The sender.
     pub from: &'a NodeId,
     /// The sender's data directory.
     #[serde(with = "fixed")]
@@ -107,220 +104,190 @@ pub struct EnvelopeRef<'a> {
     pub timeout_ms: u32,
     /// The client's request, for logs.
     pub request_id: &'a Option<RequestId>,
-    /// What the sender wants.
     pub request: &'a Request,
 }
 
-/// What a node may ask of another.
+/// A request from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// The record of a key, or less of it.
+    /// Reads a key's record, or a part of it.
     Read {
-        /// Which key.
         path: KeyPath,
-        /// In which table's vnode.
         table: ReplicationFactor,
-        /// How much of it.
         part: Part,
         /// Whether to read the hints that the node keeps for this key, not its own replica.
         hinted: bool,
     },
-    /// Merge this record into what you have.
+    /// Merges a record into the receiver's replica.
     Merge {
-        /// Which key.
         path: KeyPath,
-        /// In which table's vnode.
         table: ReplicationFactor,
-        /// The record.
         record: Carried,
-        /// Always false. It keeps its place, because the fields of a message never change.
+        /// Always false. Kept because the fields of a message never change.
         answers: bool,
     },
-    /// Keep this record for a replica that can't be reached.
+    /// Stores a hint for an unreachable replica.
     Hint {
-        /// The replica that it is for.
+        /// The replica that the hint is for.
         target: NodeId,
-        /// Which key.
         path: KeyPath,
-        /// The record.
         record: Carried,
     },
-    /// Coordinate this write: the sender is no replica of the key.
+    /// Asks the receiver to coordinate a write, because the sender is not a replica of the key.
     Write(Box<ForwardedWrite>),
-    /// What do you hold of this key? For people.
+    /// Describes the receiver's copy of a key, for diagnostics.
     Inspect {
-        /// Which key.
         path: KeyPath,
     },
-    /// A page of a vnode's records, for a replica that may lack some.
+    /// Reads a page of a vnode's records, for a replica that may lack some.
     Page {
-        /// Which vnode.
         vnode: VnodeId,
-        /// Go on behind this key.
+        /// Resume after this key.
         after: Option<KeyPath>,
         /// At most this many bytes, but at least one record.
         max_bytes: u32,
-        /// Only the keys that this table will have; husks among them.
+        /// If set, only the keys that this table will have, including husks.
         to: Option<ReplicationFactor>,
     },
-    /// A page of the digests of a vnode's records, in the order of its leaves, for a replica that
-    /// takes it in.
+    /// Reads a page of a vnode's record digests in leaf order, for a replica that is receiving the vnode.
     Digests {
-        /// Which vnode.
         vnode: VnodeId,
         /// Only the keys that this table will have.
         to: ReplicationFactor,
-        /// Go on behind this key.
+        /// Resume after this key.
         after: Option<KeyPath>,
         /// The root of the receiving vnode's hash tree, if it is known. A vnode with the same root lists
         /// nothing.
         root: Option<u64>,
     },
-    /// A page of the husks of a vnode, for a replica that takes it in.
+    /// Reads a page of a vnode's husks, for a replica that is receiving the vnode.
     Husks {
-        /// Which vnode.
         vnode: VnodeId,
         /// Only the keys that this table will have.
         to: ReplicationFactor,
-        /// Go on behind this key.
+        /// Resume after this key.
         after: Option<KeyPath>,
     },
-    /// These records of a vnode, as many as fit into an answer.
+    /// Reads the given records of a vnode, as many as fit into a response.
     Fetch {
-        /// Which vnode.
         vnode: VnodeId,
-        /// Which keys.
         paths: Vec<KeyPath>,
     },
-    /// Which of these records does a vnode lack, or hold in another state?
+    /// Asks which of the given records are missing or different in the receiver's vnode.
     Lacks {
-        /// Which vnode.
         vnode: VnodeId,
         /// Keys with the digests of the sender's records.
         entries: Vec<(KeyPath, u64)>,
     },
-    /// Which of these vnodes have this root? Asked by a node that takes them in or releases them: vnodes
-    /// with the same root lack nothing.
+    /// Compares hash tree roots, for a node that receives or hands over these vnodes. Vnodes with equal roots need no
+    /// exchange.
     SameRoots(Vec<(VnodeId, u64)>),
-    /// What do you hold of this key, even if your vnode is incomplete? Asked by a replica whose own copy is
-    /// damaged.
+    /// Reads a key even from an incomplete vnode. Sent by a replica whose own copy is damaged.
     Take {
-        /// Which key.
         path: KeyPath,
-        /// In which table's vnode.
         table: ReplicationFactor,
     },
-    /// Adopt the sender's purge number for this vnode, and read its records again. The sender refuses those
-    /// that you sent: they were read under a lower number.
+    /// Tells the receiver to adopt the sender's purge number for a vnode and reread its records. The sender has
+    /// rejected records that were read under a lower number.
     Adopt {
-        /// Which vnode.
         vnode: VnodeId,
-        /// The sender's number.
         purge: PurgeNumber,
     },
-    /// Which of the vnodes that both of us hold differ? Their roots, 8 bytes each, in the order of
-    /// tables and partitions.
+    /// Asks which shared vnodes differ. Carries their roots, 8 bytes each, ordered by table and partition.
     Roots(Bytes),
-    /// Which branches of these vnodes differ?
+    /// Asks which branches of these vnodes differ.
     Branches(Vec<(VnodeId, Bytes)>),
-    /// Which leaves of these branches differ?
+    /// Asks which leaves of these branches differ.
     Leaves(Vec<(VnodeId, u32, Bytes)>),
-    /// What has to be exchanged of the keys in these vnodes' leaves?
+    /// Asks which keys in these leaves have to be exchanged.
     Keys(Vec<KeysOfVnode>),
-    /// Merge these vnodes' records into what you have.
+    /// Merges records into several of the receiver's vnodes.
     Deliver(Vec<(VnodeId, Vec<(KeyPath, Carried)>)>),
-    /// Merge these records of one vnode into what you have.
+    /// Merges records into one of the receiver's vnodes.
     Push {
-        /// In which vnode.
         vnode: VnodeId,
-        /// Keys and records.
         records: Vec<(KeyPath, Carried)>,
     },
     /// One step of purging.
     Purge {
-        /// Which vnode.
         vnode: VnodeId,
-        /// What is to be done or confirmed.
         order: PurgeOrder,
     },
-    /// Release the keys whose only copies are damaged.
+    /// Releases the quarantined keys whose only copies are damaged.
     AcceptLoss,
-    /// What is your cluster state?
+    /// Asks for the receiver's cluster state.
     State,
-    /// Adopt this state, if it is newer than yours.
+    /// Tells the receiver to adopt this state, if it is newer than its own.
     Learn(Box<ClusterState>),
-    /// Vote on the state of the next epoch.
+    /// Asks for a vote on the state of the next epoch.
     Vote(Box<Ask>),
-    /// How far are you with what the current cluster state asks of you?
+    /// Asks for the receiver's progress on the work that the current cluster state requires.
     Progress,
     /// The sender wants to join the cluster.
     Join(Box<Candidate>),
-    /// Describe yourself, if you want to join a cluster.
+    /// Asks a node that is waiting to join a cluster to describe itself.
     Describe,
-    /// Begin this change.
+    /// Starts a transition.
     Apply(Box<Change>),
-    /// Go on with this state after a forced recovery, once all survivors have kept it.
+    /// Tells the receiver to use this state after a forced recovery, once all survivors have stored it.
     Recover(Box<Recovery>),
-    /// A founding node's offer; answered with one's own.
+    /// A founding node's offer. The receiver responds with its own.
     Found(Box<Offer>),
     /// The sender has started, or greets for the first time.
     Hello(Hello),
-    /// This state was decided: write it to disk now, so that adopting it takes no time.
+    /// Tells the receiver to persist a decided state now, so that adopting it later is instant.
     Keep(Box<ClusterState>),
-    /// About raising the cluster's feature level. Since version 12.
+    /// Prepares to raise the cluster's feature level. Since version 12.
     Upgrade(UpgradeAsk),
-    /// Mint this write, or have an earlier replica do it. Since version 12.
+    /// Asks the receiver to mint a write, or to forward it to an earlier replica. Since version 12.
     Mint(Box<Mint>),
-    /// What operations of one batch ask of this node: reads of heads and digests, merges, and forwarded writes. Since
+    /// The requests of one batch for the receiver: reads of heads and digests, merges, and forwarded writes. Since
     /// version 12.
     Batch(Vec<Packed<Self>>),
-    /// Which records do you have of a bucket? Since version 12.
+    /// Lists a bucket's records. Since version 12.
     List(Box<ListAsk>),
-    /// What do you hold of this bucket? Since version 12.
+    /// Asks whether the receiver still stores data of a bucket. Since version 12.
     Holdings {
-        /// Which bucket.
         bucket: Bucket,
     },
-    /// About the turn of a write that replaces whatever is there. The client's request names the write. Since
+    /// Acquires or releases the turn for a write without a context. The client's request id identifies the write. Since
     /// version 12.
     Turn {
-        /// Which key.
         path: KeyPath,
-        /// In which table's vnode.
         table: ReplicationFactor,
-        /// The turn is over, though nothing was written. Else the write asks for it, and for what you hold.
+        /// If true, releases the turn without a write. Otherwise requests the turn and the key's heads.
         is_over: bool,
     },
-    /// How are you? For people. Since version 12.
+    /// Asks for the receiver's status, for display. Since version 12.
     Status,
     /// Takes the place of [`Request::Hello`]. Since version 13.
     Greet(Box<Greeting>),
-    /// What are the purge numbers of your vnodes? Since version 13.
+    /// Asks for the purge numbers of the receiver's vnodes. Since version 13.
     PurgeNumbers,
     /// The sender, at this address, looks for nodes to form a cluster with. Since version 13.
     Survey(PeerAddress),
-    /// About the changes of a bucket or of a key. Since version 13.
+    /// Reads or waits for the changes of a bucket or a key. Since version 13.
     Changes(Box<ChangesAsk>),
-    /// How many keys has each bucket in these vnodes? Since version 13.
+    /// Counts each bucket's keys in these vnodes. Since version 13.
     Census(Vec<VnodeId>),
-    /// About an exact bucket. Since version 13.
+    /// A request about an exact bucket. Since version 13.
     Exact(Box<ExactRequest>),
-    /// Does your disk still have what it had at this moment? Since version 14.
+    /// Asks whether the receiver's disk still has all writes up to this witness. Since version 14.
     Witness(Witness),
-    /// Have you removed the bucket that is being dropped? Since version 14.
+    /// Asks whether the receiver has removed the bucket that is being dropped. Since version 14.
     Dropped,
     /// Takes the place of [`Request::Mint`] in a document bucket, or with a session. Since version 14.
     MintExtended(Box<ExtendedMint>),
-    /// About indexes. Since version 14.
+    /// A request about indexes. Since version 14.
     Index(Box<IndexAsk>),
-    /// How large are these buckets in these vnodes? Since version 14.
+    /// Asks for the sizes of these buckets in these vnodes. Since version 14.
     Sizes(Vec<Bucket>, Vec<VnodeId>),
-    /// How far are the pulls from other sites? Since version 14.
+    /// Asks for the progress of the pulls from other sites. Since version 14.
     PullNotes,
 }
 
 impl Request {
-    /// The write that a client has sent to another node.
+    /// The forwarded client write in this request, if any.
     pub fn forwarded(&self) -> Option<&ForwardedWrite> {
         match self {
             Self::Write(write) => Some(write),
@@ -334,55 +301,52 @@ impl Request {
 /// A node that wants to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// As it is to be listed.
+    /// The node's entry for the cluster state.
     pub joiner: Joiner,
-    /// Where clients reach it.
+    /// The node's address for clients.
     pub http: String,
-    /// The version it runs.
+    /// The release that the node runs.
     pub software: String,
-    /// It holds no records.
+    /// Whether the node has no records.
     pub is_empty: bool,
 }
 
-/// A state that a cluster goes on with after a majority of its voters was lost.
+/// The state with which a cluster resumes after losing a majority of its voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The state.
     pub state: ClusterState,
-    /// The nodes that must all have it on disk before any of them serves.
+    /// The nodes that must all persist the state before any of them serves.
     pub survivors: Vec<NodeId>,
 }
 
-/// How far a node is with what the current cluster state asks of it.
+/// A node's progress on the work that the current cluster state requires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// It has the bulk of all vnodes that it takes in.
+    /// The bulk copy of all incoming vnodes is complete.
     pub has_bulk: bool,
-    /// Each vnode that it takes in was compared with every old replica that is not dead.
+    /// Each incoming vnode was compared with every old replica that is not dead.
     pub has_passed: bool,
-    /// It has dropped every vnode in which it no longer has a role.
+    /// The node has dropped every vnode in which it no longer has a role.
     pub has_dropped: bool,
-    /// It keeps hints.
+    /// The node still stores hints.
     pub has_hints: bool,
-    /// Vnodes that it takes in.
+    /// The number of vnodes to receive.
     pub vnodes_total: u32,
-    /// Those that it has taken in.
+    /// The number of vnodes received.
     pub vnodes_done: u32,
-    /// Bytes that it has taken in.
+    /// Bytes received.
     pub bytes: u64,
-    /// The present rate of that, in bytes a second.
+    /// The current transfer rate.
     pub bytes_per_second: u64,
-    /// The nodes that it waits for, and what has failed.
+    /// The peers that the node is waiting for, and any failures.
     pub waiting_for: Vec<String>,
 }
 
-/// A record on its way, in its stored form.
+/// A record in transit, in its stored encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Carried {
-    /// The record.
     pub record: Bytes,
-    /// The purge number under which it was read from its store; for a merged record, the lowest of its
-    /// parts.
+    /// The purge number under which the record was read. For a merged record, the lowest of its inputs.
     pub purge: PurgeNumber,
 }
 
@@ -392,12 +356,11 @@ pub type PurgeKey = (KeyPath, u64);
 /// One step of purging (correctness, section 6).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PurgeOrder {
-    /// Have you held exactly these records, all tombstones, for long enough, and are you sending none of
-    /// them?
+    /// Confirm that exactly these tombstone-only records have been stored for long enough, and that none is being sent.
     Confirm(Vec<PurgeKey>),
     /// Replace these records by husks, if they are unchanged.
     Strip(Vec<PurgeKey>),
-    /// Do you hold exactly these husks, or nothing?
+    /// Confirm that each key has exactly this husk, or no record.
     Check(Vec<PurgeKey>),
     /// Promise to adopt this purge number.
     Promise(PurgeNumber),
@@ -408,20 +371,20 @@ pub enum PurgeOrder {
     /// Delete these husks, if they are unchanged: all replicas have adopted this purge number and confirmed
     /// them.
     Delete(PurgeNumber, Vec<PurgeKey>),
-    /// Does each key have one of these two digests? Asked for the purge of another site. Since version 14.
+    /// Confirm that each key has one of its two digests. Used for another site's purge. Since version 14.
     Holds(Vec<(KeyPath, [u64; 2])>),
 }
 
-/// How much of a record is wanted.
+/// The part of a record to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// All of it.
+    /// The whole record.
     Record,
-    /// All but the bodies of its values.
+    /// Everything except the bodies of the values.
     Outline,
-    /// All but the values.
+    /// Everything except the values.
     Heads,
-    /// Its digest.
+    /// Only the digest.
     Digest,
 }
 
@@ -430,31 +393,30 @@ pub enum Part {
 pub struct ForwardedWrite {
     /// Names the write inside the cluster.
     pub operation: OperationId,
-    /// What is to change.
     pub mutation: Mutation,
-    /// W.
+    /// The write's consistency level (W).
     pub level: Level,
-    /// May fallbacks stand in for replicas?
+    /// Whether fallbacks may stand in for replicas.
     pub sloppy: bool,
 }
 
 /// Announces a start of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// Which start of its data directory.
+    /// Counts the starts of the data directory.
     pub boot: BootNumber,
-    /// Drawn at that start: tells one start from another with the same number.
+    /// A random number that distinguishes starts with the same boot number.
     pub nonce: u64,
-    /// The last starts before this one, as the directory knows them, the latest first.
+    /// The most recent earlier starts that the directory has recorded, newest first.
     pub history: Vec<PastBoot>,
-    /// Where clients reach it.
+    /// The node's address for clients.
     pub http: String,
-    /// The version it runs.
+    /// The release that the node runs.
     pub software: String,
 }
 
 impl Hello {
-    /// The start that it announces.
+    /// The announced start.
     pub const fn start(&self) -> PastBoot {
         PastBoot { number: self.boot, nonce: self.nonce }
     }
@@ -463,7 +425,6 @@ impl Hello {
 /// One start of a data directory. Starts are ordered by number, then by nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PastBoot {
-    /// Its number.
     pub number: BootNumber,
     /// The nonce drawn at that start.
     pub nonce: u64,
@@ -474,14 +435,14 @@ pub struct PastBoot {
 pub struct Page {
     /// Keys and records in their stored form, in the order of the keys.
     pub records: Vec<(KeyPath, Bytes)>,
-    /// The purge number under which they were read.
+    /// The purge number under which the records were read.
     pub purge: PurgeNumber,
-    /// Go on behind this key; `None`: the vnode ends here.
+    /// The key to resume after. `None` at the end of the vnode.
     pub next: Option<KeyPath>,
 }
 
 impl Page {
-    /// The records, each with the page's purge number, and the key behind which to go on.
+    /// Returns the records, each with the page's purge number, and the key to resume after.
     pub fn carried(self) -> (Vec<(KeyPath, Carried)>, Option<KeyPath>) {
         let Self { records, purge, next } = self;
         let carry = |(path, record)| (path, Carried { record, purge });
@@ -489,28 +450,24 @@ impl Page {
     }
 }
 
-/// What the receiver of a [`Hello`] knew before, and who it is.
+/// The response to a [`Hello`]: the receiver's identity, and its prior knowledge of the sender.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HelloAnswer {
-    /// The last start that it had seen of the sender before this one.
+    /// The sender's previous start, as last seen by the receiver.
     pub known: Option<PastBoot>,
-    /// It has seen a start that the sender's directory does not know of: that was rolled back or
-    /// copied.
+    /// The receiver has seen a start that the sender's directory lacks, so the directory was rolled back or copied.
     pub is_rolled_back: bool,
-    /// Its own greeting.
+    /// The receiver's own greeting.
     pub hello: Hello,
-    /// Its name.
     pub node: NodeId,
-    /// Its data directory.
     pub incarnation: DataIncarnation,
-    /// Its cluster state.
     pub stamp: Option<StateStamp>,
-    /// The data directory that its state lists for the sender.
+    /// The sender's data directory according to the receiver's cluster state.
     pub listed: Option<DataIncarnation>,
 }
 
-/// A one-way message of the failure detector. It also tells the sender's cluster state: a node with an
-/// older one asks for it.
+/// A one-way message of the failure detector. It also identifies the sender's cluster state, so that a node with an
+/// older state can fetch the newer one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Gossip {
     /// The sender's state.
@@ -521,7 +478,7 @@ pub struct Gossip {
     pub data: Bytes,
 }
 
-/// The answer to a request, or its refusal.
+/// The response to a request, or its refusal.
 pub type Reply = Result<Answer, Refusal>;
 
 #[cfg(test)]

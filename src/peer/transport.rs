@@ -1,9 +1,8 @@
-//! The seam between a node and the network.
+//! The interface between a node and the network.
 //!
-//! What matters most about a failed call is whether the peer may have begun it: a write is minted
-//! once, so a forward goes on to a second replica only if the first provably did not begin it
-//! (`correctness.md`, "Who mints"). [`CallError`] keeps the two cases apart, and a transport that
-//! does not know says "maybe".
+//! After a failed call, the caller must know whether the peer may have started the request. A write is minted once, so
+//! it is forwarded to a second replica only if the first provably did not start it (`correctness.md`, "Who mints").
+//! [`CallError`] separates the two cases. When in doubt, a transport reports that the request may have been applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,24 +15,23 @@ use tokio::time::Instant;
 use crate::address::PeerAddress;
 use starling_types::{NodeId, Serial};
 
-/// How long to wait for the name of a peer where nothing can be done without it: a resolver takes 5 s
-/// for each dead server that it asks first.
+/// The timeout for a name look-up that the caller can't do without. A resolver takes 5 s for each dead server that it
+/// tries first.
 pub const LONGEST_LOOK_UP: Duration = Duration::from_secs(15);
 
-/// Which of the connections to a peer a message takes. Each lane keeps its own order and its own
-/// queue, so that membership never waits behind values, and clients never wait behind a stream.
+/// Selects one of the connections to a peer. Each lane has its own queue and ordering, so that membership never waits
+/// behind values, and clients never wait behind a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Membership and the cluster state: small messages, useless if late.
     Control,
-    /// What clients wait for.
+    /// Requests that clients are waiting for.
     Data,
     /// Repair and streams, which give way to clients.
     Background,
 }
 
 impl Lane {
-    /// Every lane.
     pub const ALL: [Self; 3] = [Self::Control, Self::Data, Self::Background];
 
     /// The name on the wire and in metrics.
@@ -46,29 +44,27 @@ impl Lane {
     }
 }
 
-/// A message, and the version of the peer protocol in which it is written.
+/// An encoded message and its protocol version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The version.
     pub version: u8,
-    /// The message.
     pub bytes: Bytes,
 }
 
-/// Moves bytes to peers and brings their answers back. Keeps no order across lanes, nor among the calls of
-/// one lane: each call is answered when its handler is done.
+/// Sends bytes to peers and returns their responses. Responses are not ordered, even within one lane: each is sent when
+/// its handler finishes.
 pub trait Transport: Send + Sync + 'static {
-    /// In which version to write to a peer: that of the last connection to it, or the newest.
+    /// The protocol version to use for a peer: the last one negotiated, or the newest if there was no connection yet.
     fn version(&self, to: &PeerAddress) -> u8;
 
-    /// One request, one answer. The call ends by `deadline` at the latest. A request in another version
-    /// than the connection's is not sent: [`NotSentReason::OtherVersion`].
+    /// Sends a request and waits for its response until `deadline`. Fails with [`NotSentReason::OtherVersion`] if the
+    /// request's version is not the connection's.
     ///
     /// Nothing is sent before the future is polled. A future that is dropped sends nothing more; if its
     /// request was written, the peer still handles it, and the answer is dropped.
     ///
     /// # Errors
-    /// [`CallError`]; [`CallError::is_not_sent`] tells whether the request may be done elsewhere.
+    /// [`CallError`]. [`CallError::is_not_sent`] tells whether a retry on another node is safe.
     fn call(
         &self,
         to: &PeerAddress,
@@ -81,33 +77,31 @@ pub trait Transport: Send + Sync + 'static {
     /// the peer is out of reach, its queue is full, or the connection speaks another version.
     fn send(&self, to: &PeerAddress, lane: Lane, message: Written);
 
-    /// What is known of a peer from the traffic to it. Costs no message; never waits.
+    /// The peer's condition, judged from recent traffic. Sends nothing and never waits.
     fn condition(&self, to: &PeerAddress) -> Condition;
 
-    /// Notes a sign of life from a peer that did not come over a connection of this side. If connecting to
-    /// the peer is paused after failures, it is tried at once: a restarted node is reached as soon as it
-    /// greets, not when the pause is over.
+    /// Reports a sign of life from a peer that did not arrive on an outgoing connection. Ends any reconnect backoff, so
+    /// that a restarted node is reachable as soon as it greets.
     fn heard_from(&self, _peer: &PeerAddress) {}
 
-    /// All places that a name leads to, if it leads to several. Otherwise the address itself.
+    /// All addresses that a name resolves to, if there are several. Otherwise `address` itself.
     fn places_of(&self, address: &PeerAddress) -> BoxFuture<'static, Vec<PeerAddress>> {
         Box::pin(std::future::ready(vec![address.clone()]))
     }
 
-    /// Refuses these certificates, and no others, from now on: also on connections that are open. A transport
-    /// without certificates has nothing to do.
+    /// Replaces the set of revoked certificates. Also applies to open connections. Does nothing without TLS.
     fn refuse(&self, _revoked: BTreeSet<Serial>) {}
 
-    /// When the first certificate expires that this side needs, in seconds since 1970; `None`: it needs none.
+    /// The earliest expiry of a certificate that this node needs, in seconds since 1970. `None` without certificates.
     fn certificates_end(&self) -> Option<i64> {
         None
     }
 
-    /// Figures for metrics: one entry for each peer that was used lately, ordered by address.
+    /// Statistics for metrics: one entry for each recently used peer, ordered by address.
     fn statistics(&self) -> Vec<PeerStatistics>;
 }
 
-/// Who sends a message, as far as its connection proves that.
+/// The sender of a message, as authenticated by its connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Caller {
     /// The connection proves nothing: it has no TLS.
@@ -119,11 +113,10 @@ pub enum Caller {
 
 /// Handles incoming messages. The node implements it, the transport calls it.
 pub trait Handler: Send + Sync + 'static {
-    /// Answers a request of this caller. The future runs to its end even if the caller went away.
+    /// Handles a request. The future runs to completion even if the caller disconnects.
     ///
-    /// It may be polled for the first time on the task that reads the connection, so what it does
-    /// before its first wait must be short and must not block. The bytes are a slice of a read
-    /// buffer and keep all of it alive: copy what is kept for long.
+    /// The first poll may run on the task that reads the connection, so it must be short and must not block. `request`
+    /// is a slice of a read buffer and keeps the whole buffer alive: copy any data that is kept for long.
     fn call(self: Arc<Self>, caller: Caller, request: Bytes) -> BoxFuture<'static, Bytes>;
 
     /// Takes a one-way message. Called on the task that reads the connection: must neither block
@@ -134,14 +127,13 @@ pub trait Handler: Send + Sync + 'static {
 /// Why a call failed, and whether the peer may still have executed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Provably nothing of the request reached the connection: it was not applied, and it is safe
-    /// to do it elsewhere.
+    /// No byte of the request reached the connection, so it was not applied and can safely be retried elsewhere.
     #[error("not sent: {0}")]
     NotSent(NotSentReason),
-    /// Written, or maybe written, and no answer by the deadline. It may be applied, even later.
+    /// No response arrived by the deadline. The request may have been applied, or may still be.
     #[error("no answer by the deadline")]
     TimedOut,
-    /// Written, or maybe written, then the connection ended. It may be applied.
+    /// The connection ended after the request was possibly written. The request may have been applied.
     #[error("connection ended before the answer: {0}")]
     Broken(BreakReason),
 }
@@ -159,7 +151,7 @@ pub enum NotSentReason {
     /// No connection could be made: refused, unreachable, no such name, or no peer behind it.
     #[error("no connection to the peer")]
     Unreachable,
-    /// The peer's name is being looked up, which may take seconds, and was never found before.
+    /// The peer's name has no cached address and is still being looked up, which may take seconds.
     #[error("the name of the peer is still being looked up")]
     Unresolved,
     /// Connecting failed a moment ago and the pause before the next attempt still runs.
@@ -168,23 +160,23 @@ pub enum NotSentReason {
     /// Too many requests or bytes wait for this peer already.
     #[error("the queue to the peer is full")]
     QueueFull,
-    /// The deadline passed before the request's turn came.
-    #[error("the deadline passed before it was the request's turn")]
+    /// The deadline passed before the request was written.
+    #[error("the deadline passed before the request was written")]
     DeadlinePassed,
-    /// The connection ended before the request's turn came.
-    #[error("the connection ended before it was the request's turn")]
+    /// The connection ended before the request was written.
+    #[error("the connection ended before the request was written")]
     ConnectionEnded,
-    /// The connection speaks this version of the peer protocol: write the request in it.
+    /// The connection uses this protocol version. Encode the request in that version and retry.
     #[error("the connection speaks version {0} of the peer protocol")]
     OtherVersion(u8),
-    /// The peer answers, but this node and that one have no version of the peer protocol in common.
+    /// The peer is reachable, but shares no protocol version with this node.
     #[error(
         "the two releases are too far apart to work together; upgrade the older node by the releases \
          in between"
     )]
     NoCommonVersion,
     /// The request is larger than a frame may be. Retrying elsewhere won't help.
-    #[error("the request is larger than a frame may be")]
+    #[error("the request exceeds the maximum frame size")]
     TooLarge,
     /// This transport was shut down.
     #[error("the transport is shut down")]
@@ -197,45 +189,43 @@ pub enum BreakReason {
     /// The peer closed or reset the connection, or the network did.
     #[error("closed by the peer or the network")]
     Closed,
-    /// Requests were outstanding and nothing at all was heard for long.
+    /// The peer was silent for too long while requests were outstanding.
     #[error("the peer fell silent")]
     Silent,
-    /// The peer sent what is no frame, or a damaged one.
-    #[error("the peer sent a wrong frame")]
+    /// The peer sent an invalid or corrupt frame.
+    #[error("the peer sent an invalid frame")]
     Protocol,
     /// This transport was shut down.
     #[error("the transport is shut down")]
     ShutDown,
 }
 
-/// What recent traffic says of a peer. A hint for the order in which to ask peers, no verdict on who is up:
-/// that is the failure detector's.
+/// A peer's health, judged from recent traffic. It only guides the order in which peers are asked; the failure detector
+/// decides which nodes are up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Condition {
     /// No known problem. Also the state of a peer that was never contacted.
     #[default]
     Good,
-    /// Requests are outstanding and nothing at all was heard for half a second on that lane: the
-    /// process is stopped or the network swallows packets. It lasts while that lane connects again.
+    /// A lane with outstanding requests has been silent for half a second: the process is stopped or the network drops
+    /// packets. The condition persists while that lane reconnects.
     Stalled,
     /// Connecting fails: calls end at once with [`CallError::NotSent`].
     Failing,
-    /// It answers, but this node and that one have no version of the peer protocol in common.
+    /// The peer is reachable, but shares no protocol version with this node.
     Foreign,
 }
 
-/// Figures of one peer since it was first used, all lanes together.
+/// Statistics of one peer since its first use, summed over all lanes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatistics {
-    /// The peer.
     pub address: PeerAddress,
-    /// Its condition now.
     pub condition: Condition,
     /// Calls begun.
     pub calls: u64,
-    /// Calls that ended without an answer, for whatever reason.
+    /// Calls that ended without a response, for any reason.
     pub failures: u64,
-    /// Calls without an answer so far.
+    /// Calls that are waiting for a response.
     pub in_flight: u64,
     /// One-way messages dropped because of no connection or a full queue.
     pub dropped: u64,

@@ -23,9 +23,9 @@ pub(super) struct Breaker {
 
 #[derive(Debug)]
 struct BreakerState {
-    /// Failures since a connection last held.
+    /// Failures since the last long-lived connection.
     failures: u32,
-    /// Closed: `None`.
+    /// `None` while the breaker is closed.
     open_until: Option<Instant>,
     /// One lane is trying to connect; the others wait for the outcome.
     probing: bool,
@@ -111,13 +111,13 @@ impl Breaker {
         self.changed.notify_waiters();
     }
 
-    /// Makes the next pause a short one, because a connection has held for long. Doing this as soon as one
-    /// is made would let a peer that accepts and hangs up be dialled without a pause.
+    /// Resets the backoff after a long-lived connection. If every new connection reset it, a peer that accepts and
+    /// hangs up would be redialled without a pause.
     pub(super) fn held(&self) {
         self.lock().failures = 0;
     }
 
-    /// Opens the breaker: an attempt failed, or its connection did not hold.
+    /// Opens the breaker: an attempt failed, or its connection ended early.
     pub(super) fn failed(&self) {
         let mut state = self.lock();
         let doubled = self.first.saturating_mul(1 << state.failures.min(20));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_probe_is_admitted_a_pause() {
+    async fn one_probe_is_admitted_per_pause() {
         let breaker = breaker();
         breaker.failed();
         breaker.admitted().await;

@@ -56,17 +56,17 @@ impl HttpTransport {
         }
     }
 
-    /// Binds the peer port, to serve it later, so that a port in use shows before anything else is begun.
-    /// Must be called within a tokio runtime.
+    /// Binds the peer port without serving it yet, so that a port conflict is reported early in startup. Must be called
+    /// within a tokio runtime.
     ///
     /// # Errors
-    /// The address cannot be used; the text names it.
+    /// The address cannot be bound. The error message includes the address.
     pub fn bind(address: SocketAddr, options: HttpOptions) -> io::Result<PeerListener> {
         PeerListener::bind(address, options)
     }
 
-    /// Ends all connections: calls in flight end with [`CallError::Broken`], those that were not
-    /// written, and all later ones, with [`CallError::NotSent`].
+    /// Closes all connections. Calls in flight fail with [`CallError::Broken`]. Calls that are still queued, and all
+    /// later calls, fail with [`CallError::NotSent`].
     pub fn shutdown(&self) {
         let peers = self.peers.write().unwrap_or_else(PoisonError::into_inner).take();
         for peer in peers.iter().flat_map(HashMap::values) {
@@ -91,7 +91,7 @@ impl HttpTransport {
     fn add(&self, address: &PeerAddress) -> Option<Arc<Peer>> {
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
         let peers = peers.as_mut()?;
-        // Peers are added seldom, so this is the time to forget those not used for long.
+        // Peers are rarely added, so this is a cheap moment to evict idle ones.
         let now = Instant::now();
         peers.retain(|_, peer| !peer.is_unused(now));
         let peer = peers.entry(address.clone()).or_insert_with(|| self.new_peer(address));

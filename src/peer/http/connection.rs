@@ -1,4 +1,4 @@
-//! The dialling side of one connection: calls that wait for their answers.
+//! The dialling side of one connection: matches responses to pending calls.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::transport::{BreakReason, CallError, NotSentReason, Written};
 
 type Answer = oneshot::Sender<Result<Bytes, CallError>>;
 
-/// A connection that stands, or has ended.
+/// An outgoing connection, open or ended.
 #[derive(Debug)]
 pub(super) struct Connection {
     line: Arc<Line>,
@@ -26,18 +26,18 @@ pub(super) struct Connection {
     calls: Mutex<Calls>,
 }
 
-/// Calls without an answer, by the number of their frame.
+/// Pending calls, by frame number.
 #[derive(Debug)]
 struct Calls {
     waiting: HashMap<u64, Answer>,
-    /// Whether a call was sent and given up, and no frame has come since.
+    /// Whether a sent call was abandoned, and no frame has arrived since.
     has_given_up: bool,
-    /// Since when the peer has owed a sign of life.
+    /// When this side began to expect a frame from the peer.
     waiting_since: Instant,
 }
 
 impl Calls {
-    /// A call that was given up still counts. Otherwise short timeouts would hide a dead link.
+    /// An abandoned call still counts. Otherwise short timeouts would hide a dead link.
     fn expects_a_frame(&self) -> bool {
         self.has_given_up || !self.waiting.is_empty()
     }
@@ -60,7 +60,7 @@ impl Connection {
         self.calls.lock().expect("nothing panics while it holds the calls")
     }
 
-    /// One request, one answer, by the deadline. See [`Transport::call`].
+    /// Sends a request and waits for its response until the deadline. See [`Transport::call`].
     ///
     /// [`Transport::call`]: crate::Transport::call
     pub(super) async fn call(
@@ -76,7 +76,7 @@ impl Connection {
         match timeout_at(deadline, answer).await {
             Ok(result) => {
                 open.number = None;
-                result.expect("answers are only dropped by their call, or sent")
+                result.expect("a pending call always gets a result")
             }
             Err(_) if open.abandon() => Err(CallError::NotSent(NotSentReason::DeadlinePassed)),
             Err(_) => Err(CallError::TimedOut),
@@ -89,7 +89,8 @@ impl Connection {
     ) -> Result<(u64, oneshot::Receiver<Result<Bytes, CallError>>), NotSentReason> {
         let frame = Frame::new(FrameKind::Request, 0, request);
         let (sender, receiver) = oneshot::channel();
-        // Held while pushing: the call must be in `waiting` before its answer comes or the connection ends.
+        // Hold the lock while pushing: the call must be in `waiting` before its response arrives or the connection
+        // ends.
         let mut calls = self.lock();
         let number = self.line.outbox.push(frame)?;
         if !calls.expects_a_frame() {
@@ -99,7 +100,7 @@ impl Connection {
         Ok((number, receiver))
     }
 
-    /// Queues a one-way message. False if there is no room, or it is of another version.
+    /// Queues a one-way message. Returns false if the outbox rejects it, or its version is not the connection's.
     pub(super) fn send(&self, message: Written) -> bool {
         message.version == self.version
             && self.line.outbox.push(Frame::new(FrameKind::OneWay, 0, message.bytes)).is_ok()
@@ -109,12 +110,11 @@ impl Connection {
         self.line.outbox.has_ended()
     }
 
-    /// Whether calls wait for their answers.
     pub(super) fn has_calls(&self) -> bool {
         !self.lock().waiting.is_empty()
     }
 
-    /// For how long requests have been without a sign of life, including those that were given up.
+    /// How long the peer has been silent while requests were outstanding, including abandoned ones.
     pub(super) fn quiet_for(&self, now: Instant) -> Duration {
         let calls = self.lock();
         if !calls.expects_a_frame() {
@@ -124,14 +124,12 @@ impl Connection {
         now.saturating_duration_since(since)
     }
 
-    /// How long the connection has stood.
     pub(super) fn age(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.line.pulse.began())
     }
 
-    /// Asks for a sign of life.
     pub(super) fn ping(&self) {
-        // A full queue does no harm: its frames will draw a sign of life.
+        // A full queue does no harm: the queued frames will also make the peer respond.
         let _ = self.line.outbox.push(bare(FrameKind::Ping, 0));
     }
 
@@ -148,7 +146,7 @@ impl Connection {
 
     async fn read_answers(&self, wire: &mut Wire) -> ConnectionEnd {
         loop {
-            // Before reading: a frame may have come along with the answer to the upgrade.
+            // Parse before reading: a frame may have arrived together with the upgrade response.
             loop {
                 match wire.next_frame().and_then(|frame| self.take(frame)) {
                     Ok(true) => {}
@@ -162,7 +160,7 @@ impl Connection {
         }
     }
 
-    /// Takes one frame in. False without one.
+    /// Handles one frame. Returns false if there is none.
     fn take(&self, frame: Option<Frame>) -> Result<bool, FrameError> {
         let Some(frame) = frame else { return Ok(false) };
         match frame.kind {
@@ -188,7 +186,7 @@ impl Connection {
         }
     }
 
-    /// Ends the connection and resolves all calls: those that were still queued as not sent.
+    /// Ends the connection and fails all pending calls. Calls that were still queued are reported as not sent.
     pub(super) fn end(&self, reason: BreakReason) {
         let (reason, taken) = self.line.outbox.end(reason);
         let waiting = std::mem::take(&mut self.lock().waiting);
@@ -212,14 +210,14 @@ pub(super) enum ConnectionEnd {
     Broken(BreakReason),
 }
 
-/// Forgets its call when it is dropped unanswered.
+/// A guard that unregisters its call if dropped before the response arrives.
 struct OpenCall<'a> {
     connection: &'a Connection,
     number: Option<u64>,
 }
 
 impl OpenCall<'_> {
-    /// Forgets the call. True if it was provably not written.
+    /// Unregisters the call. Returns true if the request was provably not written.
     fn abandon(&mut self) -> bool {
         let Some(number) = self.number.take() else { return false };
         let mut calls = self.connection.lock();

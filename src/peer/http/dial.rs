@@ -20,10 +20,10 @@ use crate::http::{socket, upgrade};
 use crate::transport::{LONGEST_LOOK_UP, Lane};
 use starling_tls::{Credentials, Standing, Stream, speaks_no_tls};
 
-/// How long an address may be silent before the next one of the same name is tried, too.
+/// How long to wait for one address of a name before trying the next address in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
-/// Why no connection was made. A later attempt may succeed after each of these.
+/// A failed connection attempt. Every variant is worth a retry.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
     #[error("looking up its name: {0}")]
@@ -35,48 +35,48 @@ pub(super) enum DialError {
     #[error("asking for the upgrade: {0}")]
     Http(#[from] hyper::Error),
     #[error(
-        "the peer speaks only other versions of the peer protocol: its release is too far away"
+        "the peer speaks only other versions of the peer protocol: its release is too old or too new"
     )]
     NoCommonVersion,
-    #[error("what listens there is no peer: it answered {0}")]
+    #[error("the address is not a Starling peer port: it responded with {0}")]
     Refused(http::StatusCode),
     #[error("no answer in time")]
     TimedOut,
 }
 
-/// A connection that was made.
+/// An established connection.
 pub(super) struct Dialled {
     pub(super) stream: Stream,
-    /// Whether the peer's certificate still counts; `None` without TLS.
+    /// Tracks whether the peer's certificate has been revoked. `None` without TLS.
     pub(super) standing: Option<Standing>,
-    /// What was read beyond the HTTP head.
+    /// Bytes that were read past the HTTP headers.
     pub(super) read_ahead: Bytes,
     /// The version of the peer protocol that both sides chose.
     pub(super) version: u8,
-    /// Set if the connection was made to the addresses found last, before a new look-up has found any.
+    /// Set if the connection used cached addresses because the new look-up had no result yet.
     pub(super) doubt: Option<Doubt>,
 }
 
-/// A look-up that may find that the peer has moved from where it was connected to.
+/// A pending look-up that may show that the peer has left the connected address.
 pub(super) struct Doubt {
     lookup: Lookup,
     at: SocketAddr,
 }
 
 impl Doubt {
-    /// Resolves once the peer's name is found to lead elsewhere; never if it does not.
+    /// Completes once the peer's name resolves to other addresses. Otherwise stays pending.
     pub(super) async fn is_confirmed(&mut self) {
         self.lookup.leads_away_from(&[self.at]).await;
     }
 }
 
 impl DialError {
-    /// Whether one side does not take the other's certificate: somebody has to do something about that.
+    /// Whether either side rejected the other's certificate, which an operator has to fix.
     pub(super) fn is_for_certificates(&self) -> bool {
         let mut causes =
             std::iter::successors(Some(self as &dyn std::error::Error), |e| e.source());
         causes.any(|cause| {
-            // An I/O error shows its cause only so.
+            // `io::Error` exposes its inner error only through `get_ref`.
             let inner = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             let tls = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>());
             matches!(
@@ -87,7 +87,7 @@ impl DialError {
     }
 }
 
-/// Connects to a peer at the addresses that were found, within a time.
+/// Connects to a peer at its resolved addresses, with a timeout.
 ///
 /// # Errors
 /// [`DialError`].
@@ -128,7 +128,7 @@ async fn connect_in_time(
     connected.await.unwrap_or(Err(DialError::TimedOut))
 }
 
-/// Connects to the first of these that takes the connection.
+/// Connects to the first of `sockets` that accepts, and upgrades the connection.
 async fn connect(
     sockets: &[SocketAddr],
     to: &PeerAddress,
@@ -167,7 +167,7 @@ async fn connect_bare(sockets: &[SocketAddr]) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Connects to one of these. Where packets to one are lost on the way, the next is tried beside it.
+/// Connects to one of `sockets`. If an address does not respond, the next one is tried in parallel.
 async fn connect_to_any(sockets: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut attempts = FuturesUnordered::new();
     let mut left = sockets.iter();
@@ -184,8 +184,8 @@ async fn connect_to_any(sockets: &[SocketAddr]) -> io::Result<TcpStream> {
     }
 }
 
-/// Connects with TLS. While a cluster is moved over, peers may not speak it yet, and are reached without it. A
-/// peer that shows a wrong certificate never is.
+/// Connects with TLS. While a cluster migrates to TLS, falls back to plaintext for peers without TLS, but never for a
+/// peer that presents a bad certificate.
 async fn secure(
     sockets: &[SocketAddr],
     credentials: &Credentials,
@@ -200,8 +200,8 @@ async fn secure(
     }
 }
 
-/// Whether another process accepts connections at an address, within a time that begins once its name is found. A name
-/// for all nodes also leads to `own`, where this process listens.
+/// Whether another process accepts connections at `to`. The timeout starts once the name is resolved. Skips `own`, this
+/// process's address, because a name shared by all nodes also resolves to it.
 pub async fn takes_connections(to: &PeerAddress, own: SocketAddr, within: Duration) -> bool {
     let place = Names::of_system().place(to);
     let Ok(Ok(FoundAddresses::Now(sockets) | FoundAddresses::Before(sockets, _))) =

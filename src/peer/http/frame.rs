@@ -10,18 +10,17 @@
 use bytes::{Buf, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Bytes of a frame before its payload.
+/// The size of a frame's header.
 pub const HEAD_BYTES: usize = 17;
-/// Bytes of the head that the checksum covers: all but itself.
+/// The checksum covers the whole header except the checksum field.
 const CHECKED_HEAD_BYTES: usize = 13;
 
-/// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Wants an answer with the same correlation number.
+    /// Expects a response with the same correlation number.
     Request,
     Answer,
-    /// Wants none; its correlation number means nothing.
+    /// Expects no response. The correlation number is unused.
     OneWay,
     /// Answered by the transport itself, so that a slow handler does not look like a dead process.
     Ping,
@@ -51,21 +50,20 @@ impl FrameKind {
     }
 }
 
-/// Why bytes are no frame. The connection is of no use after it: where the next frame begins is
-/// unknown.
+/// An invalid frame. The connection must be closed, because the start of the next frame is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("a frame of {0} bytes is larger than allowed")]
     TooLarge(u32),
-    #[error("no frame has the kind {0}")]
+    #[error("unknown frame kind {0}")]
     UnknownKind(u8),
     #[error("a frame's checksum is wrong")]
     Checksum,
-    #[error("a frame of a kind that this side never gets")]
+    #[error("unexpected frame kind for this side of the connection")]
     WrongDirection,
 }
 
-/// One message on its way, with its payload's share of the checksum.
+/// One message, with the hash of its payload for the checksum.
 #[derive(Clone, Debug)]
 pub struct Frame {
     pub kind: FrameKind,
@@ -86,7 +84,6 @@ impl Frame {
         HEAD_BYTES + self.payload.len()
     }
 
-    /// Appends the head.
     pub fn put_head(&self, buffer: &mut BytesMut) {
         let length = u32::try_from(self.payload.len()).expect("queues refuse larger payloads");
         let mut head = [0; HEAD_BYTES];
@@ -104,18 +101,18 @@ fn checksum(head_hash: u64, payload_hash: u64) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
-/// What the front of a buffer holds.
+/// The result of parsing the start of a buffer.
 #[derive(Debug)]
 pub enum Parsed {
     Frame(Frame),
-    /// Not a whole frame yet; its size on the wire, as far as it is known.
+    /// An incomplete frame, with its size on the wire as far as known.
     Partial(usize),
 }
 
 /// Takes the first frame off a buffer, without copying the payload.
 ///
 /// # Errors
-/// [`FrameError`] as soon as the head shows it, so that no memory is set aside for a wrong length.
+/// [`FrameError`]. The header is checked first, so that no memory is allocated for an invalid length.
 pub fn parse(buffer: &mut BytesMut, max_payload: usize) -> Result<Parsed, FrameError> {
     if buffer.len() < HEAD_BYTES {
         return Ok(Parsed::Partial(HEAD_BYTES));
@@ -176,7 +173,7 @@ mod tests {
         }
 
         #[test]
-        fn a_part_of_a_frame_is_no_frame(payload: Vec<u8>, cut in any::<usize>()) {
+        fn a_truncated_frame_parses_as_partial(payload: Vec<u8>, cut in any::<usize>()) {
             let mut buffer = encoded(&Frame::new(FrameKind::Answer, 7, payload.into()));
             buffer.truncate(cut % buffer.len());
             let before = buffer.clone();
@@ -185,7 +182,7 @@ mod tests {
         }
 
         #[test]
-        fn a_flipped_bit_is_never_taken_for_a_frame(payload: Vec<u8>, bit in any::<usize>()) {
+        fn a_frame_with_a_flipped_bit_is_never_accepted(payload: Vec<u8>, bit in any::<usize>()) {
             let mut buffer = encoded(&Frame::new(FrameKind::Request, 7, payload.into()));
             let bit = bit % (buffer.len() * 8);
             buffer[bit / 8] ^= 1 << (bit % 8);
@@ -199,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_above_the_limit_is_refused_by_the_head_alone() {
+    fn an_oversized_frame_is_rejected_from_its_header() {
         let frame = Frame::new(FrameKind::Request, 1, Bytes::from(vec![0; 101]));
         let mut head = encoded(&frame).split_to(HEAD_BYTES);
         assert_eq!(parse(&mut head, 100).map(|_| ()), Err(FrameError::TooLarge(101)));

@@ -35,7 +35,7 @@ impl Pulse {
         Self { origin: Instant::now(), heard_ms: AtomicU64::new(0) }
     }
 
-    /// A sign of life, now.
+    /// Records a sign of life.
     pub(super) fn beat(&self) {
         let now_ms = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.heard_ms.store(now_ms, Ordering::Relaxed);
@@ -46,7 +46,7 @@ impl Pulse {
         self.origin
     }
 
-    /// The last sign of life; connecting was the first.
+    /// The time of the last sign of life, or of connecting if there was none since.
     pub(super) fn heard_at(&self) -> Instant {
         self.origin + Duration::from_millis(self.heard_ms.load(Ordering::Relaxed))
     }

@@ -1,7 +1,7 @@
 //! One lane to one peer: at most one connection, made on first use and remade when it ends.
 //!
-//! A link is idle, or a task runs it (`run`), which dials when the breaker admits it, watches the
-//! connection, and ends when the link was not used for long.
+//! An active link has one task (`run`). The task dials when the breaker allows, monitors the connection, and exits
+//! after the idle timeout.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -21,7 +21,6 @@ use starling_tls::Standing;
 /// One-way messages kept while the first connection is made.
 const EARLY_MESSAGES: usize = 64;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Link {
     lane: Lane,
@@ -66,7 +65,7 @@ impl Link {
     /// Marks the link as used and gives the connection, waiting while one is being made.
     ///
     /// # Errors
-    /// None was made by the deadline, or within the time that connecting may take.
+    /// No connection was established before the deadline or the connect timeout.
     pub(super) async fn connection(
         &self,
         peer: &Arc<Peer>,
@@ -107,15 +106,14 @@ impl Link {
         }
     }
 
-    /// Queues a one-way message, or keeps it if the connection is just being made. False if it
-    /// was dropped.
+    /// Queues a one-way message, or buffers it while connecting. Returns false if the message was dropped.
     pub(super) fn send(&self, peer: &Arc<Peer>, message: Written) -> bool {
         self.touch(Instant::now());
         if let Some(connection) = self.standing() {
             return connection.send(message);
         }
         self.start(peer);
-        // `raise` changes the state under the same lock, and sends what was queued here before.
+        // `raise` changes the state under the same lock, and first sends the messages buffered here.
         let mut early = self.early.lock().expect("nothing panics while it holds the messages");
         match &*self.state.borrow() {
             LinkState::Up(connection) => connection.send(message),
@@ -184,7 +182,7 @@ impl Link {
         }
     }
 
-    /// Changes the state, unless the link is closed. True if it was not.
+    /// Changes the state. Returns false, and does nothing, if the link is closed.
     fn set(&self, next: LinkState) -> bool {
         self.state.send_if_modified(|state| {
             let open = !state.is_closed();
@@ -195,7 +193,7 @@ impl Link {
         })
     }
 
-    /// Runs the link until it was not used for long, or is closed. At most one task may run it.
+    /// Runs the link until the idle timeout passes or the link is closed. At most one task may run it.
     pub(super) async fn run(&self, peer: &Peer) {
         while !self.state.borrow().is_closed() {
             if peer.breaker().is_open() {
@@ -249,8 +247,8 @@ impl Link {
         Ok((connection, wire, Worries { doubt, standing }))
     }
 
-    /// Looks up where the peer is. Callers wait for it as long as for a connection; after that, calls fail
-    /// at once until it is known.
+    /// Resolves the peer's address. Callers wait up to the connect timeout; after that, calls fail at once until the
+    /// look-up finishes.
     async fn find(&self, peer: &Peer) -> Result<FoundAddresses, DialError> {
         let mut finding = std::pin::pin!(peer.place().find());
         if let Ok(found) = timeout(peer.options().connect_timeout, &mut finding).await {
@@ -264,7 +262,7 @@ impl Link {
         Ok(found)
     }
 
-    /// Lets callers use a connection, once the messages that waited for it are queued.
+    /// Queues the buffered messages on a new connection, then makes it available to callers.
     fn raise(&self, peer: &Peer, connection: &Arc<Connection>) {
         let mut early = self.early.lock().expect("nothing panics while it holds the messages");
         for message in early.drain(..) {
@@ -295,7 +293,7 @@ impl Link {
             biased;
             end = &mut task => self.note_end(peer, end.ok()),
             () = is_elsewhere(worries.doubt) => {
-                tracing::info!(to = %peer.address(), "a peer's name leads elsewhere: connecting anew");
+                tracing::info!(to = %peer.address(), "a peer's name resolves to a new address; reconnecting");
                 Attended::Moved
             }
             () = Standing::lost_if_any(worries.standing) => {
@@ -333,7 +331,7 @@ impl Link {
         Attended::Broken
     }
 
-    /// Asks a silent peer for a sign of life; ends when it gives none, or the link is not used.
+    /// Pings a silent peer. Returns when the peer stays silent or the link is unused.
     async fn watch(&self, peer: &Peer, connection: &Connection) -> Attended {
         let options = peer.options();
         let mut ticks = interval(options.ping_after);
@@ -360,7 +358,7 @@ impl LinkState {
     }
 }
 
-/// Why a connection is no longer attended.
+/// The reason why `attend` stopped watching a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attended {
     Broken,
@@ -374,7 +372,7 @@ enum Attended {
 struct Worries {
     /// The peer may have moved.
     doubt: Option<Doubt>,
-    /// Its certificate may be revoked.
+    /// The peer's certificate may get revoked.
     standing: Option<Standing>,
 }
 

@@ -42,10 +42,10 @@ impl PeerListener {
         Ok(Self { listener: socket::listen(address)?, options })
     }
 
-    /// The address that is listened on; tells the port if 0 was asked for.
+    /// The bound address, with the actual port if port 0 was requested.
     ///
     /// # Errors
-    /// Those of the system call.
+    /// The system call failed.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
@@ -70,7 +70,7 @@ impl PeerListener {
     }
 }
 
-/// The peer port, served. Dropping it ends its connections at once.
+/// The running server on the peer port. Dropping it closes its connections at once.
 #[derive(Debug)]
 pub struct PeerServer {
     stop: watch::Sender<bool>,
@@ -79,8 +79,8 @@ pub struct PeerServer {
 }
 
 impl PeerServer {
-    /// Stops accepting and reading, waits up to `bound` for the answers to requests in progress, and
-    /// closes. Handlers that take longer run on; their answers are dropped.
+    /// Stops accepting and reading, waits up to `bound` for requests in progress, and closes. Slower handlers keep
+    /// running, but their responses are dropped.
     pub async fn shutdown(mut self, bound: Duration) {
         self.stop.send_replace(true);
         if timeout(bound, &mut self.task).await.is_err() {
@@ -88,7 +88,6 @@ impl PeerServer {
         }
     }
 
-    /// Figures for metrics.
     pub fn statistics(&self) -> ListenerStatistics {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         ListenerStatistics {
@@ -101,14 +100,14 @@ impl PeerServer {
     }
 }
 
-/// Figures of the peer port.
+/// Statistics of the peer port, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenerStatistics {
-    /// Connections now, those that have yet to be upgraded included.
+    /// Open connections, including those not upgraded yet.
     pub connections: u64,
     /// Connections closed at once because there were too many.
     pub refused: u64,
-    /// Connections ended because what came was no HTTP request for the upgrade, or no frame.
+    /// Connections closed because of an invalid upgrade request or frame.
     pub wrong: u64,
     /// Bytes written in frames.
     pub bytes_sent: u64,
@@ -163,7 +162,7 @@ impl Acceptor {
         let is_full = connections.len() >= service.options.max_connections;
         if is_full && !self.newcomers.make_room() {
             service.counters.refused.fetch_add(1, Ordering::Relaxed);
-            service.notice.warn("refused a connection", &"there are as many as may be");
+            service.notice.warn("refused a connection", &"the connection limit is reached");
             return;
         }
         let open = OpenConnection::new(&service.counters);
@@ -177,7 +176,7 @@ impl Acceptor {
     }
 }
 
-/// Counts one connection while it lives, however it ends.
+/// A guard that counts a connection as open until dropped.
 struct OpenConnection(Arc<ListenerCounters>);
 
 impl OpenConnection {
@@ -193,15 +192,15 @@ impl Drop for OpenConnection {
     }
 }
 
-/// Who is at the other end of a connection.
+/// The identity of a connection's remote end.
 #[derive(Default)]
 struct Sender {
     caller: Caller,
-    /// Whether its certificate still counts; `None` without TLS.
+    /// Tracks whether the certificate has been revoked. `None` without TLS.
     standing: Option<Standing>,
 }
 
-/// What all connections share.
+/// State shared by all connections.
 struct Service {
     handler: Arc<dyn Handler>,
     options: HttpOptions,
@@ -210,10 +209,10 @@ struct Service {
 }
 
 impl Service {
-    /// One connection, from its acceptance to its end.
+    /// Serves an accepted connection until it ends.
     async fn serve(&self, stream: TcpStream, newcomer: Newcomer, mut stop: watch::Receiver<bool>) {
         if let Err(error) = socket::configure(&stream) {
-            tracing::debug!(%error, "a connection ended before it began");
+            tracing::debug!(%error, "could not configure an accepted connection");
             return;
         }
         let upgraded = tokio::select! {
@@ -227,7 +226,7 @@ impl Service {
         }
     }
 
-    /// Finds out who has connected, and upgrades the connection. `None`: it is over.
+    /// Identifies the caller and upgrades the connection. Returns `None` if either step fails.
     async fn greeted(&self, stream: TcpStream, newcomer: Newcomer) -> Option<(Upgraded, Sender)> {
         match &self.options.tls {
             None => {
@@ -245,7 +244,7 @@ impl Service {
         }
     }
 
-    /// Does the TLS handshake. Whoever shows no certificate that counts gets no other answer than that.
+    /// Performs the TLS handshake. A caller without a valid certificate gets no further than the handshake.
     async fn secured(
         &self,
         stream: TcpStream,
@@ -275,7 +274,7 @@ impl Service {
         }
     }
 
-    /// Speaks HTTP until a request is for the upgrade. `None`: none was.
+    /// Serves HTTP until an upgrade request arrives. Returns `None` if the connection ends first.
     async fn upgraded(&self, stream: Stream) -> Option<Upgraded> {
         let asked: Mutex<Option<OnUpgrade>> = Mutex::new(None);
         let service = service_fn(|mut request: Request<Incoming>| {

@@ -1,29 +1,24 @@
 //! The real transport, on the peer port.
 //!
-//! A connection begins as HTTP/1.1 and is upgraded at once (`upgrade.rs`): a browser, a load balancer or a
-//! wrong node that reaches the peer port by mistake gets an answer in words, and only our own protocol gets
-//! further. From then on both sides speak frames (`frame.rs`) on the bare socket. Each peer and lane has
-//! one long-lived connection with many calls in flight. A frame is written as soon as the socket is free,
-//! together with all others that are queued by then.
+//! A connection begins as HTTP/1.1 and is upgraded at once (`upgrade.rs`). A browser, a load balancer or a wrong node
+//! that reaches the peer port by mistake gets a plain-text error. After the upgrade, both sides exchange frames
+//! (`frame.rs`) on the bare socket. Each peer and lane has one long-lived connection with many calls in flight. As soon
+//! as the socket is writable, all queued frames are written together.
 //!
-//! Rejected, because an HTTP exchange for each message costs about as much as a client's whole request, on
-//! both sides:
-//! - an HTTP request for each message: heads to write and to parse, and one exchange at a time on each
-//!   connection;
-//! - streams of HTTP/2: frames, header tables and windows for each message, windows that default
-//!   to 64 KiB, and cancelled streams that are counted until they end the connection.
+//! An HTTP exchange per message would cost both sides about as much as a client's whole request. That rules out:
+//! - HTTP/1.1 requests: headers to write and parse, and one exchange at a time on each connection;
+//! - HTTP/2 streams: frames, header tables and windows for each message, windows that default to 64 KiB, and a limit on
+//!   cancelled streams that closes the connection.
 //!
-//! What holds:
-//! - A call is reported as [not sent](crate::CallError::NotSent) only if its frame never left
-//!   the outbox (`outbox.rs`).
-//! - A handler that has begun runs to its end, even if its caller is gone.
-//! - Everything is bounded: frames, queues, requests worked on, connections, times. A peer that exceeds a
-//!   bound loses its connection or its call; the listener goes on.
-//! - Two nodes that dial each other use separate connections; an answer goes back on the connection that
-//!   its request came on.
+//! Guarantees:
+//! - A call is reported as [not sent](crate::CallError::NotSent) only if its frame never left the outbox (`outbox.rs`).
+//! - A handler that has started runs to completion, even if its caller is gone.
+//! - Everything is bounded: frames, queues, concurrent requests, connections, waits. A peer that exceeds a limit loses
+//!   its connection or its call; the listener keeps running.
+//! - Two nodes that dial each other use separate connections. A response uses the connection of its request.
 //!
-//! One connection is served by one task for both directions (`wire.rs`); `link.rs` keeps it,
-//! `breaker.rs` says when to dial again, `names.rs` where the peer is, `session.rs` hands requests to the node.
+//! One task reads and writes each connection (`wire.rs`). `link.rs` maintains the connection, `breaker.rs` decides when
+//! to redial, `names.rs` resolves addresses, and `session.rs` passes requests to the node.
 
 mod breaker;
 mod client;

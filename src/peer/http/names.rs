@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::address::PeerAddress;
 
-/// Names that are looked up at once; further ones wait for a thread.
+/// The limit on concurrent look-ups. Further look-ups wait for a thread.
 const MAX_THREADS: usize = 64;
 
 /// How long to wait for a new look-up before using the addresses found last. A working resolver always
@@ -35,13 +35,13 @@ const SEEK_AGAIN: Duration = Duration::from_secs(1);
 /// Finds the addresses of a host. Blocks.
 pub(super) type Resolve = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
-/// All names in use. Clones are the same.
+/// The registry of host names in use. Clones share it.
 #[derive(Clone)]
 pub(super) struct Names(Arc<SharedName>);
 
 struct SharedName {
     resolve: Box<Resolve>,
-    /// An entry ends when no peer uses the name and no look-up is running.
+    /// An entry expires when no peer uses the name and no look-up is running.
     known: Mutex<HashMap<String, Weak<Name>>>,
     queue: Mutex<Queue>,
 }
@@ -64,7 +64,7 @@ struct NameState {
     last: Option<Arc<[IpAddr]>>,
     /// Why the last look-up failed, if it did.
     failure: Option<Arc<io::Error>>,
-    /// Look-ups that have ended.
+    /// The number of finished look-ups.
     ended: u64,
     /// A look-up runs, or waits for a thread.
     is_sought: bool,
@@ -73,7 +73,7 @@ struct NameState {
 }
 
 impl Names {
-    /// Names as the system resolves them.
+    /// Uses the system's resolver.
     pub(super) fn of_system() -> Self {
         Self::new(|host| {
             (host, 0).to_socket_addrs().map(|found| found.map(|address| address.ip()).collect())
@@ -90,7 +90,7 @@ impl Names {
         }))
     }
 
-    /// The place that an address names.
+    /// Returns a fixed place for an IP address, or the shared entry for a host name.
     pub(super) fn place(&self, address: &PeerAddress) -> Place {
         if let Ok(socket) = address.as_str().parse() {
             return Place::Fixed(socket);
@@ -145,7 +145,7 @@ impl SharedName {
         let Err(error) = thread.spawn(move || shared.work()) else { return };
         let mut queue = self.queue();
         queue.threads -= 1;
-        // If there are other threads, they look up what waits.
+        // Any remaining threads will work through the queue.
         let left =
             if queue.threads == 0 { std::mem::take(&mut queue.waiting) } else { VecDeque::new() };
         drop(queue);
@@ -154,7 +154,7 @@ impl SharedName {
         }
     }
 
-    /// Looks up names until none waits.
+    /// Looks up names until the queue is empty.
     fn work(&self) {
         loop {
             let mut queue = self.queue();
@@ -203,12 +203,12 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    /// The addresses it finds, at least one.
+    /// Waits for the look-up. A successful result has at least one address.
     pub(super) async fn outcome(&self) -> io::Result<Vec<SocketAddr>> {
         let ended = self.ended;
         let mut state = self.name.state.subscribe();
         let state = state.wait_for(|state| state.ended > ended).await;
-        let state = state.map_err(|_| io::Error::other("nobody has the name any more"))?;
+        let state = state.map_err(|_| io::Error::other("the name is no longer in use"))?;
         match (&state.failure, &state.last) {
             (None, Some(found)) => Ok(sockets(found, self.port)),
             (Some(error), _) => Err(io::Error::new(error.kind(), Arc::clone(error))),
@@ -216,8 +216,8 @@ impl Lookup {
         }
     }
 
-    /// Resolves when the name leads only to addresses that are not in `known`. Never resolves if it still leads to one of
-    /// them. A failed look-up is repeated, because another peer may have the old address by now.
+    /// Completes when none of the name's addresses is in `known`, and stays pending otherwise. A failed look-up is
+    /// retried, because another peer may have the old address by now.
     pub(super) async fn leads_away_from(&mut self, known: &[SocketAddr]) -> Vec<SocketAddr> {
         loop {
             match self.outcome().await {
@@ -230,26 +230,25 @@ impl Lookup {
     }
 }
 
-/// Where a peer is.
+/// A peer's location: a socket address, or a name to resolve.
 pub(super) enum Place {
     Fixed(SocketAddr),
     Named { names: Names, name: Arc<Name>, port: u16 },
 }
 
-/// Where to connect to.
 pub(super) enum FoundAddresses {
-    /// At these addresses.
+    /// Current addresses.
     Now(Vec<SocketAddr>),
-    /// At the addresses found last; the peer may have moved, which the look-up has yet to find out.
+    /// Cached addresses, and the look-up that will show whether the peer has moved.
     Before(Vec<SocketAddr>, Lookup),
 }
 
 impl Place {
-    /// Finds out where to connect to. Takes as long as the look-up if the name was never found, else at
-    /// most [`HEAD_START`].
+    /// Returns the addresses to connect to. Waits at most [`HEAD_START`] if addresses are cached, otherwise for the
+    /// whole look-up.
     ///
     /// # Errors
-    /// The name can't be found, and never was.
+    /// The look-up failed and no addresses are cached.
     pub(super) async fn find(&self) -> io::Result<FoundAddresses> {
         let (names, name, port) = match self {
             Self::Fixed(socket) => return Ok(FoundAddresses::Now(vec![*socket])),
@@ -268,7 +267,7 @@ impl Place {
         }
     }
 
-    /// Whether its name was never found, and is being looked up.
+    /// Whether a look-up is running and no addresses are cached.
     pub(super) fn is_sought(&self) -> bool {
         match self {
             Self::Fixed(_) => false,

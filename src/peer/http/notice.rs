@@ -1,4 +1,4 @@
-//! Log lines that an outsider can cause at will, so at most one a second is written.
+//! Rate-limits log lines that an outsider can trigger at will.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -8,8 +8,7 @@ use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Writes a line at level `warn`, unless one was written within the last second; the next one
-/// tells how many were left out.
+/// Logs at most one warning per second. Each line reports how many were suppressed before it.
 #[derive(Debug, Default)]
 pub(super) struct Notice {
     last: Mutex<(Option<Instant>, u64)>,

@@ -1,4 +1,4 @@
-//! The bounds of the transport. The defaults suit production; tests shorten times.
+//! The transport's limits. The defaults suit production; tests shorten the timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,47 +6,43 @@ use std::time::Duration;
 use starling_tls::Credentials;
 use starling_types::{MessageVersions, Release};
 
-/// Bounds and times of the HTTP transport, for the side that dials and the side that listens.
+/// Limits and timeouts of the HTTP transport, for both outgoing and incoming connections.
 #[derive(Clone, Debug)]
 pub struct HttpOptions {
     /// The versions of the peer protocol that this node speaks. Default: those of this release.
     pub versions: MessageVersions,
-    /// What this node shows, and whom it lets in. Default: nothing, and everybody, as without TLS.
+    /// This node's certificate and the authorities that it trusts. Default: no TLS, and anyone may connect.
     pub tls: Option<Arc<Credentials>>,
-    /// The largest request, answer or one-way message, in bytes. Default 64 MiB, at most 4 GiB
-    /// less one. The same on all nodes: a larger frame ends the connection.
+    /// The largest request, response or one-way message, in bytes. Default 64 MiB, at most `u32::MAX`. Must be the same
+    /// on all nodes: a larger frame ends the connection.
     pub max_frame_bytes: usize,
-    /// How many bytes may wait to be written to one peer and lane. Default 64 MiB. A single frame
-    /// is taken whatever its size if nothing else waits.
+    /// How many bytes may be queued for one peer and lane. Default 64 MiB. An empty queue accepts one frame above this
+    /// limit.
     pub max_queue_bytes: usize,
     /// How many frames may wait to be written to one peer and lane. Default 65,536.
     pub max_queue_frames: usize,
-    /// How many requests of one incoming connection are worked on at once; above it the connection
-    /// is not read. Default 16,384.
+    /// The limit on concurrent requests per incoming connection. At the limit, reading pauses. Default 16,384.
     pub max_handlers: usize,
-    /// How many incoming connections are held; above it a new one is closed at once. Default 4096.
+    /// The limit on incoming connections. Further connections are closed at once. Default 4096.
     pub max_connections: usize,
     /// How long an incoming connection may take to send its HTTP request. Default 10 s.
     pub header_timeout: Duration,
-    /// How long connecting may take, upgrade included, and how long a call waits for it. Looking up
-    /// the peer's name takes no part of it, but no call waits longer for that either. Default 1 s.
+    /// The timeout for connecting, including the upgrade but not the name look-up. Also the longest that a call waits
+    /// for a connection or a look-up. Default 1 s.
     pub connect_timeout: Duration,
-    /// The pause after the first failed attempt to connect; it doubles with each. Default 50 ms.
+    /// The pause after the first failed attempt to connect. Each further failure doubles it. Default 50 ms.
     pub backoff_first: Duration,
     /// The longest pause between attempts to connect. Default 2 s.
     pub backoff_max: Duration,
-    /// A connection that carried nothing for so long is closed and its peer forgotten.
-    /// Default 5 min.
+    /// A connection that is idle for this long is closed, and its peer is forgotten. Default 5 min.
     pub idle_timeout: Duration,
-    /// With requests outstanding and nothing heard for so long, the peer is asked for a sign of
-    /// life. Default 200 ms.
+    /// The peer is pinged after this much silence with requests outstanding. Default 200 ms.
     pub ping_after: Duration,
-    /// With requests outstanding and nothing heard for so long, the peer is
-    /// [`Stalled`](crate::Condition::Stalled). Default 500 ms.
+    /// The peer counts as [`Stalled`](crate::Condition::Stalled) after this much silence with requests outstanding.
+    /// Default 500 ms.
     pub stalled_after: Duration,
-    /// With requests outstanding and nothing heard for so long, the connection is given up: a new
-    /// one works at once when the network is back, the old one only after TCP's own back-off.
-    /// Default 5 s.
+    /// The connection is closed after this much silence with requests outstanding. When the network recovers, a new
+    /// connection works at once, while the old one would wait for TCP's backoff. Default 5 s.
     pub silent_after: Duration,
 }
 

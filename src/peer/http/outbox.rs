@@ -1,8 +1,7 @@
 //! The bounded queue of frames between the users of a connection and the task that writes it.
 //!
-//! Frames are numbered 1, 2, 3, ... in the order of the queue. A frame whose number is above the
-//! count of those taken was provably not written: that is what [`CallError::NotSent`] rests on. A
-//! frame that was taken counts as written, though the socket may not have accepted it.
+//! Frames are numbered 1, 2, 3, ... in queue order. A frame that the writer has not taken yet was provably not written;
+//! [`CallError::NotSent`] relies on this. A taken frame counts as written, though the socket may not have accepted it.
 //!
 //! [`CallError::NotSent`]: crate::CallError::NotSent
 
@@ -22,7 +21,6 @@ const TAKE_BYTES: usize = 256 << 10;
 /// How many frames one [`Outbox::take`] returns.
 const TAKE_FRAMES: usize = 1024;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Outbox {
     queue: Mutex<Queue>,
@@ -34,7 +32,7 @@ pub(super) struct Outbox {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// `None`: withdrawn. Its place is kept, so that a frame's number gives its place.
+    /// A withdrawn frame leaves a `None`, so that a frame's index can be computed from its number.
     frames: VecDeque<Option<Frame>>,
     bytes: usize,
     /// The number of the last frame taken.
@@ -57,12 +55,11 @@ impl Outbox {
         self.queue.lock().expect("nothing panics while it holds the queue")
     }
 
-    /// Queues a frame within the bounds and gives its number. A request's correlation is that
-    /// number; what was passed in is replaced.
+    /// Queues a frame, subject to the limits, and returns its number. For a request, this number overwrites the
+    /// correlation number.
     ///
     /// # Errors
-    /// The frame is larger than allowed, the queue is full or the connection has ended: it was and
-    /// will not be sent.
+    /// The frame is too large, the queue is full or the connection has ended. The frame will never be sent.
     pub(super) fn push(&self, frame: Frame) -> Result<u64, NotSentReason> {
         if frame.payload.len() > self.max_frame_bytes {
             return Err(NotSentReason::TooLarge);
@@ -76,7 +73,7 @@ impl Outbox {
         queue.push(frame).map(|number| self.wake(queue, number))
     }
 
-    /// Queues an answer or a pong, even beyond the bounds: when they are reached, the session takes no
+    /// Queues a response or a pong, even if the queue is full. The session applies backpressure instead, by not reading
     /// further requests.
     pub(super) fn push_answer(&self, frame: Frame) -> Result<u64, NotSentReason> {
         if frame.payload.len() > self.max_frame_bytes {
@@ -86,8 +83,7 @@ impl Outbox {
         queue.push(frame).map(|number| self.wake(queue, number))
     }
 
-    /// Wakes the writer for the first frame only: with more in the queue, it was woken and has yet to take
-    /// them.
+    /// Wakes the writer only for the first queued frame. With more frames queued, a wake-up is already pending.
     fn wake(&self, queue: MutexGuard<'_, Queue>, number: u64) -> u64 {
         let first = queue.frames.len() == 1;
         drop(queue);
@@ -116,7 +112,7 @@ impl Outbox {
     /// For the writer: moves the next frames into `batch`. False if none wait.
     ///
     /// # Errors
-    /// Why the connection ended.
+    /// The connection has ended.
     pub(super) fn take(&self, batch: &mut Vec<Frame>) -> Result<bool, BreakReason> {
         let mut queue = self.lock();
         if let Some(reason) = queue.ended {
@@ -136,9 +132,8 @@ impl Outbox {
         Ok(bytes > 0)
     }
 
-    /// Ends the connection, unless it has ended already: nothing is taken any more, and the writing task is
-    /// woken. Returns the first reason that was given, and the number of the last frame taken: those above
-    /// it were provably not written.
+    /// Ends the connection, discards the queue and wakes the writer. Idempotent. Returns the reason from the first call
+    /// and the number of the last frame taken. Frames with higher numbers were provably not written.
     pub(super) fn end(&self, reason: BreakReason) -> (BreakReason, u64) {
         let mut queue = self.lock();
         let reason = *queue.ended.get_or_insert(reason);
@@ -150,7 +145,7 @@ impl Outbox {
         (reason, taken)
     }
 
-    /// Wakes the task that writes, for it to look at what else it waits for.
+    /// Wakes the writer so that it rechecks its other conditions.
     pub(super) fn wake_writer(&self) {
         self.writer.wake();
     }
@@ -220,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_withdrawn_is_not_written() {
+    fn a_withdrawn_frame_is_not_written() {
         let outbox = outbox();
         for _ in 0..3 {
             outbox.push(request(0)).expect("room");
@@ -248,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_tells_what_was_taken_and_its_first_reason_holds() {
+    fn ending_returns_the_last_frame_taken_and_the_first_reason() {
         let outbox = outbox();
         outbox.push(request(0)).expect("room");
         take(&outbox).expect("open");

@@ -1,4 +1,4 @@
-//! One peer as seen from here: its links, one a lane, its breaker, its figures.
+//! The local state for one peer: a link per lane, a circuit breaker and counters.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,6 @@ use crate::http::options::HttpOptions;
 use crate::http::statistics::Counters;
 use crate::transport::{CallError, Condition, Lane, NotSentReason, PeerStatistics, Written};
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Peer {
     address: PeerAddress,
@@ -28,10 +27,9 @@ pub(super) struct Peer {
     /// In the order of [`Lane::ALL`].
     links: [Link; Lane::ALL.len()],
     counters: Counters,
-    /// The version of the last connection, [`NO_COMMON_VERSION`] if none could be chosen. At first the newest
-    /// that this node speaks.
+    /// The last negotiated version, or [`NO_COMMON_VERSION`] if negotiation failed. Initially this node's newest.
     version: AtomicU8,
-    /// Why its certificate or this node's does not count, as last reported.
+    /// The last certificate error that was logged.
     mistrust: Mutex<Option<String>>,
 }
 
@@ -79,7 +77,7 @@ impl Peer {
         &self.counters
     }
 
-    /// In which version to write to the peer.
+    /// The protocol version in which to encode messages for the peer.
     pub(super) fn version(&self) -> u8 {
         match self.version.load(Ordering::Relaxed) {
             NO_COMMON_VERSION => self.options.versions.newest(),
@@ -87,7 +85,7 @@ impl Peer {
         }
     }
 
-    /// A connection was made that speaks this version.
+    /// Records the version that a connection negotiated.
     pub(super) fn spoke(&self, version: u8) {
         self.version.store(version, Ordering::Relaxed);
         if version != NO_COMMON_VERSION {
@@ -95,20 +93,20 @@ impl Peer {
         }
     }
 
-    /// No connection was made: notes it if that was for the version, and reports certificates that do not count,
-    /// once for each reason.
+    /// Handles a failed connection attempt: records a version mismatch, and logs a certificate error unless it repeats
+    /// the previous one.
     pub(super) fn note_failure(&self, error: &DialError) {
         if matches!(error, DialError::NoCommonVersion) {
             self.spoke(NO_COMMON_VERSION);
         } else if self.is_foreign() {
-            // It no longer runs, or is another one by now.
+            // The incompatible peer has stopped or was replaced.
             self.version.store(self.options.versions.newest(), Ordering::Relaxed);
         }
         if error.is_for_certificates() {
             let reason = Some(error.to_string());
             let mut known = self.mistrust.lock().unwrap_or_else(PoisonError::into_inner);
             if *known != reason {
-                tracing::warn!(to = %self.address, %error, "no connection to a peer, for a certificate");
+                tracing::warn!(to = %self.address, %error, "cannot connect to a peer: a certificate was rejected");
                 *known = reason;
             }
         }
@@ -119,7 +117,7 @@ impl Peer {
         self.version.load(Ordering::Relaxed) == NO_COMMON_VERSION
     }
 
-    /// Why there is no connection.
+    /// The error for a call that got no connection.
     fn reason(&self, reason: NotSentReason) -> CallError {
         CallError::NotSent(if self.is_foreign() { NotSentReason::NoCommonVersion } else { reason })
     }
@@ -160,7 +158,7 @@ impl Peer {
         }
     }
 
-    /// Starts the task that runs a link, until that is unused or closed.
+    /// Spawns the task that runs a link until the link is unused or closed.
     pub(super) fn spawn_keeper(self: &Arc<Self>, lane: Lane) {
         let peer = Arc::clone(self);
         self.runtime.spawn(async move { peer.link(lane).run(&peer).await });
@@ -174,7 +172,7 @@ impl Peer {
         if self.links.iter().any(|link| link.is_stalled(now, self.options.stalled_after)) {
             return Condition::Stalled;
         }
-        // One lane may stand while another was given up.
+        // One lane may be connected while another is failing.
         let failing = self.links.iter().any(Link::is_waiting);
         if failing { Condition::Failing } else { Condition::Good }
     }

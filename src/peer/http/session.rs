@@ -1,4 +1,4 @@
-//! The listening side of one connection after the upgrade: requests to the handler, answers back.
+//! The listening side of an upgraded connection: passes requests to the handler and sends its responses.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -18,7 +18,6 @@ use crate::http::wire::{Gate, Wire, WireTurn};
 use crate::transport::{BreakReason, Caller, Handler};
 use starling_tls::Standing;
 
-/// See the module.
 pub(super) struct Session {
     handler: Arc<dyn Handler>,
     caller: Caller,
@@ -42,11 +41,11 @@ pub(super) enum SessionEnd {
     Revoked,
 }
 
-/// How many of the frames that were read have been taken.
+/// Whether all buffered frames were dispatched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Taken {
     All,
-    /// There was no room for more; others may be left.
+    /// The session reached its limits, so frames may remain.
     Some,
 }
 
@@ -67,8 +66,8 @@ impl Session {
         }
     }
 
-    /// Serves until the connection ends, its certificate is revoked, or `stop` turns true and all that was begun
-    /// is answered.
+    /// Serves until the connection ends or its certificate is revoked. When `stop` turns true, finishes the requests in
+    /// progress and returns.
     pub(super) async fn run(
         self: Arc<Self>,
         mut wire: Wire,
@@ -76,7 +75,7 @@ impl Session {
         mut stop: watch::Receiver<bool>,
     ) -> SessionEnd {
         let end = self.serve(&mut wire, standing, &mut stop).await;
-        // Answers of handlers that still run are dropped from now on.
+        // From now on, the responses of running handlers are dropped.
         self.line.outbox.end(BreakReason::Closed);
         if end == SessionEnd::Drained {
             wire.close().await;
@@ -94,11 +93,11 @@ impl Session {
         let mut stop = pin!(stop.wait_for(|stop| *stop));
         let mut lost = pin!(Standing::lost_if_any(standing.clone()));
         loop {
-            // Nothing that comes later is begun, even if the connection is busy.
+            // Check on every pass, so that even a busy connection starts no request after a revocation.
             if !standing.as_mut().is_none_or(|standing| standing.holds()) {
                 return SessionEnd::Revoked;
             }
-            // Before reading: frames may have come along with the request for the upgrade.
+            // Parse before reading: frames may have arrived together with the upgrade request.
             let taken = if stopping { Ok(Taken::All) } else { self.take(wire) };
             let taken = match taken {
                 Ok(taken) => taken,
@@ -139,7 +138,7 @@ impl Session {
             && self.line.outbox.waiting_bytes() <= self.max_queue_bytes
     }
 
-    /// Takes the frames that were read, as far as there is room.
+    /// Dispatches buffered frames until the session reaches its limits.
     fn take(self: &Arc<Self>, wire: &mut Wire) -> Result<Taken, FrameError> {
         while self.has_room() {
             let Some(frame) = wire.next_frame()? else { return Ok(Taken::All) };
@@ -162,8 +161,8 @@ impl Session {
         }
     }
 
-    /// Begins to work on a request. If the handler need not wait, the answer is sent at once, without the
-    /// cost of a task and its wake-up; otherwise the handler runs to its end in a task of its own.
+    /// Starts a request. If the handler completes on its first poll, the response is sent without the cost of a task.
+    /// Otherwise the handler runs to completion in its own task.
     fn begin(self: &Arc<Self>, number: u64, request: Bytes) {
         self.active.fetch_add(1, Ordering::AcqRel);
         let handler = Arc::clone(&self.handler);
@@ -171,7 +170,7 @@ impl Session {
         let call = std::panic::catch_unwind(AssertUnwindSafe(|| handler.call(caller, request)));
         let Ok(call) = call else { return self.finish(number, None) };
         let mut call = AssertUnwindSafe(call).catch_unwind();
-        // Spawning polls it again, with the waker of its task.
+        // A no-op waker is enough: a spawned task polls the future again with its own waker.
         match call.poll_unpin(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(answer) => self.finish(number, answer.ok()),
             Poll::Pending => {
@@ -181,7 +180,7 @@ impl Session {
         }
     }
 
-    /// Sends the answer. If the handler panicked there is none, and the caller waits until its deadline.
+    /// Sends the response. If the handler panicked there is none, and the caller waits until its deadline.
     fn finish(&self, number: u64, answer: Option<Bytes>) {
         match answer {
             Some(answer) => self.push(Frame::new(FrameKind::Answer, number, answer)),
@@ -194,7 +193,7 @@ impl Session {
     fn push(&self, frame: Frame) {
         let bytes = frame.wire_bytes();
         if self.line.outbox.push_answer(frame).is_err() && !self.line.outbox.has_ended() {
-            tracing::error!(bytes, "an answer is larger than a frame may be");
+            tracing::error!(bytes, "a response exceeds the maximum frame size");
         }
     }
 }

@@ -12,19 +12,17 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
-/// A peer that is gone without a word (power, cable) is noticed on an idle connection after
-/// idle + 3 intervals.
+/// On an idle connection, a vanished peer (power loss, cut cable) is detected after this time plus 3 intervals.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
 /// How long a connection may have unacknowledged bytes; by default the kernel would keep it for 15 min.
 const USER_TIMEOUT_MS: u32 = 20_000;
 
-/// Makes small writes go out at once (with the default delay, an exchange may take 40 ms) and dead peers be
-/// noticed.
+/// Disables Nagle's algorithm, which can delay an exchange by 40 ms, and enables the detection of dead peers.
 ///
 /// # Errors
-/// Those of the system calls.
+/// A system call failed.
 pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     set_tcp_nodelay(stream, true)?;
     set_socket_keepalive(stream, true)?;
@@ -35,10 +33,10 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Listens; connections may be made from now on, though nobody accepts them yet.
+/// Starts listening. Connections wait in the backlog until they are accepted.
 ///
 /// # Errors
-/// Those of the system calls, the address added: taken, not ours, not allowed.
+/// The address is in use, not local or not permitted. The error message includes the address.
 pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     bound(address).map_err(|error| {
         io::Error::new(error.kind(), format!("peer address {address} cannot be used: {error}"))
@@ -47,7 +45,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 fn bound(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // A port in TIME_WAIT may be used again: a node restarts at once.
+    // Allow reuse of a port in TIME_WAIT, so that a node can restart at once.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)

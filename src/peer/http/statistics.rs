@@ -1,4 +1,4 @@
-//! Counters of one peer. They are read apart from each other and need not add up exactly.
+//! Counters of one peer. They are not read atomically together, so they need not add up exactly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,6 @@ use crate::http::line::Volume;
 use crate::transport::{Condition, PeerStatistics};
 use crate::{CallError, PeerAddress};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) volume: Arc<Volume>,

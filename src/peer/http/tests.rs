@@ -23,7 +23,7 @@ use crate::http::{HttpOptions, HttpTransport, PeerServer};
 use crate::{CallError, Caller, Handler, Lane, PeerAddress, Transport, Written};
 use starling_types::Release;
 
-/// Longer than anything takes, unless it hangs.
+/// A timeout that only a hang reaches.
 const LONG: Duration = Duration::from_secs(60);
 /// A request that the handler holds until the gate has a permit.
 const HELD: &[u8] = b"hold this";
@@ -45,7 +45,7 @@ enum Event {
 
 impl Echo {
     fn tell(&self, event: Event) {
-        // A test that does not look has dropped the other end.
+        // Tests that ignore events have dropped the receiver.
         let _ = self.events.send(event);
     }
 }
@@ -151,7 +151,7 @@ async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 const UPGRADE: &[u8] = b"GET /v1/peer HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\n\
     Upgrade: starling-peer/1\r\nStarling-Lane: data\r\n\r\n";
 
-/// Reads up to the end of an HTTP head.
+/// Reads up to the end of the HTTP headers.
 async fn read_head(stream: &mut TcpStream) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

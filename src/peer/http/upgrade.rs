@@ -1,4 +1,4 @@
-//! The HTTP exchange at the head of each connection, after which both sides speak frames.
+//! The HTTP upgrade that opens each connection. After it, both sides exchange frames.
 //!
 //! ```text
 //! GET /v1/peer HTTP/1.1                 HTTP/1.1 101 Switching Protocols
@@ -8,9 +8,8 @@
 //! Starling-Versions: 11-12              Starling-Version: 12
 //! ```
 //!
-//! The listening side chooses the newest version of the messages that both speak. A side that names none,
-//! as release 0.1.0, speaks version 11. If there is no common one, the answer is 426 with the versions of
-//! the listening side.
+//! The listener chooses the newest message version that both sides support. A missing version header means version 11
+//! (release 0.1.0). Without a common version, the listener responds with 426 and its own versions.
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderName, UPGRADE};
@@ -31,7 +30,7 @@ const LANE: HeaderName = HeaderName::from_static("starling-lane");
 const VERSIONS: HeaderName = HeaderName::from_static("starling-versions");
 const VERSION: HeaderName = HeaderName::from_static("starling-version");
 
-/// Asks for a connection of a lane.
+/// Builds the upgrade request for a lane.
 pub(super) fn request(
     to: &PeerAddress,
     lane: Lane,
@@ -47,18 +46,18 @@ pub(super) fn request(
         .expect("an address is a valid header value")
 }
 
-/// What the listening side says to the upgrade.
+/// The outcome of an upgrade request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Agreed {
     /// Frames follow, with messages of this version.
     On(u8),
-    /// It is a peer, and speaks only other versions.
+    /// The listener is a Starling node, but there is no common version.
     OnNone,
-    /// It is no peer.
+    /// The listener is not a Starling peer port.
     Not,
 }
 
-/// Reads the answer to the upgrade.
+/// Interprets the upgrade response.
 pub fn agreed<B>(response: &Response<B>, versions: MessageVersions) -> Agreed {
     let headers = response.headers();
     let is_peer = names_protocol(headers);
@@ -78,7 +77,7 @@ fn names_protocol(headers: &HeaderMap) -> bool {
     headers.get(UPGRADE).is_some_and(|value| value == PROTOCOL)
 }
 
-/// The listening side's answer to a request, and whether frames follow.
+/// Returns the listener's response to a request, and whether the connection is upgraded.
 pub fn answer<B>(request: &Request<B>, versions: MessageVersions) -> (Response<Full<Bytes>>, bool) {
     if request.uri().path() != PATH {
         return (refusal(StatusCode::NOT_FOUND, "nothing here but GET /v1/peer\n"), false);
@@ -93,14 +92,14 @@ pub fn answer<B>(request: &Request<B>, versions: MessageVersions) -> (Response<F
     }
     let lane = request.headers().get(LANE);
     if !lane.is_some_and(|value| Lane::ALL.iter().any(|lane| value == lane.name())) {
-        return (refusal(StatusCode::BAD_REQUEST, "Starling-Lane is control or data\n"), false);
+        return (refusal(StatusCode::BAD_REQUEST, "Starling-Lane must be control, data or background\n"), false);
     }
     let theirs = match request.headers().get(VERSIONS).map(|value| value.to_str()) {
         None => Some(MessageVersions::FIRST),
         Some(text) => text.ok().and_then(|text| text.parse().ok()),
     };
     let Some(theirs) = theirs else {
-        return (refusal(StatusCode::BAD_REQUEST, "Starling-Versions is as in 11-12\n"), false);
+        return (refusal(StatusCode::BAD_REQUEST, "Starling-Versions must be a range such as 11-12\n"), false);
     };
     let Some(version) = versions.common_with(theirs) else {
         let text = "speaks only other versions of the messages\n";
@@ -127,7 +126,7 @@ fn refusal(status: StatusCode, text: &'static str) -> Response<Full<Bytes>> {
     response
 }
 
-/// What carries an upgraded connection, and what was read beyond the HTTP head.
+/// Returns the underlying stream, and the bytes that were read past the HTTP headers.
 pub(super) fn into_stream(upgraded: Upgraded) -> (Stream, Bytes) {
     let parts = upgraded
         .downcast::<TokioIo<Stream>>()

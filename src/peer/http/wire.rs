@@ -1,9 +1,8 @@
-//! One connection after the upgrade: reads frames, writes what its outbox holds.
+//! The I/O of an upgraded connection: reads frames, and writes the frames in its outbox.
 //!
-//! Both directions are polled by one task, so an answer that was computed at once is written by the poll
-//! that read its request: no task wakes another. Whatever was queued while the socket was busy goes out in
-//! one write. Frames from other tasks are written after the tasks that are ready have run, so that they go
-//! out together; there is no delay to gather more.
+//! One task polls both directions. An immediate response is therefore written in the poll that read its request,
+//! without waking another task. Frames queued while the socket was busy go out in one write. Before writing frames from
+//! other tasks, the task yields once so that they are batched. There is no timed batching delay.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -21,37 +20,36 @@ use crate::http::line::Line;
 use crate::transport::BreakReason;
 use starling_tls::Stream;
 
-/// How much is read at once, at least.
+/// The minimum size of a new read buffer.
 const READ_BYTES: usize = 64 << 10;
-/// With less room than that, a new read buffer is begun.
+/// A new read buffer is allocated when less space than this is left.
 const MIN_ROOM_BYTES: usize = 4 << 10;
-/// Payloads up to that size are copied next to their heads: cheaper than a slice of their own.
+/// Payloads up to this size are copied next to their headers, which is cheaper than a separate I/O slice.
 const COPIED_BYTES: usize = 8 << 10;
-/// How many slices one write takes.
+/// The maximum number of slices in one vectored write.
 const SLICES: usize = 64;
 
-/// What a turn may do beyond writing. Evaluated each time the task is woken.
+/// Tells `Wire::turn` what to do besides writing. Evaluated each time the task is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gate {
     Read,
-    /// End at once: frames that were read before are still to be taken.
+    /// Return at once: buffered frames still need to be handled.
     Resume,
-    /// Leave what comes in the socket, to hold back its sender.
+    /// Do not read, to apply backpressure to the sender.
     Hold,
-    /// End as soon as everything queued is written.
+    /// Return as soon as everything queued is written.
     Stop,
 }
 
-/// What ended a turn.
+/// The reason why `Wire::turn` returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WireTurn {
     /// There may be frames to take: see [`Wire::next_frame`].
     Resumed,
-    /// The gate said stop and everything is written.
+    /// The gate returned `Stop` and everything is written.
     Stopped,
 }
 
-/// See the module.
 pub(super) struct Wire {
     stream: Stream,
     line: Arc<Line>,
@@ -61,14 +59,14 @@ pub(super) struct Wire {
     outgoing: VecDeque<Bytes>,
     gathered: BytesMut,
     batch: Vec<Frame>,
-    /// The socket took no more at the last write. When it takes bytes again, that is a sign of life.
+    /// The last write would have blocked. The next successful write counts as a sign of life from the peer.
     blocked: bool,
-    /// TLS may hold bytes back that the socket did not take.
+    /// Whether TLS may still buffer bytes that the socket has not accepted.
     is_held_back: bool,
 }
 
 impl Wire {
-    /// `read_ahead`: what was read beyond the HTTP head.
+    /// `read_ahead` holds the bytes that were read past the HTTP headers.
     pub(super) fn new(
         stream: Stream,
         read_ahead: &Bytes,
@@ -88,8 +86,7 @@ impl Wire {
         }
     }
 
-    /// Writes whatever is queued, until bytes came in or the gate says stop. Safe to drop at any
-    /// time.
+    /// Writes queued frames until bytes arrive or the gate ends the call. Cancel-safe.
     ///
     /// # Errors
     /// The connection ended.
@@ -97,7 +94,7 @@ impl Wire {
         let mut others_run = pin!(yield_now());
         let mut is_first = true;
         poll_fn(|context| {
-            // Before looking at the outbox: what is queued after this wakes the task again.
+            // Register before checking the outbox, so that a frame queued later wakes the task again.
             self.line.outbox.register(context);
             // Frames that this task has just queued, or has begun to write, are written at once.
             let is_mine = std::mem::take(&mut is_first) || !self.outgoing.is_empty();
@@ -117,10 +114,10 @@ impl Wire {
         .await
     }
 
-    /// The next frame of what was read.
+    /// Parses the next frame from the read buffer.
     ///
     /// # Errors
-    /// The bytes are no frame, and the connection has to end.
+    /// The frame is invalid, and the connection must be closed.
     pub(super) fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
         match parse(&mut self.incoming, self.max_payload)? {
             Parsed::Frame(frame) => Ok(Some(frame)),
@@ -131,8 +128,8 @@ impl Wire {
         }
     }
 
-    /// Makes room for the rest of a frame, at most doubling what has come in: a peer that only announces a
-    /// large frame gets no large buffer.
+    /// Grows the buffer for the rest of a frame, to at most twice the bytes received. A peer cannot force a large
+    /// allocation just by announcing a large frame.
     fn make_room(&mut self, size: usize) {
         let missing = size.saturating_sub(self.incoming.len());
         let room = self.incoming.capacity() - self.incoming.len();
@@ -142,12 +139,12 @@ impl Wire {
         }
     }
 
-    /// Whether nothing is left that was taken from the outbox.
+    /// Whether all queued frames have reached the socket.
     fn is_flushed(&self) -> bool {
         self.outgoing.is_empty() && !self.is_held_back && self.line.outbox.waiting_bytes() == 0
     }
 
-    /// Says that nothing more will be written.
+    /// Shuts down the write half.
     pub(super) async fn close(&mut self) {
         // The connection is given up either way.
         let _ = self.stream.shutdown().await;
@@ -167,7 +164,7 @@ impl Wire {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes as far as the socket takes it.
+    /// Writes until nothing is queued or the socket would block.
     fn poll_write(&mut self, context: &mut Context<'_>) -> Result<(), BreakReason> {
         loop {
             if self.outgoing.is_empty() && !self.gather()? {
@@ -186,7 +183,7 @@ impl Wire {
         }
     }
 
-    /// Has TLS hand all to the socket that was written so far.
+    /// Flushes the TLS buffer to the socket.
     fn push_out(&mut self, context: &mut Context<'_>) -> Result<(), BreakReason> {
         if !self.is_held_back {
             return Ok(());
@@ -224,7 +221,7 @@ impl Wire {
         }
     }
 
-    /// Turns what the outbox hands out into chunks to write. False if nothing waits.
+    /// Turns the outbox's next frames into chunks to write. Returns false if the outbox is empty.
     fn gather(&mut self) -> Result<bool, BreakReason> {
         if !self.line.outbox.take(&mut self.batch)? {
             return Ok(false);

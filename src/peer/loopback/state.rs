@@ -31,13 +31,13 @@ impl Direction {
     }
 }
 
-/// What becomes of a message when it is sent.
+/// The fate of a message, decided when it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     /// No connection.
     Refused,
     Lost,
-    /// Unless a cut swallows it meanwhile.
+    /// The message arrives, unless the link is cut while it is in transit.
     Arrives(Passage),
 }
 
@@ -45,12 +45,12 @@ pub(super) enum Route {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Passage {
     pub(super) delay: Duration,
-    /// It arrives a second time, after that time.
+    /// If set, a duplicate arrives after this delay.
     pub(super) again: Option<Duration>,
     pub(super) breaks: Option<Breaks>,
 }
 
-/// When the connection breaks under a request.
+/// The point during a call at which the connection breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Breaks {
     /// Before the request arrives.
@@ -62,7 +62,7 @@ pub(super) enum Breaks {
 /// The faults of one direction. Probabilities are from 0 to 1, for each message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Link {
-    /// Swallows everything.
+    /// Silently drops all messages.
     pub cut: bool,
     /// Refuses connections.
     pub refused: bool,
@@ -72,15 +72,15 @@ pub struct Link {
     pub loss: f64,
     /// The probability of travelling for a time of [`Link::late_by`] instead.
     pub late: f64,
-    /// How long late ones travel; may be beyond every timeout.
+    /// The delay of late messages. It may exceed every timeout.
     pub late_by: RangeInclusive<Duration>,
     /// The probability of arriving twice.
     pub duplication: f64,
-    /// How long after the first the second arrives.
+    /// The delay between a message and its duplicate.
     pub again_after: RangeInclusive<Duration>,
     /// The probability that the connection breaks before a request reaches its peer.
     pub break_before: f64,
-    /// The probability that it breaks after the peer has handled the request.
+    /// The probability that the connection breaks after the peer has handled a request.
     pub break_after: f64,
 }
 
@@ -103,7 +103,7 @@ impl Default for Link {
 }
 
 impl Link {
-    /// Draws what becomes of one message.
+    /// Randomly decides the fate of one message.
     fn pass(&self, random: &mut StdRng) -> Route {
         let mut happens = |probability: f64| probability > 0.0 && random.random_bool(probability);
         if happens(self.loss) {
@@ -122,7 +122,7 @@ impl Link {
     }
 }
 
-/// A time of the range; draws nothing where there is no choice.
+/// Picks a duration from `range`. Draws no random number if the range has only one value.
 fn within(range: &RangeInclusive<Duration>, random: &mut StdRng) -> Duration {
     let (least, most) = (*range.start(), *range.end());
     let spread = most.saturating_sub(least);
@@ -130,26 +130,25 @@ fn within(range: &RangeInclusive<Duration>, random: &mut StdRng) -> Duration {
     least + spread.mul_f64(share)
 }
 
-/// An event that a witness is told of.
+/// A network event, as reported to the witness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Happening {
-    /// A request or a one-way message set out.
+    /// A request or a one-way message was sent.
     Sent,
-    /// It set out and will not arrive.
+    /// A message was sent and will not arrive.
     Lost,
-    /// There was no connection to send it on.
+    /// A message was not sent, because the connection was refused.
     Refused,
-    /// It arrived.
     Arrived,
-    /// The answer to a request arrived.
+    /// The response to a request arrived.
     Answered,
-    /// A request or its answer was swallowed on the way.
+    /// A request or its response was dropped in transit.
     Swallowed,
-    /// The connection broke under a request.
+    /// The connection broke during a call.
     Broken,
 }
 
-/// Told of everything that happens on the network, in order.
+/// An observer that is called for every network event, in order.
 pub type Witness = Arc<dyn Fn(&PeerAddress, &PeerAddress, Happening, &[u8]) + Send + Sync>;
 
 /// The counters of one direction, and its calls in flight.
@@ -164,13 +163,13 @@ struct Figures {
     /// The last attempt was refused.
     refused: bool,
     refusals: u64,
-    /// The latest of: the last answer, the first call in flight.
+    /// The time of the last response or of the first call in flight, whichever is later.
     quiet_since: Option<Instant>,
-    /// Told when the calls in flight break.
+    /// Notified when the calls in flight break.
     breaks: Arc<Notify>,
 }
 
-/// One attachment of a node; a later one to the same address is another process.
+/// Identifies a simulated process. Attaching to the same address again creates a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Attachment(u64);
 
@@ -180,7 +179,6 @@ struct Attached {
     attachment: Attachment,
 }
 
-/// See the module.
 pub(super) struct NetworkState {
     nodes: BTreeMap<PeerAddress, Attached>,
     attachments: u64,
@@ -281,12 +279,12 @@ impl NetworkState {
     }
 
     fn is_refused(&self, direction: &Direction) -> bool {
-        // Whether somebody listens behind a cut cannot be known.
+        // Across a cut link, the sender cannot tell that nobody is listening.
         let absent = !self.nodes.contains_key(&direction.to) && !self.is_cut(direction);
         absent || self.faults.get(direction).is_some_and(|faults| faults.refused)
     }
 
-    /// Decides on a message that is sent now.
+    /// Decides the fate of a message that is sent now.
     pub(super) fn route(&mut self, direction: &Direction) -> Route {
         if self.is_refused(direction) {
             return Route::Refused;
@@ -303,12 +301,12 @@ impl NetworkState {
         (!self.is_cut(direction)).then(|| Arc::clone(&attached.handler))
     }
 
-    /// What the node at an address speaks; `None` without one.
+    /// The protocol versions of the node at `address`, if one is attached.
     pub(super) fn versions(&self, address: &PeerAddress) -> Option<MessageVersions> {
         self.nodes.get(address).map(|attached| attached.versions)
     }
 
-    /// Which attachment has an address now.
+    /// The process that is currently attached at `address`.
     pub(super) fn attachment(&self, address: &PeerAddress) -> Option<Attachment> {
         self.nodes.get(address).map(|attached| attached.attachment)
     }

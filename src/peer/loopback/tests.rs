@@ -14,7 +14,7 @@ use crate::{
 };
 use starling_types::Release;
 
-/// Echoes after a pause; tells what came in.
+/// Echoes after a pause, and reports each message received.
 struct Echo {
     pause: Duration,
     seen: mpsc::UnboundedSender<Bytes>,
@@ -79,7 +79,7 @@ async fn calls_are_answered_and_messages_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_swallows_silently_until_it_heals() {
+async fn a_cut_link_drops_messages_until_it_heals() {
     let mut pair = pair(Duration::ZERO);
     pair.network.cut(&pair.a, &pair.b);
     let began = Instant::now();
@@ -91,7 +91,7 @@ async fn a_cut_swallows_silently_until_it_heals() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_of_the_way_back_loses_the_answer_only() {
+async fn a_cut_return_path_loses_only_the_response() {
     let mut pair = pair(Duration::ZERO);
     pair.network.cut(&pair.b, &pair.a);
     assert_eq!(pair.call().await, Err(CallError::TimedOut));
@@ -112,7 +112,7 @@ async fn an_isolated_node_reaches_nobody_but_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn absent_and_refusing_nodes_are_told_at_once() {
+async fn calls_to_absent_or_refusing_nodes_fail_at_once() {
     let pair = pair(Duration::ZERO);
     let began = Instant::now();
     pair.network.refuse(&pair.a, &pair.b);

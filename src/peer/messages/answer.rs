@@ -1,4 +1,4 @@
-//! What nodes answer.
+//! Responses to peer requests.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use super::{
     Newcomer, Packed, Page, Progress, PurgeNumbers, Refusal, Reply, Status,
 };
 
-/// What a node answers.
+/// A successful response. Each variant names the request that it responds to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Answer {
     /// To [`Part::Record`](super::Part::Record): the record, `None` if there is none, and the purge number
@@ -38,12 +38,11 @@ pub enum Answer {
     /// To [`Request::Take`](super::Request::Take).
     Taken(Option<Carried>),
     /// To [`Request::Roots`](super::Request::Roots), [`Request::Branches`](super::Request::Branches) and
-    /// [`Request::Leaves`](super::Request::Leaves): the places that differ, for each list that was sent.
+    /// [`Request::Leaves`](super::Request::Leaves): for each list of hashes sent, the indexes that differ.
     Differing(Vec<Vec<u32>>),
     /// To [`Request::Keys`](super::Request::Keys): for each vnode in turn.
     Keys(Vec<Result<KeysAnswer, Refusal>>),
-    /// To [`Request::Deliver`](super::Request::Deliver): for each vnode in turn, what [`Answer::Pushed`]
-    /// holds for one.
+    /// To [`Request::Deliver`](super::Request::Deliver): one result per vnode, as in [`Answer::Pushed`].
     Delivered(Vec<Result<Vec<Option<Carried>>, Refusal>>),
     /// To [`Request::Push`](super::Request::Push): for each record, the merged one, if it differs from the
     /// one sent.
@@ -62,16 +61,16 @@ pub enum Answer {
     Progress(Box<Progress>),
     /// To [`Request::Describe`](super::Request::Describe).
     Candidate(Box<Candidate>),
-    /// To [`Request::Apply`](super::Request::Apply): begun, or a sentence that says why not.
+    /// To [`Request::Apply`](super::Request::Apply): the transition has started, or an error message.
     Applied(Result<(), String>),
-    /// To [`Request::Recover`](super::Request::Recover): kept, or a sentence that says why not.
+    /// To [`Request::Recover`](super::Request::Recover): the state is stored, or an error message.
     Recovering(Result<(), String>),
     /// To [`Request::Digests`](super::Request::Digests).
     Digests(DigestPage),
     /// To [`Request::Fetch`](super::Request::Fetch): the records of the first keys that were asked for; the
     /// others did not fit.
     Fetched {
-        /// For each, its record, if there is one.
+        /// One entry per key. `None` if the key has no record.
         records: Vec<Option<Carried>>,
     },
     /// To [`Request::SameRoots`](super::Request::SameRoots), for each vnode in turn; `None` if its root
@@ -95,13 +94,14 @@ pub enum Answer {
     Minted(Box<Minted>),
     /// To [`Request::Batch`](super::Request::Batch), for each request in turn. Since version 12.
     Batch(Vec<Packed<Reply>>),
-    /// To [`Request::List`](super::Request::List), for the first of the vnodes; the others were not looked at.
-    /// Since version 12.
+    /// To [`Request::List`](super::Request::List): one page per vnode, in order. Trailing vnodes that were not read are
+    /// omitted. Since version 12.
     Listed(Vec<Result<ListedPage, Refusal>>),
-    /// To [`Request::Holdings`](super::Request::Holdings); `None`: nothing. Since version 12.
+    /// To [`Request::Holdings`](super::Request::Holdings): `None` if the node has no data of the bucket. Since version
+    /// 12.
     Holdings(Option<Holdings>),
-    /// To [`Request::Turn`](super::Request::Turn): it has come, and this is what [`Answer::Heads`] would hold, or why
-    /// that can't be told. `None`: another write has its turn. Since version 12.
+    /// To [`Request::Turn`](super::Request::Turn): `None` if another write has the turn. Otherwise the turn is granted,
+    /// with the heads as in [`Answer::Heads`] or the reason why they can't be read. Since version 12.
     Turn(Option<Result<Option<Bytes>, Refusal>>),
     /// To [`Request::Status`](super::Request::Status). Since version 12.
     Status(Box<Status>),
@@ -117,8 +117,8 @@ pub enum Answer {
     Census(Vec<(starling_types::Bucket, super::BucketCount)>),
     /// To [`Request::Exact`](super::Request::Exact). Since version 13.
     Exact(Box<ExactAnswer>),
-    /// To [`Request::Witness`](super::Request::Witness): the witness of the present moment, or `None` if the disk has
-    /// gone back. Since version 14.
+    /// To [`Request::Witness`](super::Request::Witness): the current witness, or `None` if the disk was rolled back.
+    /// Since version 14.
     Witness(Option<starling_protocol::changes::Witness>),
     /// To [`Request::Dropped`](super::Request::Dropped): the greatest revision that the bucket may have given out, or
     /// `None` if the node has not confirmed. Since version 14.
@@ -136,89 +136,82 @@ pub enum Answer {
 /// A node's keys in some leaves of a vnode.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeysOfVnode {
-    /// Which vnode.
     pub vnode: VnodeId,
-    /// Which leaves.
     pub leaves: Vec<LeafIndex>,
-    /// Its keys in them, with their digests.
+    /// The keys in these leaves, with their digests.
     pub entries: Vec<(KeyPath, u64)>,
 }
 
-/// What has to be exchanged of some keys.
+/// The records that two replicas have to exchange.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct KeysAnswer {
-    /// Send these: they are missing here, or differ.
+    /// Keys that the requester should send: the responder lacks them or has different records.
     pub wanted: Vec<KeyPath>,
-    /// Take these: they are missing there, or differ.
+    /// Records that the requester should merge: it lacks them or has different ones.
     pub records: Vec<(KeyPath, Carried)>,
-    /// Not all fitted into the answer: ask again.
+    /// The response was truncated, so the requester should ask again.
     pub has_more: bool,
 }
 
-/// What a node has done about a [`PurgeOrder`](super::PurgeOrder).
+/// The result of a [`PurgeOrder`](super::PurgeOrder).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PurgeAnswer {
     /// For each key in turn, whether it was confirmed or done.
     Keys(Vec<bool>),
-    /// Whether it has promised that number; if not, the highest one that it has promised.
+    /// `Ok` if the node has promised the number. Otherwise its highest promised number.
     Promised(Result<(), PurgeNumber>),
-    /// Whether it was done, or is confirmed.
+    /// Whether the step was done or confirmed.
     Done(bool),
 }
 
 /// Some of the digests of a vnode's records.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DigestPage {
-    /// In the order of the vnode's leaves, and of the keys in them.
+    /// Ordered by leaf, then by key.
     pub entries: Vec<(KeyPath, u64)>,
-    /// Go on behind this key; `None`: the vnode ends here.
+    /// The key to resume after. `None` at the end of the vnode.
     pub next: Option<KeyPath>,
-    /// The purge number under which they were read.
+    /// The purge number under which the digests were read.
     pub purge: PurgeNumber,
     /// The highest purge number that was promised.
     pub promised: PurgeNumber,
 }
 
-/// A replica's answer about a vnode that has the root it was asked for.
+/// The state of a vnode whose root matches the requester's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SameRoot {
-    /// Its purge number.
     pub purge: PurgeNumber,
     /// The highest purge number that was promised.
     pub promised: PurgeNumber,
-    /// Whether it may hold husks, which are in no tree.
+    /// Whether the vnode may hold husks, which the hash tree does not cover.
     pub may_have_husks: bool,
 }
 
-/// Why a forwarded write was not done, and whether it was begun.
+/// The failure of a forwarded write.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WriteFailure {
-    /// What to tell the client.
+    /// The error for the client.
     pub error: Box<OperationError>,
     /// Nothing was minted: another replica may be asked.
     pub is_unbegun: bool,
 }
 
-/// What a replica holds of a key.
+/// A description of one replica's copy of a key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Held {
-    /// Whether it may lack acknowledged data.
+    /// Whether the replica may lack acknowledged data.
     pub is_incomplete: bool,
-    /// Its versions.
     pub versions: Vec<HeldVersion>,
-    /// The leaf of the vnode's hash tree in which the key lies.
+    /// The hash of the key's leaf in the vnode's hash tree.
     pub leaf_hash: u64,
 }
 
 /// One version of [`Held`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HeldVersion {
-    /// Which.
     pub dot: Dot,
-    /// Whether it is a tombstone.
     pub is_deleted: bool,
-    /// The size of its value.
     pub value_bytes: u64,
-    /// When it was written.
+    /// The time of the write.
     pub stamp: HlcStamp,
 }

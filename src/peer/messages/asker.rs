@@ -1,25 +1,25 @@
-//! Who may ask what: the one table of it.
+//! The authorization table for peer requests.
 //!
-//! It counts where connections prove who sends a request, which those with TLS do. Without TLS, whoever reaches
-//! the peer port may ask everything.
+//! It applies only with TLS, which authenticates the sender. Without TLS, anyone who reaches the peer port may send any
+//! request.
 
 use super::{Request, UpgradeAsk};
 use starling_protocol::cluster::Change;
 use starling_types::NodeId;
 
-/// Who may ask something of a node.
+/// The senders that are allowed to make a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asker {
-    /// Any node with a certificate of the cluster's authority: it greets, forms the cluster, or wants to join it.
+    /// Any node with a certificate from the cluster's certificate authority. Used to greet, form a cluster or join.
     AnyNode,
-    /// A node of the cluster, also if it works with another cluster state than the receiver.
+    /// A cluster member, even if its cluster state differs from the receiver's.
     MemberInAnyState,
-    /// A node of the cluster that works with the same state.
+    /// A cluster member with the same cluster state as the receiver.
     Member,
 }
 
 impl Request {
-    /// Who may ask this.
+    /// The senders that may make this request.
     pub const fn asker(&self) -> Asker {
         match self {
             Self::State
@@ -78,7 +78,7 @@ impl Request {
     }
 }
 
-/// Whether a change takes this node in, or back, and does nothing else: all that a node may ask for itself.
+/// Whether `change` only joins or rejoins the node `id`. A node may request nothing else on its own behalf.
 pub fn only_joins(change: &Change, id: &NodeId) -> bool {
     let Change { join, leave, replace, dead, weight, zone, buckets, accept_loss } = change;
     let is_joining = join.iter().all(|joiner| joiner.id == *id)

@@ -2,12 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The keys of a bucket that have a value, in some vnodes.
+/// Counts a bucket's live keys in some vnodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketCount {
-    /// How many there are.
     pub keys: u64,
-    /// The size of their values.
+    /// The total size of the values.
     pub bytes: u64,
     /// Only some of the vnodes were counted.
     pub is_estimated: bool,

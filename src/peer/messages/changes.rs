@@ -1,4 +1,4 @@
-//! What nodes ask each other for readers that follow a bucket or wait for a key.
+//! Peer messages for readers that follow a bucket's changes or wait for a key.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,31 +6,28 @@ use serde::{Deserialize, Serialize};
 use starling_protocol::changes::{ChangeStamp, HeldKey, ListedChanges};
 use starling_types::{Bucket, Key, KeyPath, ReplicationFactor, VnodeId};
 
-/// A question about changes.
+/// A request about changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ChangesAsk {
-    /// Where does a new reader begin in your list? Answered with a list without entries.
+    /// Asks where a new reader starts in the receiver's change list. The response is a list without entries.
     Begin(Bucket),
-    /// Which entries follow a stamp?
+    /// Lists the entries after a stamp.
     List {
-        /// In which bucket's list.
         bucket: Bucket,
         /// The list was read up to here.
         after: ChangeStamp,
         /// Only keys that begin with this.
         prefix: Bytes,
-        /// At most so many entries.
+        /// The maximum number of entries.
         most: u32,
     },
-    /// What do you hold of these keys, and since when?
+    /// Asks for the receiver's state of these keys, and when each last changed.
     Look(Bucket, Vec<(VnodeId, Key)>),
-    /// Answer once your list goes beyond this stamp, or shortly before the deadline.
+    /// Waits until the receiver's list passes this stamp, or until shortly before the deadline.
     Wait(Bucket, ChangeStamp),
-    /// Answer once you hold other versions of a key, or shortly before the deadline.
+    /// Waits until the receiver has different versions of a key, or until shortly before the deadline.
     WaitForKey {
-        /// Which key.
         path: KeyPath,
-        /// In which table's vnode.
         table: ReplicationFactor,
         /// Names the versions that the sender knows, as an ETag does.
         versions: u128,
@@ -38,7 +35,7 @@ pub enum ChangesAsk {
 }
 
 impl ChangesAsk {
-    /// The label in metrics. Calls that wait have their own, because their times say nothing about the peer.
+    /// The metrics label. Waiting calls have a separate label, because their latency says nothing about the peer.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Begin(_) | Self::List { .. } | Self::Look(..) => "changes",

@@ -29,7 +29,7 @@ const STRAIN_SINCE: u8 = 14;
 /// The first version that has marks.
 const MARKS_SINCE: u8 = 13;
 
-/// What may be said beside a message. The first version can't say any of it.
+/// Optional metadata sent with a message. The first protocol version can't carry any of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Aside {
     /// The sender's time, in ms since 1970.
@@ -40,13 +40,14 @@ pub struct Aside {
     pub mark: Option<Mark>,
     /// The sender's data directory, where the message does not name it.
     pub sender: Option<DataIncarnation>,
-    /// In a response to background work: how much the sender's clients suffer, in per cent. `None` without clients.
+    /// In a response to background work: the strain on the sender's client requests, in per cent. `None` without
+    /// clients.
     pub strain: Option<u8>,
 }
 
 impl Aside {
-    /// Appends the fields as [`Tagged`](starling_protocol::tagged::Tagged) would write them. Every message has some, so
-    /// this allocates nothing.
+    /// Appends the fields in the format of [`Tagged`](starling_protocol::tagged::Tagged). Avoids allocating, because it
+    /// runs for every message.
     fn write(self, version: u8, bytes: &mut Vec<u8>) {
         let count = bytes.len();
         bytes.push(0);
@@ -74,7 +75,7 @@ impl Aside {
         }
     }
 
-    /// Reads tagged fields, and skips unknown ones. `None` if the bytes are anything else.
+    /// Reads tagged fields, and skips unknown ones. `None` if the bytes are malformed.
     fn read(bytes: &[u8]) -> Option<Self> {
         let (count, mut rest) = postcard::take_from_bytes::<usize>(bytes).ok()?;
         let mut aside = Self::default();
@@ -94,20 +95,20 @@ impl Aside {
     }
 }
 
-/// A message that the version in question has no words for. Nothing was sent.
+/// The message can't be encoded in this protocol version. Nothing was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("version {0} of the peer protocol can't say this")]
+#[error("version {0} of the peer protocol can't encode this message")]
 pub struct Unsayable(pub u8);
 
-/// Most messages are no longer, if they carry no records.
+/// Most messages without records fit into this size.
 const USUAL_BYTES: usize = 128;
 
-/// A message whose kinds have become more.
+/// A message type that may gain variants in later protocol versions.
 pub trait Versioned {
-    /// The first version that can say this.
+    /// The first version that can encode this message.
     fn since(&self) -> u8;
 
-    /// About how long it is when it is written. A message that is longer is only slower to write.
+    /// The estimated encoded size. An underestimate only makes encoding slower.
     fn length(&self) -> usize {
         USUAL_BYTES
     }
@@ -231,15 +232,15 @@ impl Versioned for Gossip {
     }
 }
 
-/// Writes a message in a version.
+/// Encodes a message in the given protocol version.
 ///
 /// # Errors
-/// [`Unsayable`] if it came only with a later version.
+/// [`Unsayable`] if the message needs a later version.
 pub fn encode<T: Serialize + Versioned>(message: &T, version: u8) -> Result<Bytes, Unsayable> {
     encode_with(message, version, Aside::default())
 }
 
-/// Writes a message in a version, and what is said beside it.
+/// Encodes a message and its metadata in the given protocol version.
 ///
 /// # Errors
 /// As [`encode`].
@@ -291,7 +292,7 @@ impl Flavor for Appending {
 /// Reads a message in any version that this node speaks; never panics, whatever the bytes.
 ///
 /// # Errors
-/// [`Refusal::Version`] of another version, [`Refusal::Malformed`] for anything else that is wrong.
+/// [`Refusal::Version`] for an unsupported version, [`Refusal::Malformed`] for any other invalid input.
 pub fn decode<T: DeserializeOwned + Versioned>(
     bytes: &[u8],
     spoken: MessageVersions,
@@ -299,7 +300,7 @@ pub fn decode<T: DeserializeOwned + Versioned>(
     decode_with(bytes, spoken).map(|(message, _)| message)
 }
 
-/// Reads a message, and what is said beside it.
+/// Decodes a message and its metadata.
 ///
 /// # Errors
 /// As [`decode`].

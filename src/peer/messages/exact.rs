@@ -1,4 +1,4 @@
-//! What nodes ask one another about exact buckets. Since version 13.
+//! Peer messages about exact buckets. Since version 13.
 
 use std::collections::BTreeSet;
 
@@ -14,37 +14,35 @@ use starling_protocol::exact::{
 use starling_protocol::operation::Acks;
 use starling_types::{Bucket, Key, KeyRange, Order};
 
-/// A request about the group that a bucket has in the sender's cluster state.
+/// A request about a bucket's group, as the sender's cluster state defines it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExactRequest {
-    /// Which bucket.
     pub bucket: Bucket,
-    /// What the sender asks.
     pub ask: ExactAsk,
 }
 
-/// What a node asks about a group.
+/// The kinds of requests about a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ExactAsk {
     /// A packet for the receiver's member.
     Packet(Packet),
-    /// What is your part in the group? A sender that should be a member names its id, for the leader.
+    /// Asks for the receiver's role in the group. A sender that should be a member includes its id, for the leader.
     Survey(Option<MemberId>),
-    /// A page of your state, for this member.
+    /// Reads a page of the receiver's state, to be copied to the given member.
     Copy(MemberId, Option<CopyCursor>),
-    /// Append this to the log, if you lead.
+    /// Asks the leader to append a transaction to the log.
     Transact(Transaction),
-    /// Read this, if you lead and are sure of your majority.
+    /// Reads from the leader, which must be sure that it still has a majority.
     Read(ExactQuery),
-    /// Read this from your state, however old it is.
+    /// Reads from the receiver's state, however stale.
     ReadStale(ExactQuery),
-    /// Respond once your state has a later revision than this one.
+    /// Waits until the receiver's state has a later revision than this one.
     Wait(u64),
-    /// Pass this on to your leader, which the sender does not reach. Since version 14.
+    /// Asks the receiver to forward a request to its leader, which the sender can't reach. Since version 14.
     Relay(Relayed),
 }
 
-/// A request that a member passes on once.
+/// A request that a member forwards to the leader, over one hop at most.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Relayed {
     /// As [`ExactAsk::Transact`].
@@ -62,7 +60,7 @@ impl From<Relayed> for ExactAsk {
     }
 }
 
-/// Where a copy goes on.
+/// The point at which a copy resumes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CopyCursor {
     /// Names the snapshot that the earlier pages came from.
@@ -74,11 +72,10 @@ pub struct CopyCursor {
 /// A read of an exact bucket.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExactQuery {
-    /// Which keys.
     pub keys: QueriedKeys,
-    /// At most so many.
+    /// The maximum number of keys.
     pub limit: u32,
-    /// Otherwise values come with empty bodies.
+    /// If false, values are returned with empty bodies.
     pub with_bodies: bool,
 }
 
@@ -89,7 +86,7 @@ pub enum QueriedKeys {
     One(Key),
     /// The keys with values in a range, all at one moment.
     Range(KeyRange, Order),
-    /// The keys with a prefix that have changed behind a revision, in the order of their changes.
+    /// The keys with a prefix that have changed after a revision, in the order of their changes.
     Changed(u64, Bytes),
     /// These keys, all at one moment. The page is cut short if their values are too large. Since version 14.
     Each(Vec<Key>),
@@ -97,10 +94,9 @@ pub enum QueriedKeys {
     Indexed(IndexRange),
 }
 
-/// What a query found.
+/// The result of a query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ExactPage {
-    /// The keys.
     pub keys: Vec<(Key, KeyState)>,
     /// Whether the query has further keys.
     pub has_more: bool,
@@ -108,27 +104,27 @@ pub struct ExactPage {
     pub read_to: u64,
     /// A revision that the member had applied before it read. Release 0.3.0 sets both revisions only for changes.
     pub revision: u64,
-    /// For changes: the list lacks no deletion behind this revision.
+    /// For changes: the list has every deletion after this revision.
     pub complete_after: u64,
-    /// For an index. It is sent beside the other fields, in [`ExactAnswer::Indexed`].
+    /// Set for an index query. Serialized separately, in [`ExactAnswer::Indexed`].
     #[serde(skip)]
     pub index_end: Option<IndexPageEnd>,
 }
 
-/// What a node responds about a group.
+/// The response to a request about a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ExactAnswer {
-    /// It is done, and there is nothing to tell.
+    /// An acknowledgement without data.
     Taken,
     /// To [`ExactAsk::Survey`]; `None` from a node that has no part in the group.
     Seat(Option<SeatReport>),
-    /// To [`ExactAsk::Copy`]: rows without the group in their keys, and where to go on.
+    /// To [`ExactAsk::Copy`]: rows without the group in their keys, and the cursor of the next page.
     Rows(Vec<(Bytes, Bytes)>, Option<CopyCursor>),
     /// To [`ExactAsk::Transact`].
     Ended(TransactionOutcome),
     /// To a read.
     Found(ExactPage),
-    /// This node can't do it now. Ask the leader, if one is named, or another member.
+    /// This node can't serve the request now. Retry at the leader, if one is named, or at another member.
     Elsewhere(Option<MemberId>),
     /// The transaction is in this node's log, and may or may not be committed. Ask again.
     Undecided,
@@ -149,7 +145,7 @@ pub enum ExactAnswer {
 }
 
 impl ExactAnswer {
-    /// The first version of the peer protocol that can say this.
+    /// The first protocol version that can encode this response.
     pub(super) const fn since(&self) -> u8 {
         match self {
             Self::Stored(..)
@@ -212,7 +208,7 @@ impl ExactAnswer {
 }
 
 impl ExactPage {
-    /// The length of its values, in bytes.
+    /// The total size of the page's values.
     pub fn value_bytes(&self) -> usize {
         self.keys.iter().filter_map(|(_, it)| it.value.as_ref()).map(|it| it.body.len()).sum()
     }
@@ -221,13 +217,11 @@ impl ExactPage {
 /// A running member's report on its group, for the cluster's status. Since version 14.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
-    /// Which bucket.
     pub bucket: Bucket,
     /// The generation that the member belongs to.
     pub generation: u32,
-    /// Its id.
     pub id: MemberId,
-    /// The last entry that it has applied.
+    /// The last entry that the member has applied.
     pub applied: LogPosition,
     /// The members as of that entry.
     pub members: GroupMembers,
@@ -235,13 +229,13 @@ pub struct MemberReport {
     pub lagging: BTreeSet<MemberId>,
     /// From a leader: it refuses writes, because too few members have the bucket.
     pub lacks_copies: bool,
-    /// It has committed other writes than the leader.
+    /// The member's committed writes differ from the leader's.
     pub differs: bool,
     /// The copies between which an operator has to choose.
     pub offers: Vec<CopyOffer>,
 }
 
-/// What is unfinished in a node's part in a group.
+/// A problem or pending work that a node reports about a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ExactTrouble {
     /// The group has lost its majority, or its members differ. An operator has to accept that writes may be lost.
@@ -253,16 +247,16 @@ pub enum ExactTrouble {
     /// The node should be a member, and has no state yet.
     #[error("it is being copied")]
     Joining,
-    /// The voters are not yet those that the ring wants.
+    /// The voters do not match the ring yet.
     #[error("its members are being changed")]
     Changing,
-    /// The node should be no member, and still has its copy.
+    /// The node should no longer be a member, but still has its copy.
     #[error("a former member still has its copy")]
     Leaving,
 }
 
 impl ExactAsk {
-    /// The metric's label, and which lane it takes. Heartbeats and votes must not wait behind large values.
+    /// The request's metrics label and lane. Heartbeats and votes must not wait behind large values.
     pub fn kind(&self) -> (&'static str, Lane) {
         match self {
             Self::Packet(packet) if packet.is_of_the_log() => ("exact-log", Lane::Data),
@@ -276,7 +270,7 @@ impl ExactAsk {
         }
     }
 
-    /// The first version of the peer protocol that can say this.
+    /// The first protocol version that can encode this request.
     pub(super) fn since(&self) -> u8 {
         let is_edit = |it: &KeyOperation| matches!(it.action, KeyAction::Edit { .. });
         match self {
@@ -290,7 +284,7 @@ impl ExactAsk {
         }
     }
 
-    /// The same request for a member that is to pass it on; `None` if any member can do it.
+    /// Wraps the request for forwarding to the leader. `None` if any member can serve it.
     pub fn relayed(&self) -> Option<Self> {
         match self {
             Self::Transact(transaction) => {
@@ -301,7 +295,7 @@ impl ExactAsk {
         }
     }
 
-    /// The length of the values in it, in bytes.
+    /// The total size of the request's values.
     pub fn value_bytes(&self) -> usize {
         let of = |action: &KeyAction| match action {
             KeyAction::Put(value, _) => value.body.len(),

@@ -10,10 +10,9 @@ use starling_types::{ClusterId, DataIncarnation, Epoch, RecoveryNumber};
 
 /// A value with an encoding of fixed length.
 pub(super) trait Fixed: Sized {
-    /// The encoded value.
     fn to_bytes(&self) -> SmallVec<[u8; 48]>;
 
-    /// The reverse of [`Fixed::to_bytes`]; `None` for bytes that it never returns.
+    /// The inverse of [`Fixed::to_bytes`]. `None` for invalid bytes.
     fn from_bytes(bytes: &[u8]) -> Option<Self>;
 }
 
@@ -87,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_comes_back_and_nothing_else_is_taken() {
+    fn values_round_trip_and_invalid_bytes_are_rejected() {
         let incarnation = DataIncarnation::new(u128::MAX - 5);
         let stamp = StateStamp {
             cluster: ClusterId::new(1 << 100),

@@ -1,20 +1,20 @@
-//! What a node holds of a bucket.
+//! A summary of the data that a node stores for a bucket.
 
 use serde::{Deserialize, Serialize};
 
-/// What a node holds of a bucket: at least one record or hint.
+/// Reported by a node that has at least one record or hint of the bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {
     /// There are values, or records that can't be read.
     pub has_values: bool,
-    /// Writes are kept for other nodes.
+    /// The node stores hints for other nodes.
     pub has_hints: bool,
-    /// How long deleted keys stay at least, in milliseconds.
+    /// The minimum time until deleted keys can be purged.
     pub grace_left_ms: u64,
 }
 
 impl Holdings {
-    /// What two nodes hold together.
+    /// Combines the holdings of two nodes.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {

@@ -7,21 +7,20 @@ use super::VnodeSet;
 use starling_protocol::index::{BuildState, IndexId, RowPage, key_at};
 use starling_types::{Bucket, Key, KeyRange, Order};
 
-/// A question about indexes.
+/// A request about indexes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum IndexAsk {
-    /// Which rows do you have at the start of a range, in this ordinary bucket? At most so many positions.
+    /// Reads the first rows of a range in an ordinary bucket, up to the given number of positions.
     Rows(Bucket, IndexRange, u32),
-    /// How far are your builds?
+    /// Asks for the progress of the receiver's index builds.
     Builds,
 }
 
 /// The part of an index that a page reads.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct IndexRange {
-    /// The index.
     pub id: IndexId,
-    /// The positions that are left.
+    /// The positions that remain to be read.
     pub positions: KeyRange,
     /// The end at which the page begins.
     pub order: Order,
@@ -48,10 +47,9 @@ pub enum IndexAnswer {
     Builds(Vec<BuildReport>),
 }
 
-/// The indexes that a node has of one bucket. Of an exact bucket, these are the indexes that its member has applied.
+/// A node's indexes of one bucket. For an exact bucket, these are the indexes that the node's member has applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildReport {
-    /// The bucket.
     pub bucket: Bucket,
     /// Each index with its state.
     pub indexes: Vec<(IndexId, BuildState)>,

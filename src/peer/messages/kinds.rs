@@ -4,7 +4,7 @@ use super::Request;
 use crate::Lane;
 
 impl Request {
-    /// The metric's label, and which lane it takes.
+    /// The request's metrics label and lane.
     pub fn kind(&self) -> (&'static str, Lane) {
         match self {
             Self::Read { .. } => ("read", Lane::Data),

@@ -1,4 +1,4 @@
-//! What is asked of a replica for a listing.
+//! The request that a listing sends to a replica.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,18 +7,16 @@ use starling_types::{Bucket, KeyRange, Order, VnodeId};
 
 /// Asks for a bucket's records in some vnodes.
 ///
-/// A single vnode with [`Part::Heads`] asks for checkpoints in the deleted records with which its range begins, instead of
-/// records ([`starling_protocol::listing::Checkpoint`]). Release 0.2.0 answers that with digests of records, in which no
-/// checkpoint is found.
+/// A single vnode with [`Part::Heads`] is a special case. It requests checkpoints
+/// ([`starling_protocol::listing::Checkpoint`]) within the run of deleted records at the start of the range. Release
+/// 0.2.0 responds with record digests instead, which yield no checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAsk {
-    /// Which bucket.
     pub bucket: Bucket,
-    /// Which keys of it.
     pub range: KeyRange,
-    /// In which order, within each vnode.
+    /// The key order within each vnode.
     pub order: Order,
-    /// Which vnodes, and how much of their records.
+    /// The vnodes to list, each with the part of the records to return.
     pub vnodes: Vec<(VnodeId, Part)>,
     /// At most this many records of all vnodes together.
     pub max_records: u32,

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::encoding::append;
 use super::{Refusal, Versioned};
 
-/// A message that is decoded only when it is opened. So no message can hold others to any depth, which would take a
-/// receiver's whole stack.
+/// A nested message that is decoded on demand, so that deep nesting cannot overflow the receiver's stack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent, bound = "")]
 pub struct Packed<T> {
@@ -19,11 +18,11 @@ pub struct Packed<T> {
     kind: PhantomData<fn() -> T>,
 }
 
-/// What an encoded message takes within another one, beside its own bytes.
+/// The space allowed for a nested message's length prefix.
 const LENGTH_BYTES: usize = 4;
 
 impl<T> Packed<T> {
-    /// How long it is.
+    /// The encoded size, including the length prefix.
     pub fn length(&self) -> usize {
         self.bytes.len() + LENGTH_BYTES
     }
@@ -36,7 +35,7 @@ impl<T: Serialize + DeserializeOwned + Versioned> Packed<T> {
         Self { bytes: bytes.into(), kind: PhantomData }
     }
 
-    /// Decodes it.
+    /// Decodes the message.
     ///
     /// # Errors
     /// [`Refusal::Malformed`].

@@ -1,4 +1,4 @@
-//! Why a node does not do what it was asked.
+//! The reasons for which a node rejects a peer's request.
 
 use serde::{Deserialize, Serialize};
 use starling_types::PurgeNumber;
@@ -9,10 +9,10 @@ pub enum Refusal {
     /// Written in a version that the receiver does not know.
     #[error("it speaks version {0} of the peer protocol")]
     Version(u8),
-    /// The bytes are no message.
+    /// The bytes are not a valid message.
     #[error("it could not read the message")]
     Malformed,
-    /// Of another cluster.
+    /// The sender belongs to another cluster.
     #[error("it belongs to another cluster")]
     OtherCluster,
     /// The receiver is at a later epoch, or the request names none.
@@ -24,31 +24,31 @@ pub enum Refusal {
     /// The receiver has another state for the same epoch.
     #[error("it has another state for the same epoch")]
     Forked,
-    /// The sender's data directory is not the one that is listed.
+    /// The sender's data directory is not the one in the cluster state.
     #[error("it knows this node with another data directory")]
     OtherIncarnation,
     /// The receiver holds no replica of the key.
     #[error("it holds no replica of the key")]
     NoReplica,
-    /// The vnode may lack acknowledged data, and counts towards no R.
-    #[error("it may lack acknowledged data and is being mended")]
+    /// The vnode may lack acknowledged data, and does not count towards a read quorum.
+    #[error("it may lack acknowledged data and is being repaired")]
     Incomplete,
     /// Every copy of the key that the receiver had is damaged.
     #[error("its copy of the key is damaged, and no other was found yet")]
     Quarantined,
-    /// The record may be older than what was purged. Holds the receiver's purge number.
+    /// The record may predate a purge. Holds the receiver's purge number.
     #[error("the record was read before the last purge; read it again")]
     StalePurge(PurgeNumber),
-    /// The receiver is bringing the two replicas together already, by hints or by a comparison of its own.
-    #[error("it brings the two together already")]
+    /// The receiver is already synchronizing the two replicas, by hints or by its own comparison.
+    #[error("it is already synchronizing these replicas")]
     Later,
     /// The receiver has no room for more hints.
     #[error("it has no room for more hints")]
     HintsFull,
-    /// The receiver's free disk space is below its floor.
+    /// The receiver's free disk space is below the minimum.
     #[error("its disk is nearly full")]
     DiskFull,
-    /// The deadline had passed when it could be done.
+    /// The deadline passed before the request could run.
     #[error("the deadline had passed")]
     TooLate,
     /// The receiver was asked for this very write before, and may have done it.
@@ -60,17 +60,17 @@ pub enum Refusal {
     /// The store failed; for a write it may or may not have been applied.
     #[error("its store failed")]
     StoreFailed,
-    /// The deadline had passed by the receiver's clock, which showed this, in ms since 1970. Since version 12.
+    /// The deadline had passed by the receiver's clock. Holds that clock's time, in ms since 1970. Since version 12.
     #[error("the deadline had passed by its clock")]
     LateByClock(u64),
-    /// The bucket takes no writes while it is being dropped, or its groups are being changed. Since version 12.
+    /// The bucket rejects writes while it is being dropped, or its key groups are being changed. Since version 12.
     #[error("the bucket is being changed or dropped")]
     Closed,
-    /// The sender's certificate names another node than the request does, or one that may not ask this. Since
-    /// version 12.
+    /// The certificate does not match the request's sender, or that node may not make this request. Since version 12.
     #[error("the certificate of this node does not allow that")]
     Stranger,
-    /// The receiver knows another start of the sender, or a greater position. A greeting tells which. Since version 13.
+    /// The receiver has seen a different start of the sender, or a later store position. A greeting shows which of the
+    /// two applies. Since version 13.
     #[error("it knows another start of this node")]
     OtherStart,
 }

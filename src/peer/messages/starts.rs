@@ -1,4 +1,4 @@
-//! What nodes tell one another about their starts (correctness, section 11). Since version 13.
+//! Peer messages about node starts (correctness, section 11). Since version 13.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,17 +10,16 @@ use starling_protocol::cluster::formation::{Founder, Offer};
 use starling_protocol::cluster::renewal::Renewal;
 use starling_types::{BootNumber, ClusterId, PurgeNumber, VnodeId};
 
-/// A start of a data directory, and how far its store has got. Every message carries the mark of its sender.
+/// A start of a data directory, and its store's write position. Every message carries its sender's mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// Which start.
     pub start: PastBoot,
     /// The sequence number of an fsynced write.
     pub position: u64,
 }
 
 impl Mark {
-    /// The mark as a reader's position keeps it.
+    /// Converts the mark to the form stored in a change reader's position.
     pub const fn to_witness(self) -> Witness {
         let nonce = (self.start.nonce as u32).to_be_bytes();
         Witness { start: self.start.number.get(), nonce, sequence: self.position }
@@ -45,21 +44,22 @@ impl Mark {
     }
 }
 
-/// What a start says of itself beyond its [`Hello`]. The default stands for a release that says nothing.
+/// Details of a start that its [`Hello`] lacks. The default stands in for older releases, which send no report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StartReport {
-    /// Where the earlier starts ended.
+    /// The final marks of earlier starts.
     pub ends: Vec<Mark>,
-    /// The last start that began with the knowledge that the directory is behind. It makes up for all earlier ones.
+    /// The last start that knew from the outset that the directory is behind. It covers all earlier starts.
     pub restored: BootNumber,
-    /// The directory is behind, and its node does not vote yet.
+    /// The directory is *behind*: it may have been rolled back. The node does not vote until it has caught up.
     pub is_behind: bool,
-    /// Where peers reach this start.
+    /// The node's peer address during this start.
     pub address: Option<PeerAddress>,
 }
 
 impl StartReport {
-    /// Whether the directory has all that a peer has seen of it. Starts older than its whole history pass.
+    /// Whether the directory has all writes up to `seen`, a mark that a peer observed. Also true if `seen` predates the
+    /// recorded history.
     pub fn covers(&self, hello: &Hello, seen: Mark) -> bool {
         if self.restored > seen.start.number {
             return true;
@@ -72,69 +72,66 @@ impl StartReport {
     }
 }
 
-/// What a node knows of the data directory that it speaks to.
+/// A node's knowledge of a peer's data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opinion {
-    /// The greatest start, at its greatest position.
+    /// The highest mark seen: the latest start, at its latest position.
     pub mark: Mark,
-    /// That start lacks something that an earlier one had.
+    /// That start lacks data that an earlier start had.
     pub is_lacking: bool,
 }
 
-/// Announces a start, or repeats that.
+/// Announces a start. May be sent repeatedly.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Greeting {
     /// The sender's start.
     pub hello: Hello,
-    /// More about it.
     pub report: StartReport,
-    /// About the directory that the envelope is addressed to.
+    /// The sender's knowledge of the addressed data directory.
     pub opinion: Option<Opinion>,
-    /// With this key, the directory that the envelope is addressed to can check the sender's proofs. No response
-    /// ever holds a key.
+    /// The key with which the addressed data directory can verify the sender's proofs. Responses never contain a key.
     pub key: Option<u128>,
-    /// What the receiver's proof has to be about.
+    /// The value that the receiver's proof must cover.
     pub challenge: u128,
 }
 
 /// The response to a [`Greeting`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GreetingAnswer {
-    /// What release 0.2.0 answers.
+    /// The part of the response that release 0.2.0 also sends.
     pub answer: HelloAnswer,
-    /// More about the start that answers.
     pub report: StartReport,
-    /// About the directory that has greeted. `None` below feature level 2.
+    /// The responder's knowledge of the greeter's data directory. `None` below feature level 2.
     pub opinion: Option<Opinion>,
-    /// The start that has greeted is fsynced here.
+    /// The responder has fsynced its record of the greeter's start.
     pub is_kept: bool,
     /// A keyed hash over the challenge and the address in the report.
     pub proof: u128,
 }
 
-/// The purge numbers of a node, for a peer that is behind.
+/// A node's purge numbers, for a peer whose directory was rolled back.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PurgeNumbers {
     /// The node's cluster state.
     pub stamp: StateStamp,
     /// The node is behind too.
     pub is_behind: bool,
-    /// Its vnodes in ascending order, each with its purge number and the highest promised one.
+    /// The node's vnodes in ascending order, each with its purge number and its highest promised number.
     pub vnodes: Vec<(VnodeId, PurgeNumber, PurgeNumber)>,
 }
 
-/// What a node tells another one that looks for nodes to form a cluster with.
+/// The response to a node that is looking for peers to form a cluster with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Newcomer {
-    /// The node as it would be listed.
+    /// The responder's entry for the cluster state.
     pub founder: Founder,
-    /// The cluster that it belongs to already.
+    /// The cluster that the responder already belongs to.
     pub cluster: Option<ClusterId>,
-    /// The formation that it is trying.
+    /// The responder's current offer to form a cluster.
     pub offer: Option<Offer>,
-    /// Set if it was started with `--new-cluster`.
+    /// Set if the responder was started with `--new-cluster`.
     pub renewal: Option<Renewal>,
-    /// The addresses of the nodes that have asked it.
+    /// The addresses of the nodes that have surveyed the responder.
     pub callers: Vec<PeerAddress>,
 }
 
@@ -147,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_covers_a_start_only_as_far_as_that_got_in_it() {
+    fn a_directory_covers_a_start_only_up_to_its_recorded_end() {
         let ends = vec![mark(4, 40, 900), mark(3, 30, 500)];
         let history = ends.iter().map(|end| end.start).collect();
         let (http, software) = (String::new(), String::new());

@@ -1,7 +1,7 @@
-//! What a node says of itself for people. Since version 12.
+//! A node's status report, for display to operators. Since version 12.
 //!
-//! Each field has a number, so that later releases can add some: a receiver skips those that it does not know, and those
-//! that are missing have their defaults.
+//! Fields are tagged with numbers, so that later releases can add more. A receiver skips unknown fields and uses
+//! defaults for missing ones.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,77 +9,77 @@ use super::{ExactTrouble, MemberReport, Refusal};
 use starling_protocol::tagged::Tagged;
 use starling_types::{Bucket, NodeId, PartitionId, VnodeId};
 
-/// See the module's head.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Tagged", into = "Tagged")]
 pub struct Status {
     /// When the node was started, in ms since 1970.
     pub started_ms: u64,
-    /// The size of its data files.
+    /// The size of the data files.
     pub disk_bytes: u64,
-    /// The free space of its disk, if the system tells it.
+    /// Free disk space, if the system reports it.
     pub free_bytes: Option<u64>,
-    /// Why it refuses writes, if it does.
+    /// Set if the node rejects writes, with the reason.
     pub refuses_writes: Option<Refusal>,
-    /// Its vnodes that may lack acknowledged data.
+    /// The vnodes that may lack acknowledged data.
     pub incomplete: VnodeSet,
-    /// How many of its records are damaged and could not be replaced yet.
+    /// The number of damaged records that could not be replaced yet.
     pub damaged_keys: u64,
-    /// Those of them of which no replica has an undamaged one.
+    /// The number of damaged keys without an intact copy on any replica.
     pub lost_keys: u64,
-    /// Hashes of the first lost keys: several replicas may speak of the same one.
+    /// Hashes of the first lost keys, to deduplicate the reports of several replicas.
     pub lost: Vec<u64>,
-    /// The kinds of alarms that it has raised lately.
+    /// The kinds of alarms raised recently.
     pub alarms: Vec<String>,
-    /// Clients' requests for keys since its start.
+    /// Client requests for keys since the node started.
     pub requests: Requests,
-    /// Whether it has turned many requests away in the last minute.
+    /// Whether the node has shed many requests in the last minute.
     pub is_overloaded: bool,
-    /// How long requests took in the last minute, in microseconds: half of the reads, 99 of 100 reads, and the same of
-    /// writes; `None` without requests.
+    /// Latencies over the last minute: read p50, read p99, write p50, write p99. `None` without requests.
     pub latencies_us: [Option<u32>; 4],
-    /// The hints that it keeps.
+    /// The stored hints, by target.
     pub hints: Vec<KeptHints>,
-    /// How far its replicas agree with others.
+    /// The state of anti-entropy with each peer.
     pub comparisons: Vec<Comparison>,
-    /// What it does beside requests.
+    /// Background tasks.
     pub tasks: Vec<Task>,
-    /// Whether both its ports speak TLS; `None`: its release does not say.
+    /// Whether both ports use TLS. `None` if the node's release does not report it.
     pub tls: Option<bool>,
-    /// Whether its callers have to be known: the name of the mode; empty if it does not say.
+    /// The name of the authentication mode. Empty if not reported.
     pub auth: String,
-    /// It serves whoever reaches it, from other machines too.
+    /// The node serves unauthenticated clients, even from other machines.
     pub is_open: bool,
-    /// Marks of the secrets whose contexts it takes, first of the one that it seals with; none if it does not say.
+    /// Fingerprints of the secrets accepted for context tokens. The first secret seals new tokens. Empty if not
+    /// reported.
     pub secrets: Vec<u32>,
-    /// When the first certificate expires that it needs, in seconds since 1970; `None`: it needs none, or does not say.
+    /// The earliest expiry of a certificate that the node needs, in seconds since 1970. `None` without certificates, or
+    /// if not reported.
     pub certificates_end: Option<i64>,
-    /// Its wall clock when it responded, in ms since 1970; `None`: its release does not say.
+    /// The node's wall clock when it responded, in ms since 1970. `None` if its release does not report it.
     pub now_ms: Option<u64>,
-    /// The median time of its disk's last syncs, in ms.
+    /// The median duration of recent disk syncs.
     pub sync_ms: u64,
     /// Set while the node does not serve yet. All other fields are then empty.
     pub starting: Option<StartStage>,
-    /// The exact buckets in which its part is unfinished.
+    /// The exact buckets in which the node has a problem or pending work.
     pub exact: Vec<(Bucket, ExactTrouble)>,
-    /// Its running members of groups. Empty below feature level 3.
+    /// The group members that run on the node. Empty below feature level 3.
     pub members: Vec<MemberReport>,
-    /// The nodes that count as up, and that its own calls don't reach. Empty below feature level 3.
+    /// Peers that count as up, but that this node can't reach. Empty below feature level 3.
     pub unreached: Vec<NodeId>,
     /// The names and values of the settings that limit what clients may store. Empty below feature level 3.
     pub limits: Vec<(String, u64)>,
-    /// The states of its indexes.
+    /// The states of the node's indexes.
     pub builds: Vec<super::BuildReport>,
 }
 
-/// How far a node is that runs and does not serve yet.
+/// The startup stage of a node that does not serve yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartStage {
-    /// It is opening its store.
+    /// The node is opening its store.
     Opening,
     /// Opening the store has failed for this reason, and is tried again.
     Stuck(String),
-    /// Its store is open. The text says why it does not serve yet.
+    /// The store is open. The text says why the node does not serve yet.
     Waiting(String),
 }
 
@@ -89,7 +89,7 @@ impl Status {
         Box::new(Self { starting: Some(stage), ..Self::default() })
     }
 
-    /// Whether this node takes the contexts that another one hands out, as far as both say.
+    /// Whether this node accepts the context tokens that `other` issues. True if either reports no secrets.
     pub fn takes_contexts_of(&self, other: &Self) -> bool {
         let sealed = other.secrets.first();
         self.secrets.is_empty() || sealed.is_none_or(|mark| self.secrets.contains(mark))
@@ -99,13 +99,11 @@ impl Status {
 /// How many requests a node has answered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requests {
-    /// Those that read.
     pub reads: u64,
-    /// Those that write.
     pub writes: u64,
-    /// Those that were turned away because there were too many.
+    /// Requests rejected because of overload.
     pub refused: u64,
-    /// Those that failed, and not for a mistake of the client's.
+    /// Failed requests, excluding client errors.
     pub failed: u64,
 }
 
@@ -114,15 +112,14 @@ pub struct Requests {
 pub struct KeptHints {
     /// A node, or `any`.
     pub target: String,
-    /// How many.
     pub count: u64,
-    /// Their size, with their keys.
+    /// The size of the hints, including their keys.
     pub bytes: u64,
-    /// The age of the oldest.
+    /// The age of the oldest hint.
     pub oldest_seconds: u64,
 }
 
-/// How far a node's replicas agree with those of one other.
+/// The state of anti-entropy between a node and one peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Comparison {
     /// The other node.
@@ -133,29 +130,28 @@ pub struct Comparison {
     pub oldest_proof: f64,
     /// Records that were exchanged.
     pub records: u64,
-    /// Bytes that were moved for that.
+    /// Bytes that were exchanged.
     pub bytes: u64,
 }
 
 /// Recurring work of a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its name.
     pub name: String,
-    /// Its state, as the API names it.
+    /// The state, as the API names it.
     pub state: String,
-    /// For how long it has been so, in seconds.
+    /// Seconds spent in this state.
     pub since: f64,
-    /// How far it is, what it waits for, or why it failed.
+    /// The task's progress, or the reason why it is waiting or has failed.
     pub detail: Option<String>,
 }
 
-/// Some vnodes, as runs of neighbours: a node that lacks something often lacks it everywhere.
+/// A run-length encoded set of vnodes. Runs are long, because a node that lacks data often lacks it in all vnodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VnodeSet(Vec<(VnodeId, u32)>);
 
 impl VnodeSet {
-    /// Of vnodes in their order.
+    /// `vnodes` must be in ascending order.
     pub fn new(vnodes: impl IntoIterator<Item = VnodeId>) -> Self {
         let mut runs: Vec<(VnodeId, u32)> = Vec::new();
         for vnode in vnodes {
@@ -167,7 +163,6 @@ impl VnodeSet {
         Self(runs)
     }
 
-    /// Whether a vnode is one of them.
     pub fn has(&self, vnode: VnodeId) -> bool {
         let after = self.0.partition_point(|(first, _)| *first <= vnode);
         let run = after.checked_sub(1).map(|at| self.0[at]);
@@ -177,7 +172,6 @@ impl VnodeSet {
         })
     }
 
-    /// How many they are.
     pub fn count(&self) -> u64 {
         self.0.iter().map(|(_, length)| u64::from(*length)).sum()
     }
@@ -291,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_of_vnodes_has_those_that_it_was_made_of() {
+    fn a_vnode_set_contains_exactly_its_inputs() {
         let held = [(2, 3), (3, 0), (3, 1), (3, 2), (3, 7)].map(|(n, p)| vnode(n, p));
         let set = VnodeSet::new(held);
         assert_eq!((set.count(), set.0.len()), (5, 3));
@@ -305,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_are_taken_where_their_secret_is_known() {
+    fn contexts_are_accepted_if_their_secret_is_known() {
         let with = |secrets: &[u32]| Status { secrets: secrets.to_vec(), ..Status::default() };
         let [before, changing, after] = [with(&[1]), with(&[2, 1]), with(&[2])];
         assert!(changing.takes_contexts_of(&before) && after.takes_contexts_of(&changing));

@@ -10,8 +10,7 @@ use super::{
 use starling_protocol::tagged::Tagged;
 use starling_types::{BootNumber, DataIncarnation, MessageVersions, NodeId, Release, TraceParent};
 
-/// Messages that nodes of release 0.1.0 sent one another. On each line the kind of a message, and its
-/// bytes in hexadecimal digits.
+/// Messages captured between nodes of release 0.1.0. Each line has a message's kind and its bytes in hex.
 const SENT: &str = include_str!("../../../tests/fixtures/0.1.0/messages.txt");
 
 const SPOKEN: MessageVersions = Release::THIS.messages;
@@ -51,7 +50,7 @@ fn the_first_release_is_understood_and_answered_byte_for_byte() {
 }
 
 #[test]
-fn fields_that_nobody_here_knows_are_skipped_from_version_12_on() {
+fn unknown_fields_are_skipped_since_version_12() {
     let mut fields = Tagged::default();
     fields.set(9_999, &"of a later release");
     let fields = postcard::to_stdvec(&fields).expect("encodes");
@@ -68,7 +67,7 @@ fn fields_that_nobody_here_knows_are_skipped_from_version_12_on() {
 }
 
 #[test]
-fn the_span_of_a_call_goes_along_from_version_12_on_and_takes_nothing_where_there_is_none() {
+fn trace_context_is_sent_since_version_12_and_takes_no_space_if_absent() {
     let (trace, span) = (NonZeroU128::MAX, NonZeroU64::MIN);
     let traced =
         Aside { time_ms: Some(5), trace: Some(TraceParent { trace, span }), ..Aside::default() };
@@ -83,7 +82,7 @@ fn the_span_of_a_call_goes_along_from_version_12_on_and_takes_nothing_where_ther
 }
 
 #[test]
-fn marks_go_along_from_version_13_on_and_are_tagged_fields() {
+fn marks_are_sent_as_tagged_fields_since_version_13() {
     let start = PastBoot { number: BootNumber::new(3), nonce: u64::MAX };
     let (mark, sender) = (Some(Mark { start, position: 9 }), Some(DataIncarnation::new(u128::MAX)));
     let timed = Aside { time_ms: Some(u64::MAX), ..Aside::default() };
@@ -97,7 +96,7 @@ fn marks_go_along_from_version_13_on_and_are_tagged_fields() {
 }
 
 #[test]
-fn the_strain_goes_along_from_version_14_on() {
+fn strain_is_sent_since_version_14() {
     let (aside, reply): (_, Reply) =
         (Aside { strain: Some(75), ..Aside::default() }, Ok(super::Answer::Kept));
     for (version, heard) in [(13, None), (14, Some(75))] {
@@ -107,7 +106,7 @@ fn the_strain_goes_along_from_version_14_on() {
 }
 
 #[test]
-fn the_first_version_neither_says_nor_hears_what_came_later() {
+fn the_first_version_neither_encodes_nor_decodes_later_messages() {
     let later = envelope(Request::Upgrade(UpgradeAsk::Tell));
     assert_eq!(encode(&later, 11), Err(Unsayable(11)));
     let mut bytes = encode(&later, 12).expect("sayable").to_vec();
@@ -117,7 +116,7 @@ fn the_first_version_neither_says_nor_hears_what_came_later() {
 }
 
 #[test]
-fn other_versions_are_refused_by_the_newest_that_is_spoken() {
+fn unsupported_versions_are_rejected_with_the_newest_supported_one() {
     let mut bytes = encode(&envelope(Request::State), 12).expect("sayable").to_vec();
     for version in [0, 10, 12, 255] {
         bytes[0] = version;

@@ -1,34 +1,33 @@
-//! What nodes tell one another before the cluster's feature level rises.
+//! Peer messages that prepare to raise the cluster's feature level.
 
 use serde::{Deserialize, Serialize};
 
 use starling_protocol::bearer::AdminToken;
 use starling_types::FeatureLevel;
 
-/// What is asked of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeAsk {
-    /// What do you support?
+    /// Asks for the receiver's abilities.
     Tell,
-    /// Promise that no release will run on your data directory that does not support this level.
+    /// Asks the receiver to close its data directory to releases that do not support this level.
     Promise(FeatureLevel),
-    /// What do you bring into the cluster? Asked of a node that is to be taken in.
+    /// Asks a joining node for its abilities and its admin token.
     Introduce,
 }
 
-/// What a node supports, and whether it could still go back.
+/// The feature levels that a node supports, and whether it could still be downgraded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Abilities {
-    /// The release that it runs.
+    /// The release that the node runs.
     pub release: String,
-    /// The highest level that it supports.
+    /// The highest supported level.
     pub level: FeatureLevel,
-    /// The highest level that it has promised.
+    /// The highest promised level.
     pub promised: FeatureLevel,
-    /// For how long its data directory has been used by such releases alone, in milliseconds.
+    /// How long the data directory has been used only by releases that support `level`.
     pub upgraded_ms: u64,
-    /// It has founded the cluster, and no older release ever ran on its data directory.
+    /// The node founded the cluster, and no older release ever ran on its data directory.
     pub is_first: bool,
-    /// The token of its machine's administrator.
+    /// The token of the node's local administrator.
     pub admin: Option<AdminToken>,
 }

@@ -1,4 +1,4 @@
-//! Calls and messages over connections that hold.
+//! Calls and messages over healthy connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ async fn requests_are_answered_on_every_lane() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_calls_at_once_get_each_their_own_answer() {
+async fn ten_thousand_concurrent_calls_each_get_their_own_response() {
     let (node, transport) = (Node::new(), transport());
     let requests: Vec<_> = (0..10_000_u32).map(|n| Bytes::from(n.to_string())).collect();
     let calls = requests.iter().map(|request| spawned(&transport, &node.address, request.clone()));
@@ -144,7 +144,7 @@ async fn a_connection_with_all_handlers_busy_is_read_again_when_one_is_free() {
 }
 
 #[tokio::test]
-async fn a_stop_lets_begun_requests_be_answered() {
+async fn shutdown_finishes_requests_in_progress() {
     let (node, transport) = (Node::new(), transport());
     let begun = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);
@@ -158,7 +158,7 @@ async fn a_stop_lets_begun_requests_be_answered() {
 }
 
 #[tokio::test]
-async fn a_stop_waits_no_longer_than_its_bound() {
+async fn shutdown_waits_no_longer_than_its_timeout() {
     let (node, transport) = (Node::new(), transport());
     let begun = spawned(&transport, &node.address, HELD);
     assert_eq!(node.event().await, Event::Begun);

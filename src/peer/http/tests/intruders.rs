@@ -1,4 +1,4 @@
-//! What does not belong on the peer port does no harm there.
+//! The peer port survives invalid traffic.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ async fn read_rest(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-/// The node still serves.
+/// Asserts that the node still serves.
 async fn check_alive(node: &Node) {
     assert!(call(&transport(), &node.address, "alive?").await.is_ok());
 }
@@ -45,7 +45,7 @@ fn encoded(kind: FrameKind, payload: &'static [u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn http_requests_are_answered_in_words() {
+async fn plain_http_requests_get_a_text_error() {
     let node = Node::new();
     let upgrade = std::str::from_utf8(UPGRADE).expect("text");
     for (request, status) in [
@@ -108,7 +108,7 @@ async fn frames_sent_along_with_the_upgrade_are_read() {
 }
 
 #[tokio::test]
-async fn who_reads_no_answers_is_read_no_more_until_it_does() {
+async fn a_caller_that_reads_no_responses_gets_backpressure() {
     const COUNT: usize = 1024;
     let node = Node::with(HttpOptions { max_queue_bytes: 1 << 20, ..HttpOptions::default() });
     let (mut reader, mut writer) = upgraded(&node).await.into_split();
@@ -120,8 +120,8 @@ async fn who_reads_no_answers_is_read_no_more_until_it_does() {
         }
         writer
     });
-    // No event shows that the node has stopped reading. Too short a wait would miss a fault, not invent
-    // one.
+    // No event shows that the node has stopped reading. If this wait is too short, the test may miss a bug but cannot
+    // fail spuriously.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let read = node.server.statistics().bytes_received;
     assert!(read < answers_bytes as u64 / 2, "{read}");
@@ -131,7 +131,7 @@ async fn who_reads_no_answers_is_read_no_more_until_it_does() {
 }
 
 #[tokio::test]
-async fn half_a_frame_and_silence_hold_up_nobody() {
+async fn a_stalled_partial_frame_blocks_no_other_connection() {
     let node = Node::new();
     let mut stream = upgraded(&node).await;
     let frame = encoded(FrameKind::Request, b"never whole");
@@ -141,7 +141,7 @@ async fn half_a_frame_and_silence_hold_up_nobody() {
 }
 
 #[tokio::test]
-async fn who_sends_no_request_in_time_is_hung_up_on() {
+async fn a_connection_without_a_request_times_out() {
     let header_timeout = Duration::from_millis(50);
     let node = Node::with(HttpOptions { header_timeout, ..HttpOptions::default() });
     assert_eq!(provoke(&node, b"").await, "");

@@ -68,7 +68,7 @@ async fn a_port_without_a_peer_behind_it_is_unreachable() {
 }
 
 #[tokio::test]
-async fn a_peer_that_accepts_and_says_nothing_is_unreachable_in_time() {
+async fn connecting_to_a_silent_peer_times_out() {
     let mute = Mute::new().await;
     let options =
         HttpOptions { connect_timeout: Duration::from_millis(50), ..HttpOptions::default() };
@@ -107,7 +107,7 @@ async fn a_peer_stays_stalled_until_its_silent_connection_is_replaced() {
 }
 
 #[tokio::test]
-async fn silence_counts_on_after_a_call_was_given_up() {
+async fn an_abandoned_call_still_counts_towards_a_stall() {
     let (mute, transport) = (Mute::new().await, transport());
     let given_up = spawned(&transport, &mute.address, "x");
     let _stream = mute.accept().await;
@@ -137,7 +137,7 @@ async fn a_slow_handler_is_not_a_stalled_peer() {
 }
 
 #[tokio::test]
-async fn what_was_still_queued_when_the_connection_broke_was_not_sent() {
+async fn queued_calls_fail_as_not_sent_when_the_connection_breaks() {
     let (mute, transport) = (Mute::new().await, transport());
     let large = Bytes::from(vec![0; 16 << 20]);
     let written = spawned(&transport, &mute.address, large.clone());
@@ -181,7 +181,7 @@ async fn a_shut_down_transport_breaks_its_calls_and_sends_no_more() {
 }
 
 #[tokio::test]
-async fn an_unused_connection_is_closed_and_made_anew_on_use() {
+async fn an_idle_connection_is_closed_and_reopened_on_demand() {
     let node = Node::new();
     let options = HttpOptions {
         ping_after: Duration::from_millis(5),
@@ -200,7 +200,7 @@ async fn an_unused_connection_is_closed_and_made_anew_on_use() {
 }
 
 #[tokio::test]
-async fn a_taken_port_shows_when_binding() {
+async fn binding_a_port_in_use_fails() {
     let node = Node::new();
     let taken = HttpTransport::bind(node.socket, HttpOptions::default());
     let error = taken.expect_err("the port is taken");

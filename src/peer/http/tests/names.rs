@@ -1,4 +1,4 @@
-//! Names that take long to look up, and that come to lead elsewhere.
+//! Slow name look-ups, and names whose addresses change.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -17,7 +17,7 @@ use crate::{BreakReason, CallError, NotSentReason, PeerAddress, Transport};
 const HOME: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
-/// Answers when the test does. Once it is dropped, no name is found any more.
+/// A resolver whose results the test supplies. Once it is dropped, every look-up fails.
 struct Resolver {
     asked: mpsc::UnboundedReceiver<String>,
     answers: blocking::Sender<IpAddr>,
@@ -29,7 +29,7 @@ impl Resolver {
         let (answers, answered) = blocking::channel();
         let answered = Mutex::new(answered);
         let names = Names::new(move |host| {
-            // A test that does not look has dropped the other end.
+            // Tests that ignore look-ups have dropped the receiver.
             drop(asks.send(host.to_owned()));
             let answer = answered.lock().expect("no panic").recv();
             answer.map(|address| vec![address]).map_err(io::Error::other)
@@ -66,7 +66,7 @@ async fn reaches(transport: &HttpTransport, to: &PeerAddress) {
 }
 
 #[tokio::test]
-async fn looking_up_a_name_takes_no_time_from_connecting() {
+async fn a_look_up_does_not_count_against_the_connect_timeout() {
     let ((mut resolver, names), node) = (Resolver::new(), Node::new());
     let (transport, address) = (transport(names), named(node.socket.port()));
     let unresolved = Err(CallError::NotSent(NotSentReason::Unresolved));
@@ -79,7 +79,7 @@ async fn looking_up_a_name_takes_no_time_from_connecting() {
 }
 
 #[tokio::test]
-async fn all_that_want_a_name_share_one_look_up() {
+async fn concurrent_callers_share_one_look_up() {
     let ((mut resolver, names), first, second) = (Resolver::new(), Node::new(), Node::new());
     let transport = transport(names);
     let peers = [named(first.socket.port()), named(second.socket.port())];
@@ -108,14 +108,14 @@ async fn a_name_that_is_not_found_is_looked_up_again() {
     assert_eq!(resolver.asked().await, "peer.test");
 }
 
-/// As where a firewall drops what is sent to one of a node's addresses.
+/// Simulates a firewall that drops packets to one of a node's addresses.
 #[tokio::test]
 async fn an_address_that_is_silent_does_not_hide_the_next_one() {
     let node = Node::new();
     let silent = TcpSocket::new_v4().expect("a socket");
     silent.bind((ELSEWHERE, node.socket.port()).into()).expect("free there");
     let _silent = silent.listen(1).expect("it listens");
-    // With a full queue it answers nobody.
+    // A socket with a full backlog ignores new connections.
     let mut waiting = Vec::new();
     let connecting = || TcpStream::connect((ELSEWHERE, node.socket.port()));
     while let Ok(stream) = timeout(Duration::from_millis(200), connecting()).await {
@@ -144,7 +144,7 @@ async fn a_known_peer_is_connected_to_while_its_name_is_looked_up() {
 }
 
 #[tokio::test]
-async fn a_name_that_leads_elsewhere_is_followed_though_somebody_answers_where_it_led() {
+async fn a_moved_peer_is_followed_even_if_its_old_address_responds() {
     let ((mut resolver, names), node) = (Resolver::new(), Node::new());
     let port = node.socket.port();
     let (transport, address) = (transport(names), named(port));
@@ -168,9 +168,9 @@ async fn a_name_that_leads_elsewhere_is_followed_though_somebody_answers_where_i
     assert!(held.await.expect("no panic").is_ok());
 }
 
-/// As where containers are restarted: while one is gone, its name is not found, and another one gets its address.
+/// Simulates a container restart: the name does not resolve for a while, and another container gets its address.
 #[tokio::test]
-async fn a_name_that_was_not_found_for_a_while_is_followed_once_it_is() {
+async fn a_moved_peer_is_followed_after_failed_look_ups() {
     let node = Node::new();
     let port = node.socket.port();
     let leads_to = Arc::new(Mutex::new(Some(HOME)));
@@ -219,7 +219,7 @@ async fn a_name_for_several_nodes_stands_for_all_their_addresses() {
 }
 
 #[tokio::test]
-async fn the_own_port_is_no_other_node_that_takes_connections() {
+async fn probing_for_other_nodes_skips_the_own_address() {
     let node = Node::with(HttpOptions::default());
     let everywhere = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), node.socket.port());
     for (own, is_other) in

@@ -29,7 +29,7 @@ async fn a_message_goes_only_over_a_connection_of_its_version() {
 }
 
 #[tokio::test]
-async fn releases_too_far_apart_know_that_the_other_lives() {
+async fn an_incompatible_peer_is_still_known_to_be_alive() {
     let node = Node::with(speaking("13-14"));
     let transport = HttpTransport::new(speaking("11-12"), 1);
     let refused = call(&transport, &node.address, "x").await;
@@ -48,7 +48,7 @@ async fn releases_too_far_apart_know_that_the_other_lives() {
 }
 
 #[tokio::test]
-async fn both_sides_name_their_versions_in_the_head() {
+async fn both_sides_send_their_versions_in_the_headers() {
     let node = Node::with(speaking("11-12"));
     for (header, answer) in [
         ("", "starling-version: 11"),
