@@ -19,6 +19,8 @@ A forced recovery gives up the nodes that are named as lost, for good.
 - A lost node that comes back with its disk serves nothing; empty it and let it join anew.
 - If a node that is named as lost still runs, it can go on answering its own clients with old data
   at level one: stop its process first.
+- The survivors may have missed recent commands. Afterwards, repeat each recent revocation of a token or
+  certificate. If you have ended the sharing with a site, end it at that site too before you recover.
 Name every node of the cluster once, and ask a survivor.";
 
 /// Continues without a majority of the voting nodes, if they are gone for good. The survivors then decide alone. Afterwards
@@ -31,7 +33,7 @@ pub(crate) struct RecoverArgs {
     /// The nodes that are gone for good
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required = true)]
     lost: Vec<NodeId>,
-    /// Do it: you have read what can be lost
+    /// Confirm the recovery and its possible data loss
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -11,15 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::sleep;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep};
 
-use super::Sharing;
+use super::{LOCAL_TIMEOUT, Sharing};
 use crate::coordinator::{PulledMergeError, PurgeNumbers};
 use crate::layout::Layout;
 use crate::links::sites_of;
 use crate::operation::{ReplicationAsk, ReplicationResponse, SiteFailure};
 use crate::runtime::instruments::PlantedBug;
 use starling_api::replication::{Base64Key, DigestsPage, KeyDigest, MOST_KEYS};
+use starling_peer::messages::Request;
 use starling_protocol::cluster::sites::Site;
 use starling_protocol::pull::{PullId, PullTrouble, PulledPage};
 use starling_types::KeyPath;
@@ -133,6 +136,9 @@ impl Puller {
             sharing.coordinator.note_purge_numbers(layout, asked, &mut numbers);
             let fetched = self.fetch(layout, site, asked).await?;
             let paths: Vec<KeyPath> = lacking.drain(..fetched.len()).collect();
+            if !sharing.has(PlantedBug::EpochNotNoted) {
+                self.confirm_epoch(layout).await?;
+            }
             match self.merge(layout, paths, fetched, &mut numbers).await {
                 Ok(()) => refetches = 0,
                 Err(PulledMergeError::Overtaken(again)) if refetches < MOST_REFETCHES => {
@@ -168,6 +174,27 @@ impl Puller {
         }
         self.sharing.fetched.add(&self.id, records.iter().flatten());
         Ok(records)
+    }
+
+    /// Fails unless half of the voters are still in this epoch. A cut-off minority may have missed the end of the sharing.
+    async fn confirm_epoch(&self, layout: &Layout) -> Result<(), PullTrouble> {
+        let (peers, deadline) = (&self.sharing.parts.peers, Instant::now() + LOCAL_TIMEOUT);
+        let mut confirmations = FuturesUnordered::new();
+        for peer in layout.state.voters().filter_map(|voter| layout.peer(&voter.id)) {
+            // A node in a later epoch refuses the request.
+            let call = peers.call_until_stop(&layout.stamp, peer, Request::PullNotes, deadline);
+            confirmations
+                .push(async move { peer.id == layout.this().id || peer.is_up() && call.await.is_ok() });
+        }
+        let mut missing = layout.state.voters().count().div_ceil(2);
+        while missing > 0 {
+            let is_confirmed = confirmations.next().await.ok_or_else(|| {
+                let why = "fewer than half of this site's nodes respond; see `starling cluster status`";
+                PullTrouble::Failing(why.into())
+            })?;
+            missing -= usize::from(is_confirmed);
+        }
+        Ok(())
     }
 
     async fn merge(

@@ -82,6 +82,10 @@ impl Sharing {
             Patience { until: Instant::now() + CHANGES_WAIT, stop: CancellationToken::new() };
         self.changes.page_for_site(follow, &patience).await.map_err(|error| match error {
             FollowError::Operation(error) => error.into(),
+            // The sharing has ended while the request waited.
+            FollowError::Off(bucket) => {
+                SiteError::Conflict(format!("bucket {bucket} is no longer shared")).into()
+            }
             FollowError::Position(_) => TopologyError::Wrong(error.to_string()),
             _ => TopologyError::Silent(error.to_string()),
         })

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
+use super::topology::write_all;
 use super::world::{World, address, id, keys, path, reading, values_of};
 use crate::Node;
 use crate::operation::{
@@ -333,4 +334,27 @@ async fn a_puller_hands_over_if_only_its_own_link_is_down() {
     caught_up(&nyc).await;
     assert_eq!(nyc.values(1, &key()).await, ["v"]);
     assert_ne!(pull(&nyc).node, id(puller));
+}
+
+#[tokio::test(start_paused = true)]
+async fn cut_off_nodes_merge_no_deletions_from_a_removed_site() {
+    let (_internet, fra, nyc) = two_sites(5).await;
+    let keys = keys(40);
+    write_all(&fra, 1, &keys, "v").await;
+    share(&fra, &nyc).await;
+    for (kept, cut_off) in (1..=3).flat_map(|kept| [(kept, 4), (kept, 5)]) {
+        fra.network.cut(&address(kept), &address(cut_off));
+        fra.network.cut(&address(cut_off), &address(kept));
+    }
+    fra.settle().await;
+    order(&fra, "nyc", SiteOrder::Remove).await.unwrap();
+    for key in &keys {
+        nyc.delete(1, key).ok().await;
+    }
+    sleep(Duration::from_secs(30)).await;
+    fra.network.heal_all();
+    sleep(Duration::from_secs(90)).await;
+    for key in &keys {
+        assert_eq!(fra.values(4, key).await, ["v"], "{key:?}");
+    }
 }
