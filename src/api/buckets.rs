@@ -103,6 +103,10 @@ pub struct BucketView<Policy = Resolve> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DroppingView")]
     pub dropping: Option<DroppingView>,
+    /// The number of its last finished drop. Absent if it is not among the last 1,000 dropped buckets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "u64")]
+    pub last_drop: Option<u64>,
     /// The members of an exact bucket. Only in the response to a GET of one bucket, and only if a member responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "GroupView")]
@@ -352,7 +356,8 @@ impl BucketPatch {
     }
 }
 
-/// A [`BucketChange`] sets every property except `group_by`, `changes`, `exact`, `documents`, `declared`, `indexes`, `limits` and `sites`.
+/// Omitted properties get their defaults, except `group_by`, `changes`, `exact`, `documents`, `declared`, `indexes`,
+/// `limits` and `sites`, which are unchanged.
 impl From<BucketChange> for BucketPatch {
     fn from(change: BucketChange) -> Self {
         let BucketChange {

@@ -21,7 +21,7 @@ const ASK_EVERY: Duration = Duration::from_millis(250);
 /// How long the command looks for a key before the drop.
 const LOOKING: Duration = Duration::from_secs(1);
 
-/// How often to request the drop while the node is not ready, or is dropping another bucket. Such failed attempts
+/// The maximum number of attempts while the node is not ready, or is dropping another bucket. Such failed attempts
 /// change nothing.
 const ATTEMPTS: u32 = 60;
 
@@ -111,9 +111,15 @@ async fn wait(client: &Client, bucket: &Bucket, dropping: DroppingView) -> anyho
 }
 
 /// How many drops have ended, according to the responding node.
-pub(super) async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
+async fn finished_drops(client: &Client) -> anyhow::Result<u64> {
     let cluster: Value = client.get_patiently("/v1/cluster").await?;
     Ok(cluster["finished_drops"].as_u64().unwrap_or_default())
+}
+
+/// The number of a bucket's running or last drop; 0 if there is none.
+pub(super) async fn last_drop(client: &Client, bucket: &Bucket) -> anyhow::Result<u64> {
+    let view: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+    Ok(view["dropping"]["number"].as_u64().or(view["last_drop"].as_u64()).unwrap_or_default())
 }
 
 /// Begins the drop. A request whose outcome is unknown is not sent again: it might drop keys that were written since.

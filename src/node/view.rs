@@ -73,6 +73,7 @@ pub(super) fn view_of(
         used_bytes: None,
         sites: features.sites().list_of(bucket).into_keys().collect(),
         dropping: None,
+        last_drop: features.drops().last_of(bucket),
         group: None,
     }
 }

@@ -166,7 +166,7 @@ async fn a_restore_neither_shares_a_bucket_nor_ends_its_sharing() {
     fra.ok(&format!("backup create {folder}/before")).await;
     for declared_only in [false, true] {
         for bucket in ["plain", "own"] {
-            fra.ok(&format!("bucket set {bucket} --sites nyc --ttl 1h")).await;
+            fra.ok(&format!("bucket set {bucket} --sites nyc --ttl 1h --resolve lww")).await;
             nyc.ok(&format!("bucket set {bucket} --sites fra")).await;
             fra.ok(&format!("put {bucket} k new")).await;
         }
@@ -175,6 +175,7 @@ async fn a_restore_neither_shares_a_bucket_nor_ends_its_sharing() {
         nyc.ok("site wait fra").await;
         for bucket in ["plain", "own"] {
             assert_eq!(fra.sites_of(bucket).await, json!(["nyc"]));
+            assert!(fra.ok(&format!("bucket get {bucket}")).await.contains("lww"));
             assert_eq!(nyc.ok(&format!("get {bucket} k")).await, "old");
         }
     }
@@ -209,4 +210,32 @@ async fn secured_sites_share_a_bucket_until_the_operator_confirms_the_end() {
     nyc.ok("bucket set carts --sites none --yes").await;
     assert!(nyc.ok("site status").await.ends_with("not shared: carts\n"));
     assert_eq!(nyc.ok("get carts ada").await, "tea");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_and_an_import_wait_for_increments_of_another_site() {
+    let ([mut remote, mut local], [fra, nyc]) = two_sites().await;
+    fra.ok("bucket set views --documents true --sites nyc").await;
+    nyc.ok("bucket set views --documents true --sites fra").await;
+    let folder = local.folder().display().to_string();
+    let restore = format!("backup restore {folder}/backups --work-dir {folder}/work");
+    for (line, sum) in [(restore, 5), (format!("import views {folder}/export"), 10)] {
+        local.kill9(0);
+        fra.ok("edit views home --increment n=5").await;
+        fra.ok(&format!("backup create {folder}/backups")).await;
+        fra.ok(&format!("export views {folder}/export --fresh")).await;
+        remote.kill9(0);
+        local.launch(0);
+        nyc.ok("cluster wait").await;
+        let (line, log) = (format!("{line} {}", nyc.flags), format!("{folder}/{sum}.log"));
+        let mut command = Process::start(&words(&line), Path::new(&log));
+        let is_waiting = || async { command.log().contains("waiting: views") };
+        eventually("the command waits for fra", PATIENCE, is_waiting).await;
+        remote.launch(0);
+        assert!(command.wait(PATIENCE).await.success(), "{}", command.log());
+        fra.ok("site wait nyc").await;
+        for site in [&fra, &nyc] {
+            assert_eq!(site.ok("get views home").await.trim(), json!({"n": sum}).to_string());
+        }
+    }
 }

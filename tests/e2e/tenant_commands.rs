@@ -140,3 +140,44 @@ async fn top_shows_tokens_by_requests_or_by_bytes() {
     }
     assert!(shell.ok("top").await.contains("\nTOKEN "));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_import_starts_again_after_a_clear_or_a_drop() {
+    let shell = TenantShell::start().await;
+    let rows: String = (0..=150).map(|id| format!("k{id},m{}\n", id % 150)).collect();
+    fs::write(shell.cluster.folder().join("users.csv"), format!("id,mail\n{rows}")).expect("written");
+    for (bucket, emptying) in [
+        ("a", ["index drop a mail --yes", "bucket clear a --yes"]),
+        ("b", ["bucket drop b --yes", "put b k150 early"]),
+    ] {
+        let import = format!("import {bucket} users.csv --key id --jobs 1");
+        shell.ok(&format!("bucket create {bucket} --exact true")).await;
+        shell.ok(&format!("index create {bucket} mail --on mail --unique")).await;
+        assert!(shell.ends(&shell.admin, 1, &import).await.contains("same command again"));
+        for line in emptying {
+            shell.ok(line).await;
+        }
+        shell.ok(&import).await;
+        assert_eq!(shell.ok(&format!("list {bucket}")).await.lines().count(), 151);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drop_of_another_bucket_does_not_repeat_a_restore() {
+    let shell = TenantShell::start().await;
+    for line in [
+        "import b keys.ndjson",
+        "put other k v",
+        "backup create backups",
+        "bucket set copy --limit requests_per_second=10",
+    ] {
+        shell.ok(line).await;
+    }
+    let dropping = async {
+        let has_begun = || async { !shell.ok("list copy").await.is_empty() };
+        eventually("the restore has begun", PATIENCE, has_begun).await;
+        shell.ok("bucket drop other --yes").await;
+    };
+    let restoring = shell.json("backup restore backups --bucket b --as copy --only-missing --yes");
+    assert_eq!(tokio::join!(restoring, dropping).0["keys"], 60);
+}

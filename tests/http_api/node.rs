@@ -1,4 +1,4 @@
-//! A scripted node: gives prepared answers, and records what it was asked.
+//! A scripted node: returns prepared responses, and records the requests.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -38,13 +38,13 @@ pub const ACKS: Acks = Acks { got: 2, required: 2, n: 3 };
 
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What the node does with the next operations.
+/// The scripted outcome of one operation.
 pub enum Step {
     Found(Shown, usize),
     Wrote(WriteAnswer),
     Fails(OperationError),
     Panics,
-    /// Does not answer before it is told to go on.
+    /// Blocks until `go_on` is notified.
     Waits,
 }
 
@@ -54,7 +54,7 @@ pub struct Script {
     pub gets: Mutex<Vec<Get>>,
     pub writes: Mutex<Vec<Write>>,
     lists: Mutex<Vec<List>>,
-    /// What the next lists are answered with, and after how long.
+    /// The results of the next lists, each with its delay.
     pages: Mutex<VecDeque<(Duration, Result<ListAnswer, ListError>)>>,
     pub not_ready: Mutex<Option<String>>,
     pub go_on: Notify,
@@ -65,11 +65,11 @@ pub struct Script {
     /// How many partitions the ring shows.
     pub partitions: AtomicU32,
     pub changes: Mutex<Vec<ChangeRequest>>,
-    /// What the next change is refused with.
+    /// The error for the next request to change the ring.
     pub refused_change: Mutex<Option<TopologyError>>,
     pub finished: Mutex<Vec<(&'static str, String, String)>>,
     pub auth: Mutex<AuthMode>,
-    /// How many more proofs count; then all tokens are revoked.
+    /// The number of authentications that still succeed. After that, all tokens count as revoked.
     pub proofs: AtomicU64,
     /// How many requests were served whose callers lacked the right to them.
     pub served_strangers: AtomicU64,
@@ -240,7 +240,7 @@ fn expiry_of(shown: &Shown) -> Option<u64> {
     expiries?.into_iter().max()
 }
 
-/// As a node answers a HEAD.
+/// Strips the body, as a node does for a HEAD.
 fn without_body(mut answer: GetAnswer) -> GetAnswer {
     if let Shown::One(whole) = &answer.shown
         && let Some(value) = whole.value()
@@ -420,6 +420,7 @@ impl Service for Script {
             indexes: <_>::default(),
             index_states: <_>::default(),
             dropping: None,
+            last_drop: None,
             limits: <_>::default(),
             used_bytes: None,
         })
@@ -592,7 +593,7 @@ pub struct Server {
     task: JoinHandle<()>,
 }
 
-/// Limits of which none is met by accident.
+/// Limits that no test reaches by accident.
 pub fn limits() -> HttpLimits {
     HttpLimits { max_value_bytes: 1_000_000, ..HttpLimits::default() }
 }
@@ -608,7 +609,7 @@ impl Server {
         Self::within(Memory::new(512 << 20), limits).await
     }
 
-    /// A server whose requests may hold no more than this.
+    /// A server with this memory budget for requests.
     pub async fn within(memory: Memory, limits: HttpLimits) -> Self {
         Self::begin(memory, limits, Origins::default())
     }
@@ -636,7 +637,7 @@ impl Server {
         Client::connect(self.address).await
     }
 
-    /// How many of so many requests at once are taken.
+    /// Sends `count` concurrent requests, and returns how many are accepted.
     pub async fn answers_at_once(&self, count: usize) -> usize {
         let mut clients = Vec::new();
         for _ in 0..count {

@@ -26,6 +26,7 @@ impl SavedIndexes {
     /// Drops the indexes that could refuse a key.
     pub(super) async fn drop_unique(&self, client: &Client, bucket: &Bucket) -> anyhow::Result<()> {
         let drops = unique_drops(&client.get_patiently(&format!("/v1/buckets/{bucket}")).await?);
+        send(client, bucket, &drops).await.context("its unique indexes can't be dropped")?;
         for name in drops.keys().filter(|name| !self.properties["indexes"][name].is_null()) {
             tell!(
                 "starling: the unique index {name} of {bucket} is dropped until the keys are restored. If this command \
@@ -33,7 +34,7 @@ impl SavedIndexes {
             );
         }
         self.tell_removals(bucket, drops.keys());
-        send(client, bucket, &drops).await.context("its unique indexes can't be dropped")
+        Ok(())
     }
 
     /// Reports the indexes among `names` that are dropped because the backup lacks them.
@@ -95,7 +96,8 @@ pub(super) fn unique_drops(present: &Value) -> Map<String, Value> {
     unique.map(|(name, _)| (name.clone(), Value::Null)).collect()
 }
 
-/// The `indexes` of a PATCH that leaves exactly the saved ones. A PATCH keeps the indexes that it does not name.
+/// The `indexes` of a PATCH that restores the saved indexes. It drops all others explicitly, because a PATCH keeps
+/// omitted ones.
 pub(super) fn patch(present: &Value, saved: &Value) -> Map<String, Value> {
     let names = declarations(present).chain(declarations(saved)).map(|(name, _)| name);
     names.map(|name| (name.clone(), saved["indexes"][name].clone())).collect()

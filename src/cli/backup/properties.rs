@@ -47,7 +47,7 @@ pub(super) struct PropertyChange {
 
 #[derive(Debug)]
 enum PropertyStep {
-    /// Gives the bucket the properties that the API has shown.
+    /// Sets these saved properties.
     Set(Value),
     /// Returns the bucket to the defaults. In a cluster with `declared_only`, it is declared.
     Reset {
@@ -93,6 +93,11 @@ impl ClusterBuckets {
         if self.is_declared_only || !self.knows_declared {
             wanted["declared"] = present.unwrap_or(defaults)["declared"].clone();
         }
+        // Sites with different policies would show different values.
+        let shared = present.filter(|it| !it["sites"].is_null());
+        if let Some(shared) = shared {
+            wanted["resolve"] = shared["resolve"].clone();
+        }
         let indexes = Some(SavedIndexes { properties: wanted.clone() });
         let has_limits =
             !wanted["limits"].is_null() || present.is_some_and(|it| !it["limits"].is_null());
@@ -110,7 +115,7 @@ impl ClusterBuckets {
         if let Some(change) = changes.get_mut("indexes") {
             *change = indexes::patch(present.unwrap_or(defaults), &wanted).into();
         }
-        let step = match saved {
+        let step = match saved.or(shared.filter(|it| it["resolve"] != defaults["resolve"])) {
             Some(_) => PropertyStep::Set(wanted),
             None => PropertyStep::Reset { declares: self.is_declared_only },
         };
@@ -199,8 +204,8 @@ async fn change(
     let answer = send_between_transitions(client, bucket, request).await?;
     ensure!(
         answer.header("starling-error") != Some("bucket-not-empty"),
-        "it differs from the backup in exact, documents or group_by, and it has been written to. Stop its clients, run \
-             `starling bucket drop {bucket} --yes`, and restore again. Or restore it under another name with --as"
+        "it differs from the backup in exact, documents or group_by, and it has been written to. Restore it under another \
+         name with --as. Or, unless sites share it, stop its clients, run `starling bucket drop {bucket} --yes`, and restore again"
     );
     let wanted = json_of(&answer)
         .context("its properties can't be set (--keep-properties restores only its keys)")?;

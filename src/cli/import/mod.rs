@@ -19,6 +19,7 @@ mod writer;
 
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use clap::Args;
 use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -37,7 +38,9 @@ pub(super) use self::tally::counted;
 use super::client::{Client, NodeArgs, json as json_of};
 use super::exit::Outcome;
 use super::level;
-use super::pages::send_again;
+use super::bucket_drop::last_drop;
+use super::pages::{Pages, send_again};
+use super::site;
 use crate::output::tell;
 use starling_api::cluster::LimitsView;
 use starling_types::{Bucket, Level};
@@ -101,24 +104,21 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     let about = About { keys: &args.key, sheet: args.sheet.as_deref(), encoding: args.encoding };
     let opened = Opened::open(path, about, args.skip_footer)?;
     let Cluster { cluster_id, limits } = cluster_of(&client).await?;
-    let target = Target { cluster: &cluster_id, bucket: &args.bucket, about };
-    let mut progress = Progress::of(path, target, args.fresh);
+    let drop_before = last_drop(&client, &args.bucket).await?;
+    let target = Target { cluster: &cluster_id, bucket: &args.bucket, last_drop: drop_before, about };
     let limits =
         Limits::new(limits).needing_dates(args.keep_newer).of_bucket(&client, &args.bucket).await?;
     let total = opened.check(&limits)?;
+    site::wait::before_bulk_writes(&client, &args.bucket, args.keep_newer).await?;
+    let mut progress = resume(&client, path, target, args.fresh).await?;
     let done = progress.done();
-    if done > 0 {
-        tell!(
-            "starling: continuing after the first {done} entries; --fresh starts from the beginning"
-        );
-    }
     let FileReading { found, tally } = opened.read(limits)?;
     let ImportArgs { bucket, consistency: level, jobs, keep_newer, .. } = args;
     let replacing = if keep_newer { Replacing::Older } else { Replacing::Everything };
     let bar = bar(total);
     let (mut count, mut expired, mut older, began) = (0_u64, 0_u64, 0_u64, Instant::now());
     let mut last_written = None;
-    let destination = Destination { client, bucket, level, jobs, replacing };
+    let destination = Destination { client: client.clone(), bucket: bucket.clone(), level, jobs, replacing };
     let written = destination.write_all(found, done, |batch| {
         count += batch.entries;
         expired += batch.expired;
@@ -139,6 +139,10 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     }
     bar.finish_and_clear();
     progress.finish();
+    ensure!(
+        last_drop(&client, &bucket).await? <= drop_before,
+        "{bucket} was dropped during the import, so keys and properties may be missing; import again"
+    );
     let tally = tally.await.unwrap_or_default();
     for warning in tally.warnings() {
         tell!("starling: {warning}");
@@ -146,6 +150,22 @@ pub(super) async fn run(args: ImportArgs) -> anyhow::Result<Outcome> {
     tell!("starling: {}", sum_up(count, done, expired, older));
     tally.check_end()?;
     Ok(Outcome::Done)
+}
+
+/// Loads the progress of an interrupted import, unless the bucket was cleared since.
+async fn resume(
+    client: &Client,
+    path: Option<&Path>,
+    target: Target<'_>,
+    is_fresh: bool,
+) -> anyhow::Result<Progress> {
+    let progress = Progress::of(path, target, is_fresh);
+    let done = progress.done();
+    if done == 0 || !Pages::new(client.clone(), target.bucket, None).may_have_keys().await? {
+        return Ok(Progress::of(path, target, true));
+    }
+    tell!("starling: continuing after the first {done} entries; --fresh starts from the beginning");
+    Ok(progress)
 }
 
 /// Summarizes how many entries this run has imported. An earlier run wrote the first `done`.

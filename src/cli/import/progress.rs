@@ -20,6 +20,8 @@ struct KeptProgress {
     #[serde(default)]
     cluster: String,
     bucket: Bucket,
+    #[serde(default)]
+    last_drop: u64,
     /// The options with which the file was read.
     #[serde(default)]
     key: Option<String>,
@@ -43,6 +45,8 @@ pub(super) struct Target<'a> {
     /// The cluster's id.
     pub(super) cluster: &'a str,
     pub(super) bucket: &'a Bucket,
+    /// The number of the bucket's last drop, or 0.
+    pub(super) last_drop: u64,
     pub(super) about: About<'a>,
 }
 
@@ -63,6 +67,7 @@ impl Progress {
             let fresh = KeptProgress {
                 cluster: target.cluster.to_owned(),
                 bucket: target.bucket.clone(),
+                last_drop: target.last_drop,
                 key: (!keys.is_empty()).then(|| keys.join(KEY_SEPARATOR)),
                 sheet: sheet.map(str::to_owned),
                 encoding: encoding.map(|encoding| encoding.name().to_owned()),
@@ -122,13 +127,14 @@ mod tests {
         let path = folder.path().join("export");
         fs::write(&path, "lines").expect("written");
         let [bucket, other] = ["b", "c"].map(|name| Bucket::new(name).expect("valid"));
-        let target = |bucket| Target { cluster: "c1", bucket, about: About::default() };
+        let target = |bucket| Target { cluster: "c1", bucket, last_drop: 0, about: About::default() };
         let of = |bucket, is_fresh| Progress::of(Some(&path), target(bucket), is_fresh);
         assert_eq!(of(&bucket, false).done(), 0);
         of(&bucket, false).keep(7);
         assert_eq!(of(&bucket, false).done(), 7);
         assert_eq!((of(&other, false).done(), of(&bucket, true).done()), (0, 0));
         for other in [
+            Target { last_drop: 1, ..target(&bucket) },
             Target { cluster: "c2", ..target(&bucket) },
             Target { about: About { keys: &["id".into()], ..About::default() }, ..target(&bucket) },
             Target { about: About { sheet: Some("A"), ..About::default() }, ..target(&bucket) },

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Args;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{SITES_PATH, SiteArgs, find, list, require_shared, status};
@@ -11,8 +12,11 @@ use crate::client::{Client, read};
 use crate::features::SITES;
 use crate::output;
 use crate::polling::{self, NotYet};
-use starling_api::sites::{PullState, PullView, SiteView};
-use starling_types::{SiteName, Ttl};
+use starling_api::sites::{PullState, PullView, SiteView, SitesView};
+use starling_types::{Bucket, SiteName, Ttl};
+
+/// How long a restore or an import waits for other sites. A lost site must not hold up the other buckets.
+const BULK_PATIENCE: &str = "1m";
 
 #[derive(Args, Debug)]
 pub(crate) struct SiteWaitArgs {
@@ -48,6 +52,41 @@ pub(crate) async fn check(
         bail!(NotYet(missing));
     }
     Ok(site)
+}
+
+/// Waits for the other sites' writes to a bucket, where a restore or an import depends on the present values.
+///
+/// `keeps_values` is set if present values decide what is written. In a document bucket they always do: a restored counter
+/// includes increments that would count again when they arrive.
+pub(crate) async fn before_bulk_writes(
+    client: &Client,
+    bucket: &Bucket,
+    keeps_values: bool,
+) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    let properties: Value = client.get_patiently(&format!("/v1/buckets/{bucket}")).await?;
+    if properties["sites"].is_null() || !(keeps_values || properties["documents"] == true) {
+        return Ok(());
+    }
+    let has_joined =
+        |pull: &PullView| pull.state != PullState::Waiting || pull.behind_seconds.is_some();
+    let check = async || {
+        let waited = begun.elapsed();
+        let all: SitesView = read(&polling::fetch(client, SITES_PATH).await?)?;
+        for (name, mut site) in all.sites {
+            site.buckets.retain(|shared, pull| shared == bucket && has_joined(pull));
+            if let Some(missing) = missing(&name, &site, waited) {
+                bail!(NotYet(missing));
+            }
+        }
+        Ok(())
+    };
+    polling::until(Some(BULK_PATIENCE.parse()?), check).await.with_context(|| {
+        format!(
+            "nothing was written, because {bucket} may lack writes of another site. Repeat this after `starling site wait`, \
+             or write into another bucket"
+        )
+    })
 }
 
 /// Describes a pull that is more than `waited` behind. A pull that is stuck comes first.

@@ -190,7 +190,8 @@ impl Exact {
         let (selection, now_ms) = (&list.selection, self.runtime.clock.wall_ms());
         let mut call = self.begin(&selection.bucket, &list.terms, true)?;
         let layout = Arc::clone(&call.layout);
-        let (key, mut range) = (self.layout.token_key_of(&layout), selection.range());
+        let key = &self.layout.cursor_key_of(&layout, &selection.bucket);
+        let mut range = selection.range();
         if let Some(cursor) = &list.cursor
             && let Some(bound) =
                 Cursor::open(cursor, (selection, None), (key, layout.state.cluster), now_ms)?.bound

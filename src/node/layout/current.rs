@@ -196,6 +196,15 @@ impl CurrentLayout {
         self.token_key.get_or_init(|| self.token_key_for(layout.state.cluster))
     }
 
+    /// The key that signs the cursors of a bucket's lists. A drop changes it, so that no list mixes old and new keys.
+    pub fn cursor_key_of(&self, layout: &Layout, bucket: &Bucket) -> TokenKey {
+        let key = self.token_key_of(layout);
+        match layout.state.features.drops().last_of(bucket) {
+            Some(number) => key.for_purpose(&format!("starling 2026 cursors after drop {number}")),
+            None => key.clone(),
+        }
+    }
+
     /// The keys of a bucket's other sites. They open tokens only if those sites have this node's secret, or both have none.
     pub fn token_keys_of_sites(&self, bucket: &Bucket) -> Vec<(ClusterId, TokenKey)> {
         let Some(layout) = self.get() else { return Vec::new() };

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::lists::{all_of, page};
 use super::new_clusters::{launch_copies, named, wait_until_merged};
 use super::topology::{join, three_and_a_candidate, write_all};
 use super::world::{World, address, id, keys, path, values_of};
 use crate::layout::Place;
 use crate::operation::{
-    BucketChange, BucketPatch, ChangeRequest, ClusterPatch, OperationError, Service, TopologyError,
+    BucketChange, BucketPatch, ChangeRequest, ClusterPatch, ListError, OperationError, Service, TopologyError,
 };
 use crate::view::BucketView;
 use crate::{PlantedBug, StartError};
@@ -95,7 +96,7 @@ async fn a_dropped_name_can_be_reused_with_any_properties_and_other_buckets_stay
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_exact_bucket_forgets_its_receipts_and_not_its_revisions() {
+async fn a_dropped_exact_bucket_loses_its_receipts_but_reuses_no_revision() {
     let world = started(World::new(3), None).await;
     let high = 1 << 52;
     patch(&world, BucketPatch { min_revision: Some(high), ..exact() }).await.expect("it is empty");
@@ -129,7 +130,7 @@ async fn a_drop_does_not_begin_without_all_nodes_during_a_transition_or_below_it
     assert!(matches!(ask_to_drop(&old).await, Err(TopologyError::LevelTooLow(_))));
 }
 
-/// Begins a drop that a node does not carry out for a minute.
+/// Begins a drop, which a backup hold on node `held` delays for a minute.
 async fn begin_with_held_node(world: &World, held: usize) {
     world.member(held).node.begin_hold(HOLD).await.expect("it holds");
     let view = ask_to_drop(world).await.expect("it begins");
@@ -388,4 +389,24 @@ async fn a_drop_ends_although_a_link_of_the_first_voter_is_dead() {
     assert!(view.dropping.is_none_or(|it| it.number == 1));
     let has_ended = |world: &World, i| world.state(i).features.drops().finished() == 1;
     world.within(20, "the drop ends", |world| (1..=3).all(|i| has_ended(world, i))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_ends_the_lists_of_its_own_bucket_only() {
+    let world = started(World::new(1), None).await;
+    for (kind, number) in [(BucketPatch::default(), 2), (exact(), 4)] {
+        let node = &world.member(1).node;
+        node.patch_bucket(bucket(), kind.clone()).await.expect("set");
+        write_all(&world, 1, &keys(5), "v").await;
+        let mut list = all_of("b", 1);
+        list.cursor = page(&world, 1, &list).await.expect("a page").next;
+        world.put(1, &path("other", "k"), "v").ok().await;
+        node.drop_bucket(path("other", "k").bucket).await.expect("dropped");
+        page(&world, 1, &list).await.expect("the list goes on");
+
+        drop_bucket(&world).await;
+        let (view, _) = node.patch_bucket(bucket(), kind).await.expect("set");
+        assert_eq!(view.last_drop, Some(number));
+        assert!(matches!(page(&world, 1, &list).await, Err(ListError::Cursor(_))));
+    }
 }

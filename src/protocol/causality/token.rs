@@ -72,7 +72,7 @@ impl TokenKey {
     }
 
     /// Derives a key for another kind of token, so that the two kinds can't be confused.
-    pub(crate) fn for_purpose(&self, purpose: &str) -> Self {
+    pub fn for_purpose(&self, purpose: &str) -> Self {
         Self(self.0.iter().map(|key| blake3::derive_key(purpose, key)).collect())
     }
 

@@ -63,7 +63,12 @@ impl Drops {
 
     /// Whether a bucket is known to have been dropped after the drop with this number.
     pub fn has_dropped_since(&self, bucket: &Bucket, number: u64) -> bool {
-        self.names.get(bucket).is_some_and(|name| name.number > number)
+        self.last_of(bucket).is_some_and(|last| last > number)
+    }
+
+    /// The number of a bucket's last finished drop, if it is still known.
+    pub fn last_of(&self, bucket: &Bucket) -> Option<u64> {
+        self.names.get(bucket).map(|name| name.number).filter(|number| *number > 0)
     }
 
     /// A revision that no dropped bucket of this name has exceeded.

@@ -54,8 +54,8 @@ pub struct Cursor {
 pub enum CursorError {
     /// Altered, cut off, or made by another cluster or for another listing.
     #[error(
-        "the cursor was not made for this list: send `next` as it was, with the same bucket, prefix, start, end and \
-         reverse, or start again without a cursor"
+        "the cursor was not made for this list, or the bucket was dropped since: send `next` as it was, with the same \
+         bucket, prefix, start, end and reverse, or start again without a cursor (`starling export`: with --fresh)"
     )]
     Foreign,
     /// Too old.

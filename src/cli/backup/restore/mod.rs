@@ -24,19 +24,17 @@ use super::list::introduce;
 use super::properties;
 use super::target::TargetArgs;
 use super::workspace::{BegunRestore, Workspace};
-use crate::bucket_drop::finished_drops;
+use crate::bucket_drop::last_drop;
 use crate::client::{Client, NodeArgs};
 use crate::exit::{NotUnique, Outcome, Unanswered, in_one_line};
 use crate::import::{self, Destination, Limits, Replacing, counted};
 use crate::level;
 use crate::output::tell;
+use crate::site;
 use starling_types::{Bucket, Level};
 
 /// How many keys are read ahead.
 const AHEAD: usize = 200;
-
-/// The maximum number of passes over a bucket. A pass is repeated if a drop has ended during it.
-const MOST_PASSES: usize = 5;
 
 /// The advice after a unique index has refused a key.
 const INDEXES_KEPT: &str = "This restore leaves the bucket's indexes alone, and has stopped at that key. Change the other key, \
@@ -172,7 +170,7 @@ impl Restoring<'_> {
                 all.failed.insert(bucket, "it was not tried, because no node responds".into());
                 continue;
             }
-            if let Err(error) = self.outlast_drops(job, &mut counts, workspace, &bar).await {
+            if let Err(error) = self.restore_unless_dropped(job, &mut counts, workspace, &bar).await {
                 is_away = error.is::<Unanswered>();
                 bar.suspend(|| tell!("starling: can't restore {bucket}: {}", in_one_line(&error)));
                 all.failed.insert(bucket.clone(), in_one_line(&error));
@@ -183,27 +181,26 @@ impl Restoring<'_> {
         all
     }
 
-    /// Restores a bucket, and does so again if a drop has ended meanwhile: that may have been a drop of this bucket.
-    async fn outlast_drops(
+    /// Restores a bucket, and fails if it is dropped meanwhile.
+    async fn restore_unless_dropped(
         &self,
-        first: &BucketJob,
+        planned: &BucketJob,
         counts: &mut RestoredKeys,
         workspace: &mut Workspace,
         bar: &ProgressBar,
     ) -> anyhow::Result<()> {
-        let (mut again, mut is_written) = (None, false);
-        for _ in 0..MOST_PASSES {
-            let job = again.as_ref().unwrap_or(first);
-            if finished_drops(&self.client).await? > job.finished_drops {
-                again = Some(self.job(&self.cluster_buckets().await?, &job.source).await?);
-            } else if is_written {
-                return Ok(());
-            }
+        let drop_before = last_drop(&self.client, &planned.destination).await?;
+        let job = match drop_before > planned.finished_drops {
+            true => &self.job(&self.cluster_buckets().await?, &planned.source).await?,
+            false => planned,
+        };
+        let outcome = self.restore_bucket(job, counts, workspace, bar).await;
+        let is_away = outcome.as_ref().is_err_and(|error| error.is::<Unanswered>());
+        if !is_away && last_drop(&self.client, &job.destination).await? > drop_before {
             *counts = RestoredKeys::default();
-            self.restore_bucket(again.as_ref().unwrap_or(first), counts, workspace, bar).await?;
-            is_written = true;
+            bail!("it was dropped during the restore, and may hold some keys now. Drop it again, and restore again");
         }
-        bail!("buckets keep being dropped meanwhile, so its keys may be gone again")
+        outcome
     }
 
     async fn restore_bucket(
@@ -219,6 +216,7 @@ impl Restoring<'_> {
             "it is empty, and lacks the backup's exact, documents or group_by, which can't be set once it has keys. \
              Restore it without --only-missing and --prefix, or add --keep-properties"
         );
+        site::wait::before_bulk_writes(client, destination, self.args.only_missing).await?;
         job.properties.apply(client, destination).await?;
         if let Some(revision) = self.contents.merged.revisions().get(source) {
             properties::raise_revisions(client, destination, *revision).await?;
@@ -291,7 +289,7 @@ impl Restoring<'_> {
         let is_lacking = |bucket: &Bucket| coverage::lacks(read, bucket);
         let named = self.contents.buckets.keys().filter(|bucket| is_lacking(bucket));
         let mut lacking: Vec<String> = named.map(Bucket::to_string).collect();
-        // A bucket without properties may have had all its keys on those nodes.
+        // A bucket without properties is not listed if all its keys were on the nodes in `--without`.
         let has_defaults = only.is_none_or(|bucket| !read.buckets.contains_key(bucket));
         if lacking.is_empty() && has_defaults && is_lacking(&read.unused_name()) {
             lacking.push(only.map_or("buckets without properties".into(), Bucket::to_string));

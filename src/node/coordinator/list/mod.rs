@@ -29,6 +29,7 @@ use crate::memory::{Growing, PATIENCE, Share};
 use crate::operation::{List, ListAnswer, ListError, ListedKey};
 use crate::runtime::instruments::PlantedBug;
 use starling_peer::messages::Part;
+use starling_protocol::causality::TokenKey;
 use starling_protocol::causality::{BodyLengths, ContextToken, Liveness, Record, Shown};
 use starling_protocol::cluster::groups::partition_of_group;
 use starling_protocol::listing::{Cursor, CursorError, FoundRecord, ListSteps, MergedPage, merge};
@@ -71,6 +72,7 @@ struct Paging<'a> {
     range: KeyRange,
     partitions: Range<u32>,
     separator: Option<Separator>,
+    cursor_key: TokenKey,
     is_sorted: bool,
     /// `None`: nothing is left.
     at: Option<Position>,
@@ -144,8 +146,9 @@ impl Coordinator {
         }
         let range = selection.range();
         let mut at = Some(Position { partition: partitions.start, bound: None });
+        let cursor_key = self.layout.cursor_key_of(&layout, &selection.bucket);
         if let Some(cursor) = &list.cursor {
-            let (key, now_ms) = (self.layout.token_key_of(&layout), self.runtime.clock.wall_ms());
+            let (key, now_ms) = (&cursor_key, self.runtime.clock.wall_ms());
             let Cursor { partition, bound, .. } = Cursor::open(
                 cursor,
                 (selection, separator.as_ref()),
@@ -166,6 +169,7 @@ impl Coordinator {
             range,
             partitions,
             separator,
+            cursor_key,
             is_sorted: of_group.is_some(),
             has_moved: false,
             next_partitions: FIRST_PARTITIONS,
@@ -182,7 +186,7 @@ impl Coordinator {
 
     fn end_page(&self, paging: Paging<'_>) -> Result<ListAnswer, OperationError> {
         let layout = self.layout.serving()?;
-        let (key, state) = (self.layout.token_key_of(&layout), &layout.state);
+        let (key, state) = (&paging.cursor_key, &layout.state);
         let made_ms = self.runtime.clock.wall_ms();
         let seal = |Position { partition, bound }| {
             let partition = PartitionId::new(partition);
