@@ -147,12 +147,12 @@ async fn a_stopped_import_starts_again_after_a_clear_or_a_drop() {
     let rows: String = (0..=150).map(|id| format!("k{id},m{}\n", id % 150)).collect();
     fs::write(shell.cluster.folder().join("users.csv"), format!("id,mail\n{rows}")).expect("written");
     for (bucket, emptying) in [
-        ("a", ["index drop a mail --yes", "bucket clear a --yes"]),
+        ("a", ["index drop a mail", "bucket clear a --yes"]),
         ("b", ["bucket drop b --yes", "put b k150 early"]),
     ] {
         let import = format!("import {bucket} users.csv --key id --jobs 1");
         shell.ok(&format!("bucket create {bucket} --exact true")).await;
-        shell.ok(&format!("index create {bucket} mail --on mail --unique")).await;
+        shell.ok(&format!("index create {bucket} mail /mail --unique")).await;
         assert!(shell.ends(&shell.admin, 1, &import).await.contains("same command again"));
         for line in emptying {
             shell.ok(line).await;
