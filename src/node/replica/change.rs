@@ -226,8 +226,8 @@ impl Replica {
         }
     }
 
-    /// The record that a change starts from. A damaged one is put into quarantine here: it is never served nor built
-    /// upon.
+    /// Loads the record that a change starts from. A damaged record is quarantined, and the change starts from an empty
+    /// one.
     async fn stored(
         self: &Arc<Self>,
         place: &Place,

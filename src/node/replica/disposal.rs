@@ -69,7 +69,7 @@ impl Disposal {
         self.drop_by(terms, std::slice::from_ref(place)).await
     }
 
-    /// Drops records in one batch. It does not look their digests up, which would sort a memtable for each key.
+    /// Drops records in one batch. Skips the check of their index entries, which would sort a memtable for each key.
     pub async fn drop_some(&self, layout: &Arc<Layout>, places: &[Place]) -> anyhow::Result<()> {
         let keys = places.iter().map(|place| place.key().clone()).collect();
         self.replica.disk.store.warm(Space::Records, keys).await;
@@ -157,16 +157,16 @@ impl Disposal {
         }
     }
 
-    /// Drops vnodes for good, actors and data in one batch. The gate has to be closed.
+    /// Permanently drops the actors and data of vnodes in one batch. The gate (see `locks.rs`) has to be closed.
     pub async fn drop_vnodes(&self, vnodes: &[VnodeId]) -> Result<(), CommitError> {
         let mut batch = Batch::default();
         vnodes.iter().for_each(|vnode| self.add_drop(&mut batch, *vnode));
         self.commit_drops(batch, vnodes, Syncing::Always).await
     }
 
-    /// Commits a batch that drops vnodes, and forgets them. If the batch fails but may have been
-    /// applied, puts their trees in doubt and retires their actors: this node may hold the vnodes
-    /// again before it retries the drop.
+    /// Commits a batch that drops vnodes, and clears their in-memory state. If the batch fails but may have been
+    /// applied, marks their trees for a rebuild and retires their actors: this node may hold the vnodes again before it
+    /// retries the drop.
     pub async fn commit_drops<'a>(
         &self,
         batch: Batch,
@@ -180,7 +180,7 @@ impl Disposal {
                 if error.may_be_applied() {
                     vnodes.for_each(|vnode| {
                         self.replica.trees.doubt(*vnode);
-                        // This also makes the vnode known, so that its drop is tried again.
+                        // This also registers the vnode, so that its drop is retried.
                         self.replica.retire(*vnode, Retirement::FailedBatch);
                     });
                 }

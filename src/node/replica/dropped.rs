@@ -65,7 +65,7 @@ impl Replica {
         places: &[Place],
     ) -> anyhow::Result<()> {
         for places in places.chunks(REMOVED_TOGETHER) {
-            ensure!(!self.runtime.phase.borrow().is_over(), "the node stops");
+            ensure!(!self.runtime.phase.borrow().is_over(), "the node is stopping");
             Disposal::new(self).drop_some(layout, places).await?;
         }
         Ok(())

@@ -247,7 +247,8 @@ impl HintStore {
         if gone.is_empty() {
             return true;
         }
-        // During a hold, the target's checkpoint may be older than the delivery. The hint is delivered again later.
+        // Keep hints with records while a backup holds removals: the target's checkpoint may predate the delivery. They
+        // are delivered again later.
         let removal = self.replica.holds.removal();
         let has_record =
             |kept: &&KeptHint| Hint::decode(&kept.value).is_ok_and(|hint| hint.record.is_some());

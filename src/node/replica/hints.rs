@@ -266,7 +266,7 @@ impl Hints {
         }
     }
 
-    /// Reports a hint that is not kept, and has anti-entropy compare with its target soon.
+    /// Counts a dropped hint, and schedules anti-entropy with its target.
     pub fn drop_hint(&self, target: &NodeId) {
         self.runtime.metrics.hint_dropped();
         self.runtime.due.compare(Some(target));

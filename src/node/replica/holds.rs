@@ -56,7 +56,7 @@ impl Holds {
         true
     }
 
-    /// How many other holds there are. `None` if this one has ended, or began with another cluster state.
+    /// Counts the holds other than `id`. `None` if hold `id` has ended, or began in another cluster state.
     pub fn beside(&self, id: BackupId, at: &StateStamp) -> Option<usize> {
         let held = self.present();
         held.get(&id).filter(|hold| hold.at == *at).map(|_| held.len() - 1)

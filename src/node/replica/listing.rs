@@ -66,7 +66,7 @@ impl Replica {
         Ok(read.into_iter().map(|read| self.listed(&layout, ask, read?)).collect())
     }
 
-    /// Where to read a vnode. Its range ends before the first damaged record.
+    /// Plans the read of a vnode. The range ends before the first damaged record.
     fn reading_of(
         &self,
         ask: &ListAsk,

@@ -43,7 +43,7 @@ impl KeyLocks {
         Self { stripes: (0..STRIPES).map(|_| Arc::default()).collect(), gate: Arc::default() }
     }
 
-    /// Locks keys, given in their stored form, if that takes no waiting and no two share a lock.
+    /// Tries to lock keys, given in their stored form, without waiting. Fails if a lock is busy or two keys share one.
     pub fn lock_at_once<'a>(
         &self,
         record_keys: impl Iterator<Item = &'a [u8]>,

@@ -115,8 +115,7 @@ impl Replica {
         Ok(received)
     }
 
-    /// Merges many records of one vnode. Changes are durable when it returns, unless `from` says
-    /// [`Syncing::Later`].
+    /// Merges many records of one vnode. They are durable on return, except with [`Syncing::Later`].
     pub async fn merge_all(
         self: &Arc<Self>,
         at: &StateStamp,

@@ -1,5 +1,5 @@
-//! The roots that vnodes had when this node adopted an epoch with former holders (correctness, section 7,
-//! rule 15).
+//! Remembers the hash tree roots that vnodes had at the start of each epoch with former holders (correctness, section
+//! 7, rule 15).
 //!
 //! A former holder receives no writes, so its root usually equals the root that the current replicas had when that
 //! epoch began. Clients' writes have changed their roots since. Writes and merges lose nothing, and such a partition is

@@ -84,8 +84,8 @@ impl Replica {
         match next {
             Next::Write { seen, .. } => {
                 self.layout.refuse_closed(&place.path.bucket)?;
-                // Don't mark the vnode as incomplete: this context comes from a client's token, which can be forged
-                // if there is no secret. The next record from a peer shows whether history is lost.
+                // Don't mark the vnode as incomplete: this context comes from a client, and can be forged in a cluster
+                // without a secret. The next record from a peer shows whether history is lost.
                 self.look_for_lost_history(place, &stored.record, seen);
                 if self.vnodes.current(place.vnode).is_none() {
                     Box::pin(self.draw_minter(place)).await?;

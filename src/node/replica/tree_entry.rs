@@ -26,8 +26,8 @@ pub enum TreeEntry {
     Absent,
     /// A record with a value that never expires.
     Live(u64),
-    /// A record that may be purged from this date on, in ms since 1970: until then a value is alive, or a
-    /// write with an `Idempotency-Key` is remembered.
+    /// A record that may be purged from the date in the second field, in ms since 1970. Until then it has a live value,
+    /// or the receipt of an `Idempotency-Key`.
     Dated(u64, u64),
     /// A record whose versions are all tombstones.
     Tombstones(u64),
@@ -170,7 +170,7 @@ impl TreeEntryChange {
         }
     }
 
-    /// The change of the hash of the key's leaf; 0 if there is none.
+    /// The value to XOR into the hash of the key's leaf; 0 if the digest is unchanged.
     pub fn of_leaf(self, place: &Place) -> u64 {
         let (before, after) = (self.before.in_tree(), self.after.in_tree());
         if before == after { 0 } else { change_hash(place.path_bytes(), before, after) }

@@ -338,8 +338,7 @@ impl Trees {
         self.change(self.layout.shape(), place, change);
     }
 
-    /// The keys of leaves with their digests, leaf by leaf. Begins no further leaf once there are `enough`
-    /// keys.
+    /// Lists the keys and digests of each leaf. Stops after the leaf that brings the total to `enough` keys.
     pub async fn entries_of(
         &self,
         leaves: &[(VnodeId, LeafIndex)],

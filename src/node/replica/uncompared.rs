@@ -21,7 +21,7 @@ use starling_types::{NodeId, VnodeId};
 /// How long a read waits for other replicas.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// For how long after the start lists wait for comparisons. A list can't fetch single keys.
+/// Lists wait for comparisons only during this period after startup. Unlike a read, a list can't fetch single keys.
 const LISTS_WAIT_FOR: Duration = Duration::from_secs(5);
 
 /// Fetches a key from other replicas, and merges their records.

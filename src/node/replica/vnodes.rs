@@ -256,8 +256,7 @@ impl Vnodes {
         Ok(is_still_so)
     }
 
-    /// Notes that data was found missing, without marking a vnode: reads that are under way do not
-    /// count.
+    /// Notes that data was found missing, so that running reads are refused. Marks no vnode.
     pub(super) fn note_finding(&self) {
         self.findings.fetch_add(1, Ordering::SeqCst);
     }

@@ -202,8 +202,8 @@ impl Replica {
         if feed.state.borrow().is_damaged { Err(Refusal::Incomplete) } else { Ok(held) }
     }
 
-    /// Reads the record, then its row, then the limit. So if the key changes in between, `since` is too late, never too
-    /// early.
+    /// Reads the record, then its row, then the limit. In this order, a concurrent write can make `since` too late, but
+    /// never too early.
     async fn held_key(self: &Arc<Self>, feed: &Feed, place: &Place) -> Result<HeldKey, Refusal> {
         let (record, bytes) = self.summary(place).await?;
         let row = self.key_row(feed, place).await?;

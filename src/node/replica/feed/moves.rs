@@ -49,7 +49,7 @@ pub(in crate::replica) struct EntryMove {
     pub(super) change: RowChange,
 }
 
-/// The stamps of a batch that has not ended. No reader gets past them until this is dropped.
+/// The stamps of an uncommitted batch. Readers stop before them until this guard is dropped.
 pub(in crate::replica) struct OpenStamps {
     feed: Arc<Feed>,
     first: u64,

@@ -126,7 +126,7 @@ impl FeedUpkeep {
         Ok(())
     }
 
-    /// Closes the stamps of failed batches. After an fsync, each of them is visible or never will be.
+    /// Releases the stamps of failed batches. After an fsync, a failed batch is either visible or lost for good.
     async fn settle(&self) -> Result<(), CommitError> {
         let Replica { feeds, disk, .. } = &*self.replica;
         let unsettled = || feeds.unsettled.lock().unwrap_or_else(PoisonError::into_inner);
@@ -152,7 +152,7 @@ impl FeedUpkeep {
         Ok(next_ms? <= now_ms)
     }
 
-    /// Returns a date before which no row is left.
+    /// Processes one page of due expiry rows. Returns the date of the next row, or `u64::MAX` if there is none.
     async fn expire_from(
         &self,
         followed: &Followed<'_>,

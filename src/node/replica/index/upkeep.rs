@@ -37,7 +37,7 @@ pub struct IndexUpkeep {
     seen: Option<StateStamp>,
     /// When work is left: how long to wait before the next round.
     again_after: Option<Duration>,
-    /// How many batches had failed before the last fsync of this work.
+    /// The number of failed batches at this task's last fsync.
     settled_failures: u64,
     /// The number of sweep requests that have been served.
     sweeps_done: u64,
@@ -122,7 +122,7 @@ impl IndexUpkeep {
         if is_damaged {
             replica.empty_indexes().await?;
         }
-        // After an fsync, each failed batch is visible or never will be.
+        // After an fsync, a failed batch is either visible or lost for good.
         let failures = replica.disk.failed_batches();
         if failures != self.settled_failures {
             replica.disk.commit(Batch::default(), Syncing::Always).await?;
