@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Clients suffer if their p99 is this many times the usual one, and at least [`UNNOTICED`] more.
+/// Clients suffer if their p99 exceeds the usual p99 by this factor, and by at least [`UNNOTICED`].
 const TOLERATED: f64 = 1.6;
 const UNNOTICED: Duration = Duration::from_millis(1);
 
@@ -69,7 +69,7 @@ struct Strain {
     /// The p99 without background work. `None` before the first request.
     usual: Option<Duration>,
     of_latency: f64,
-    /// Since when background work mostly rests, and how many requests were timed by then.
+    /// The time and request count at which the strain reached `RESTING`.
     resting_since: Option<(Instant, u64)>,
     /// The highest recent strain of a peer, and when it was reported.
     heard: Option<(f64, Instant)>,
@@ -77,7 +77,8 @@ struct Strain {
     peer_served: Option<Instant>,
     /// The request count at the last report to a peer, and when that count was last seen to grow.
     told: (u64, Option<Instant>),
-    /// How long new work waits in the foreground: a moving mean. Until it is measured, the node counts as crowded.
+    /// The moving mean of the time that new foreground work waits. `None`, before the first measurement, counts as
+    /// `CROWDED`.
     wait: Option<Duration>,
 }
 
@@ -207,7 +208,7 @@ impl Strain {
         }
         let typical = latencies.typical_p99(count);
         let has_fallen = |usual| typical.is_some_and(|typical| 2 * typical < usual);
-        // The typical p99 lags behind a rise.
+        // Update only without strain: after latencies rise, the typical p99 stays too low for a while.
         if self.usual.is_none_or(has_fallen) && self.of_latency == 0.0 {
             self.usual = typical;
         }

@@ -79,7 +79,7 @@ pub enum PlantedBug {
     EarlierReadReused,
     /// A record that arrives by repair is not listed.
     RepairMovesNoEntry,
-    /// A position passes an entry although the read did not include the replica that listed it.
+    /// A reader's position advances past an entry although the replica that listed it was not read.
     ListerNotRead,
     /// A list is read beyond batches that are still open.
     OpenBatchesPassed,
@@ -87,7 +87,7 @@ pub enum PlantedBug {
     StampsCountedOn,
     /// A key is left out if one replica had its record before the position.
     OneReplicaLeavesOut,
-    /// A node that a position does not name is read from its present stamp.
+    /// A node that is missing from a reader's position is read from its latest stamp.
     NewNodeReadFromNow,
     /// A reader may resume from any position, regardless of limits.
     LimitsIgnored,
@@ -111,13 +111,13 @@ pub enum PlantedBug {
     DeletedRunKept,
     /// A process keeps serving after it has learned of a later start of its node.
     ReplacedStartServes,
-    /// A snapshot passes as the original if it knows all starts.
+    /// A disk snapshot is accepted as the original if it has recorded all of the node's starts.
     PositionIgnored,
     /// A directory that is behind merges all its vnodes, whatever was purged since.
     BehindOnlyMerged,
     /// Requests still go to the old address of a node that has moved.
     AddressNotFollowed,
-    /// A peer confirms a clean stop by what it has read from its disk.
+    /// A peer confirms a clean stop from a stored note, which may be outdated.
     StopConfirmedFromDisk,
     /// An exact bucket keeps no receipt of a request that it has refused.
     RefusalForgotten,
@@ -161,7 +161,7 @@ pub enum PlantedBug {
     DropReopened,
     /// A drop removes records, and forgets their dots.
     FloorNotRaised,
-    /// A drop removes hints concurrently with the task that delivers them.
+    /// A drop removes hints while the delivery task may still be sending them.
     HintsDeletedAside,
     /// A hint of an earlier epoch is stored.
     HintEpochUnchecked,
@@ -209,13 +209,13 @@ pub enum PlantedBug {
     SessionTimeIgnored,
     /// A write does not read what its session has seen.
     WriteIgnoresSession,
-    /// A proof is dated when its read ends.
+    /// A freshness proof is dated at the end of its read, instead of the start.
     ProofDatedAtItsEnd,
-    /// A read of one replica makes a proof.
+    /// A read of one replica counts as a freshness proof.
     ProofByOneReplica,
     /// A read that is served under a freshness proof renews that proof.
     HitRenewsProof,
-    /// Any replica serves while there is a proof.
+    /// A replica serves under a freshness proof even if it lacks the proof's dots.
     ProofWithoutDots,
     /// A member names the revision that it had before its read.
     RevisionTakenBeforeRead,
@@ -405,15 +405,10 @@ pub type ShowWitness = Arc<dyn Fn(&RequestId, &KeyPath, &Context) + Send + Sync>
 #[derive(Clone, Default)]
 pub struct Instruments {
     pub bug: Option<PlantedBug>,
-    /// Called for every mint.
     pub on_mint: Option<MintWitness>,
-    /// Called for every version that was never stored.
     pub on_discard: Option<DiscardWitness>,
-    /// Called for every write that a replica missed.
     pub on_untaken: Option<UntakenWitness>,
-    /// Called for every state that is adopted.
     pub on_adopted: Option<AdoptedWitness>,
-    /// Called for every read.
     pub on_show: Option<ShowWitness>,
     /// Context tokens are minimal: they omit all optional superseded versions.
     pub has_least_tokens: bool,

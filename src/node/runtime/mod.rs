@@ -47,10 +47,10 @@ const SLOWEST_LINE: u64 = 2 << 20;
 /// The lifecycle phase of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Not serving yet, and why.
+    /// Not serving yet, for this reason.
     Starting(String),
     Serving,
-    /// Not serving, and why; it takes an operator to change that.
+    /// Not serving for this reason, until an operator intervenes.
     Refusing(String),
     /// No longer serving.
     Stopping,
@@ -181,7 +181,7 @@ impl Runtime {
         usual.max(Duration::from_secs(largest / SLOWEST_LINE))
     }
 
-    /// The stamp of the next version of a key whose last change has this date ([`Hlc::tick_after`]).
+    /// Creates the stamp for a new version. `after_s` is the date of the key's last change ([`Hlc::tick_after`]).
     pub fn next_stamp(&self, after_s: Option<u64>) -> HlcStamp {
         let mut hlc = self.hlc.lock().unwrap_or_else(PoisonError::into_inner);
         hlc.tick_after(self.clock.wall_ms(), after_s)

@@ -48,7 +48,7 @@ pub struct Lineage {
 /// The recovery progress of a directory that turned out to be an old copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Behind {
-    /// The data can't be used yet. The next boot number has to exceed this one, which a peer has seen.
+    /// The data can't be used yet. Holds the boot number that a peer has seen, which the next start has to exceed.
     Found(BootNumber),
     /// The vnodes have been emptied or marked as incomplete. The node may vote again in later cluster states.
     Sorted(StateStamp),
@@ -61,7 +61,7 @@ pub struct PeerNote {
     pub incarnation: DataIncarnation,
     /// The peer's highest known start, and the highest position seen in it.
     pub mark: Mark,
-    /// The start that was known before that one.
+    /// The peer's start that was known before the one in `mark`.
     pub before: Option<PastBoot>,
     /// The highest start lacks history that an earlier start had.
     pub is_lacking: bool,
@@ -121,7 +121,7 @@ pub struct Opened {
     pub previous: Option<Boot>,
     /// The previous start stopped cleanly, as far as the directory can tell.
     pub is_clean: bool,
-    /// The cluster whose formation was promised.
+    /// The cluster that this node has promised to form.
     pub promised: Option<ClusterId>,
     /// The cluster state, once formed.
     pub state: Option<ClusterState>,

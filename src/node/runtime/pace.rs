@@ -96,7 +96,7 @@ impl Pace {
             true => {
                 self.runtime.measure_wait().await;
                 self.strain = self.runtime.clients.strain();
-                // A little strain only shrinks the pieces.
+                // Squared, so that a low strain shrinks the pieces but adds almost no rest.
                 let rests = f64::from(self.rests * self.together) * self.strain.powi(2);
                 rest_for_clients(took.mul_f64(rests), took, bytes, self.least_bytes_per_second)
             }
@@ -123,7 +123,7 @@ impl Runtime {
     }
 }
 
-/// Each step of the strain shrinks a piece by the same factor.
+/// Interpolates geometrically between the largest size, at strain 0, and the smallest, at strain 1.
 fn size_at(strain: f64, sizes: RangeInclusive<usize>) -> usize {
     let (least, most) = (*sizes.start() as f64, *sizes.end() as f64);
     (most * (least / most).powf(strain)).round() as usize

@@ -28,7 +28,8 @@ impl<T> Default for RecentReads<T> {
 }
 
 impl<T: Clone> RecentReads<T> {
-    /// The result of a proof that is young enough, and its age in ms. The age is at least 1: 0 stands for a quorum read.
+    /// Returns a proof's result and age in ms, unless it is older than `bound_ms`. The age is at least 1, because 0
+    /// stands for a quorum read.
     pub fn within(&self, hash: u128, bound_ms: u32, now: Duration) -> Option<(T, u32)> {
         let mut proofs = self.lock();
         let proof = proofs.get(&hash)?;
@@ -37,7 +38,7 @@ impl<T: Clone> RecentReads<T> {
         (age_ms <= bound_ms).then(|| (proof.result.clone(), age_ms.max(1)))
     }
 
-    /// Keeps a proof, unless a read that began later has made one.
+    /// Stores a proof, unless a newer one is stored.
     pub fn remember(&self, hash: u128, proof: ReadProof<T>) {
         let mut proofs = self.lock();
         if proofs.get(&hash).is_none_or(|known| known.begun <= proof.begun) {

@@ -125,7 +125,7 @@ impl Runtime {
         }
     }
 
-    /// Like [`Runtime::run`], but a shutdown waits for the work to finish.
+    /// Like [`Runtime::run`], but always in the foreground, and a shutdown also waits for `end`.
     pub fn run_to_its_end<W: Recurring>(self: &Arc<Self>, work: W) {
         let running = Arc::clone(self).run_rounds(work, self.reports.add(W::NAME));
         drop(self.tasks.spawn(running));

@@ -105,7 +105,7 @@ impl Tally {
             "put" | "edit" | "delete" | "batch" => true,
             _ => return,
         };
-        // A tenant at its limit says nothing about the node.
+        // Rate limiting is caused by the tenant, not by the node's health.
         if outcome == Code::RateLimited.name() {
             return;
         }
@@ -212,7 +212,7 @@ mod tests {
         let Lately { latencies_us: [Some(half), Some(most), None, None], is_overloaded: true } =
             tally.lately()
         else {
-            panic!("reads alone were taken: {:?}", tally.lately())
+            panic!("expected overload, and latencies for reads only: {:?}", tally.lately())
         };
         assert!((500..=510).contains(&half) && (50_000..=51_000).contains(&most));
         tokio::time::advance(PERIOD).await;

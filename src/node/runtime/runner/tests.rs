@@ -49,7 +49,7 @@ impl Recurring for Scripted {
         self.rounds.fetch_add(1, Ordering::Relaxed);
         report.at("half way");
         sleep(Duration::from_secs(1)).await;
-        self.stands.pop().expect("more to tell")
+        self.stands.pop().expect("a scripted outcome is left")
     }
 }
 
@@ -99,7 +99,7 @@ impl Recurring for Unsteady {
     async fn due(&mut self) {
         sleep(Duration::from_secs(1)).await;
         self.tries += 1;
-        assert!(self.tries.is_multiple_of(2), "it can't say");
+        assert!(self.tries.is_multiple_of(2), "a deliberate panic");
     }
 
     async fn round(&mut self, _report: &Report) -> Stand {
