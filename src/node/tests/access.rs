@@ -154,7 +154,7 @@ async fn an_admin_token_joins_and_leaves_the_cluster_with_its_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn before_the_upgrade_is_finished_a_node_knows_its_own_token_alone() {
+async fn a_node_knows_only_its_own_token_until_the_upgrade_is_finished() {
     let mut world = guarded(2).running(Release::FIRST).started().await.running(Release::THIS);
     world.stop(1).await;
     world.start(&[1]).await;

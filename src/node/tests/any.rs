@@ -112,7 +112,7 @@ async fn a_node_gets_its_hints_while_the_new_target_of_some_is_down() {
     world.within(90, "no hint is left", |world| world.count(1, Space::Hints) == 0).await;
 }
 
-/// Each hint now goes to all replicas, and one replica rejects them all.
+/// Hints for a node that has left go to all current replicas. The full replica rejects them.
 #[tokio::test(start_paused = true)]
 async fn hints_for_a_node_that_has_left_are_not_sent_again_and_again_while_a_disk_is_full() {
     let world = World::new(3).started().await;
@@ -148,11 +148,11 @@ async fn hints_for_a_node_that_has_left_are_not_sent_again_and_again_while_a_dis
     world.within(90, "no hint is left", |world| world.count(1, Space::Hints) == 0).await;
 }
 
-/// Some record, as a replica sends it.
+/// Returns an arbitrary record in its stored encoding.
 async fn kept_record(world: &World) -> Bytes {
     let node = &world.member(1).node;
     let is_own = |key: &KeyPath| node.place_of(key).expect("it serves").1 == [id(1)];
-    let key = keys(60).into_iter().find(is_own).expect("a third of all is");
+    let key = keys(60).into_iter().find(is_own).expect("node 1 holds a third of the keys");
     if world.stored(1, &key).is_none() {
         world.put(1, &key, "v").ok().await;
     }

@@ -13,7 +13,7 @@ use starling_types::{KeyPath, Level, Lifespan, Release, RequestId};
 
 type Outcomes = Vec<Result<WriteAnswer, OperationError>>;
 
-/// Writes all keys in one batch, each if these conditions hold.
+/// Writes all keys in one batch. Each write has the given conditions.
 async fn write_if(
     (world, through): (&World, usize),
     (keys, value): (&[KeyPath], &'static str),
@@ -99,7 +99,7 @@ async fn a_batch_that_is_sent_again_has_no_second_effect() {
         let (first, again) = (first.as_ref().expect("written"), again.as_ref().expect("known"));
         assert_eq!((first.version, false, true), (again.version, first.is_replay, again.is_replay));
     }
-    // The first replica of a key may be the only one that has it, so others are asked, too.
+    // The retry is recognized even for keys whose first replica is down.
     world.crash(1);
     world.settle().await;
     let again = send(&world, 3, writes("v")).await;
@@ -154,7 +154,7 @@ async fn a_silent_replica_delays_a_batch_but_fails_no_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_condition_that_fails_fails_its_own_operation() {
+async fn a_failed_condition_affects_only_its_own_operation() {
     let world = World::new(3).started().await;
     let keys = keys(60);
     let (there, new) = keys.split_at(20);
@@ -255,7 +255,7 @@ async fn a_batch_reads_more_bytes_than_fit_into_one_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_shows_no_damaged_record_and_has_it_replaced() {
+async fn a_batch_read_hides_and_repairs_a_damaged_record() {
     let world = World::new(3).started().await;
     let keys = keys(10);
     write_if((&world, 1), (&keys, "v"), &[], Level::All).await;

@@ -146,7 +146,7 @@ async fn a_damaged_record_of_a_bucket_that_has_moved_leaves_nothing_behind() {
     let change = BucketChange { n: Some(1), ..BucketChange::default() };
     let bucket = Bucket::new("moving").expect("valid");
     member.node.change_bucket(bucket, Some(change)).await.expect("it fits");
-    // From then on, no other node can give this one an intact copy.
+    // After the transition, no other node can send node 1 an intact copy.
     while world.state(1).transition.is_some() {
         tokio::time::sleep(Duration::from_micros(100)).await;
     }
@@ -205,12 +205,12 @@ async fn leftovers_in_another_table_are_not_received_with_the_next_bucket() {
     let to = home.table;
     let from = layout.state.vnode_of(&second);
     assert!(node.transfer.source.goes_to(&layout, from, &second, to));
-    assert!(node.transfer.source.goes_to(&layout, home, &first, to), "where it is at home");
-    assert!(!node.transfer.source.goes_to(&layout, before, &first, to), "what is left of it");
+    assert!(node.transfer.source.goes_to(&layout, home, &first, to), "the current copy");
+    assert!(!node.transfer.source.goes_to(&layout, before, &first, to), "the leftover");
 }
 
 #[tokio::test(start_paused = true)]
-async fn leftovers_in_another_table_keep_no_vnode_incomplete() {
+async fn leftovers_in_another_table_do_not_block_a_vnode_repair() {
     let world = World::new(3).started().await;
     world.settle().await;
     let [moved, at_home] = ["moved", "at-home"].map(|bucket| keys_of(bucket, 1).remove(0));
@@ -222,7 +222,7 @@ async fn leftovers_in_another_table_keep_no_vnode_incomplete() {
     world.member(2).store.damage(Space::Records, record_key(vnode, &moved), left);
     let replica = &world.member(1).node.replica;
     replica.mark_incomplete(vnode).await.expect("kept");
-    world.within(30, "it is mended", |_| !replica.vnodes.is_incomplete(vnode)).await;
+    world.within(30, "the vnode is repaired", |_| !replica.vnodes.is_incomplete(vnode)).await;
 }
 
 fn keys_of(bucket: &str, count: usize) -> Vec<KeyPath> {

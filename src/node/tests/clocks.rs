@@ -26,7 +26,7 @@ impl TestClock {
         Self { begun, ahead_ms: AtomicI64::new(0), suspended_ms: AtomicU64::new(0) }
     }
 
-    /// Sets by how many ms the wall clock is wrong from now on.
+    /// Sets the wall clock's offset from the true time, in ms.
     pub(super) fn set_ahead(&self, by_ms: i64) {
         self.ahead_ms.store(by_ms, Ordering::SeqCst);
     }
@@ -130,7 +130,7 @@ async fn a_hint_stored_while_a_clock_was_ahead_still_ages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_clock_was_a_year_ahead_does_not_win_ever_after() {
+async fn a_clock_that_was_a_year_ahead_does_not_win_later_lww_conflicts() {
     let lww = BucketSettings { resolve: Resolve::Lww, ..BucketSettings::default() };
     let bucket = Bucket::new("lww").expect("valid");
     let world = World::new(3).configure(|s| s.buckets = [(bucket, lww)].into()).started().await;

@@ -132,8 +132,8 @@ async fn a_hint_blocks_purges_of_its_partition_until_it_is_delivered() {
     assert_eq!(world.count(outside, Space::Hints), 1);
     tokio::time::sleep(GRACE * 10).await;
     world.network.rejoin(&address(outside));
-    world.within(60, "the hint is brought", |world| world.count(outside, Space::Hints) == 0).await;
-    assert_eq!(world.values(inside, &key).await, ["kept"], "what it kept was not purged away");
+    world.within(60, "the hint is delivered", |world| world.count(outside, Space::Hints) == 0).await;
+    assert_eq!(world.values(inside, &key).await, ["kept"], "the hinted write was not purged");
 }
 
 /// The message that delivered a hint may arrive again after the key is gone. It would carry the
@@ -153,7 +153,7 @@ async fn a_hint_sent_under_a_purge_number_blocks_the_purge_with_that_number() {
     let number = PurgeNumber::new(1);
     member.node.replica.vnodes.enter_purge(vnode, number).await.expect("it is kept");
     world.network.rejoin(&address(outside));
-    world.within(60, "the hint is brought", |world| world.count(outside, Space::Hints) == 0).await;
+    world.within(60, "the hint is delivered", |world| world.count(outside, Space::Hints) == 0).await;
     assert!(!keeps_none(&world, outside, vnode, number).await);
     assert!(keeps_none(&world, outside, vnode, number.next()).await);
     // A restart makes the node forget what it had sent before.
@@ -228,7 +228,7 @@ async fn a_vnode_is_repaired_although_no_other_replica_has_its_purge_number() {
     let vnode = fence_halfway(&world, &key).await;
     world.member(1).node.replica.mark_incomplete(vnode).await.expect("kept");
     let is_mended = |world: &World| !world.member(1).node.replica.vnodes.is_incomplete(vnode);
-    world.within(30, "it is mended", is_mended).await;
+    world.within(30, "it is repaired", is_mended).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,13 +241,13 @@ async fn a_key_is_repaired_although_no_other_replica_has_its_purge_number() {
     let member = world.member(1);
     member.store.damage(Space::Records, record_key(vnode, &key), Bytes::from_static(b"no record"));
     world.get_at(1, &key, Level::One).await.expect("two others have it");
-    world.within(30, "it is mended", |world| world.is_everywhere(&key)).await;
+    world.within(30, "it is repaired", |world| world.is_everywhere(&key)).await;
     world.within(30, "it counts again", |world| world.count(1, Space::Quarantine) == 0).await;
 }
 
 /// Husks are in no hash tree, so the old replicas compare as equal and never exchange their purge numbers.
 #[tokio::test(start_paused = true)]
-async fn a_node_joins_though_a_purge_number_came_to_one_old_replica_only() {
+async fn a_node_joins_although_only_one_old_replica_has_the_latest_purge_number() {
     let mut world = three().await;
     world.settle().await;
     let husk = a_husk(&world).await;

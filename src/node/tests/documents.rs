@@ -48,7 +48,7 @@ fn named(mut request: Request<'_>, key: u128) -> Request<'_> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sixty_increments_through_all_nodes_take_a_few_versions_and_each_gets_its_number() {
+async fn concurrent_increments_share_few_versions_and_return_distinct_counts() {
     let (world, key, _) = started(World::new(5), 5).await;
     let written = join_all((0..60).map(|i| edit(&world, i % 5 + 1, &key, PLUS_ONE).ok())).await;
     let numbers: BTreeSet<i64> = written.iter().map(|it| it.counters["/n"]).collect();
@@ -92,7 +92,7 @@ async fn a_minter_that_was_down_joins_the_states_that_it_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_sides_of_a_split_count_and_a_write_that_both_did_counts_once() {
+async fn increments_on_both_sides_of_a_split_add_up_and_a_duplicate_counts_once() {
     let (world, key, replicas) = started(World::new(3), 3).await;
     world.network.isolate(&address(replicas[0]));
     world.settle().await;
@@ -110,7 +110,7 @@ async fn both_sides_of_a_split_count_and_a_write_that_both_did_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_context_is_a_condition_and_a_repeated_put_gets_none_that_covers_other_writes() {
+async fn a_context_is_a_precondition_and_a_replayed_context_covers_no_later_write() {
     let (world, key, _) = started(World::new(3), 3).await;
     let is_refused =
         |it: Result<_, _>| matches!(it, Err(OperationError::PreconditionFailed { .. }));

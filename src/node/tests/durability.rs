@@ -205,7 +205,7 @@ async fn without_sync_a_crashed_node_counts_towards_no_read_until_it_is_repaired
     }
     world.settle().await;
     for key in &keys {
-        let one = world.get_at(1, key, Level::One).await.expect("it was mended");
+        let one = world.get_at(1, key, Level::One).await.expect("it was repaired");
         assert_eq!(values_of(&one), ["v"]);
     }
 }
@@ -230,7 +230,7 @@ async fn a_thousand_unclean_restarts_leave_tokens_within_their_bound() {
     assert_eq!(
         world.retired(1),
         own.len() as f64,
-        "each start retires what the one before it drew"
+        "each start retires the previous start's actors"
     );
     assert_eq!(world.values(2, &key).await, ["1000"]);
 }

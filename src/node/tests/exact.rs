@@ -40,7 +40,7 @@ async fn status(world: &World, through: usize) -> ClusterView {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receipt_lasts_for_a_day_and_then_goes() {
+async fn a_receipt_expires_after_a_day() {
     let world = with_exact_bucket(World::new(1)).await;
     let is_replay = async || {
         let mut put = world.put(1, &path("b", "k"), "v");

@@ -112,7 +112,7 @@ async fn a_clock_that_is_a_year_ahead_expires_nothing_for_others() {
     let key = path("b", "k");
     world.put(1, &key, "v").ttl("1h").level(Level::All).ok().await;
     world.clock(3).set_ahead(YEAR_MS);
-    assert!(is_deleted(&world, 3, &key, Level::All).await, "it can't know better");
+    assert!(is_deleted(&world, 3, &key, Level::All).await, "expired by node 3's clock");
     assert_eq!(values_of(&world.get_at(1, &key, Level::All).await.expect("up")), ["v"]);
     // The value is not purged either, although it expired long ago by node 3's clock.
     tokio::time::sleep(GRACE * 5).await;
@@ -244,7 +244,7 @@ async fn a_ttl_is_kept_inherited_from_the_bucket_or_overridden() {
     world.put(2, &key, "override").ttl("none").ok().await;
     assert_eq!(seconds(3, &key).await, None);
     world.put(3, &key, "kept").ttl("keep").ok().await;
-    assert_eq!(seconds(1, &key).await, None, "no expiry is the latest");
+    assert_eq!(seconds(1, &key).await, None, "`keep` preserves the lack of an expiry");
     world.put(1, &key, "short").ttl("100s").ok().await;
     tokio::time::sleep(Duration::from_secs(40)).await;
     world.put(2, &key, "kept again").ttl("keep").ok().await;
@@ -252,7 +252,7 @@ async fn a_ttl_is_kept_inherited_from_the_bucket_or_overridden() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(is_deleted(&world, 3, &key, Level::Quorum).await);
     world.put(2, &key, "anew").ttl("keep").ok().await;
-    assert_eq!(seconds(3, &key).await, Some(3_600), "nothing was live: the bucket's");
+    assert_eq!(seconds(3, &key).await, Some(3_600), "no live value, so the bucket's ttl applies");
     node.change_bucket(bucket, None).await.expect("it fits");
     world.put(1, &key, "for ever").ok().await;
     assert_eq!(seconds(2, &key).await, None);

@@ -68,7 +68,7 @@ async fn no_suspicion_outlasts_a_short_split() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_is_refused_at_once_when_a_replica_is_known_to_be_down() {
+async fn level_all_is_refused_at_once_when_a_replica_is_known_to_be_down() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(2);
@@ -99,13 +99,13 @@ async fn reads_repair_a_stale_replica_and_then_send_no_more_repairs() {
         (1..=3).map(|i| world.metric(i, "starling_read_repairs_total")).sum::<f64>()
     };
     let before = repairs(&world);
-    assert!(before > 0.0, "the stale replica was mended");
+    assert!(before > 0.0, "the stale replica was repaired");
     for through in 1..=3 {
         let one = world.get_at(through, &key, Level::One).await.expect("it reads its own");
         assert_eq!(values_of(&one), ["new"]);
         world.get_at(through, &key, Level::All).await.expect("all are up");
     }
-    assert_eq!(repairs(&world), before, "nothing is left to mend");
+    assert_eq!(repairs(&world), before, "nothing is left to repair");
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +125,7 @@ async fn a_head_repairs_a_stale_replica_as_a_get_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_may_be_applied_says_so_and_its_context_lets_a_retry_replace_it() {
+async fn a_timed_out_write_returns_a_context_with_which_a_retry_replaces_it() {
     let world = World::new(3).started().await;
     let key = path("b", "k");
     world.put(1, &key, "base").level(Level::All).ok().await;
@@ -161,7 +161,7 @@ async fn a_blind_retry_through_another_replica_shows_one_value() {
     world.settle().await;
     world.put(2, &key, "try").seen_nothing().ok().await;
     let all = world.get_at(3, &key, Level::All).await.expect("all are up");
-    assert_eq!(values_of(&all), ["try"], "twins are shown as one");
+    assert_eq!(values_of(&all), ["try"], "identical siblings are shown as one");
 }
 
 #[tokio::test(start_paused = true)]
@@ -211,7 +211,7 @@ async fn a_corrupt_record_is_never_served_and_is_repaired_from_other_replicas() 
     assert_eq!(world.values(1, &key).await, ["v"], "the others have it");
     assert!(world.retired(1) >= 1.0, "the vnode's actor was retired");
     world.settle().await;
-    let one = world.get_at(1, &key, Level::One).await.expect("mended");
+    let one = world.get_at(1, &key, Level::One).await.expect("repaired");
     assert_eq!(values_of(&one), ["v"]);
 }
 

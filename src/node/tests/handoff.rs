@@ -127,7 +127,7 @@ async fn a_sloppy_write_at_all_is_acknowledged_with_a_fallback_that_may_even_res
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sloppy_write_that_no_replica_can_mint_was_not_sent() {
+async fn a_sloppy_write_without_a_live_replica_fails_as_unavailable() {
     let mut world = World::new(4).started().await;
     world.settle().await;
     let key = key_outside_of(&world, 4).await;
@@ -240,7 +240,7 @@ async fn a_counted_hint_survives_the_delivery_of_the_hint_that_it_replaced() {
     // The node's return triggers a delivery round. Let that round fail.
     tokio::time::sleep(Duration::from_millis(10)).await;
     world.network.heal_all();
-    // Delivers the hint as it was read before.
+    // Deliver the outdated hint, which was read before it was replaced.
     assert!(world.member(1).node.handoff.deliver_piece(&before).await);
     let now = world.member(1).store.entries(Space::Hints);
     assert!(now.iter().any(|(key, value)| *key == before[0].0 && *value != before[0].1));
@@ -353,7 +353,7 @@ async fn a_hint_for_a_lost_disk_stays_until_the_others_have_it() {
         world.network.refuse(&address(2), &address(a));
     }
     let itself = ChangeRequest { replace: [(id(3), id(3))].into(), ..ChangeRequest::default() };
-    world.change(1, itself).await.expect("it waits for that");
+    world.change(1, itself).await.expect("the node awaits its replacement");
     world.within(30, "it prepares", |world| world.serves(3)).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(world.state(4).transition.is_some());
@@ -364,7 +364,7 @@ async fn a_hint_for_a_lost_disk_stays_until_the_others_have_it() {
     world.within(60, "the new disk has it", |world| world.stored(3, &key).is_some()).await;
 }
 
-/// As above, but no other node holds the key.
+/// All replicas of the keys have lost their disks, so the hints are the only copies.
 #[tokio::test(start_paused = true)]
 async fn a_hint_for_lost_replicas_is_not_handed_to_vnodes_that_an_abort_drops() {
     let mut world = World::new(5).configure(|settings| {
@@ -398,7 +398,7 @@ async fn a_hint_for_lost_replicas_is_not_handed_to_vnodes_that_an_abort_drops() 
         accept_loss: true,
         ..ChangeRequest::default()
     };
-    world.change(2, themselves).await.expect("they wait for that");
+    world.change(2, themselves).await.expect("the nodes await their replacement");
     // Node 1 drives the transition, but can't get the progress of nodes 3 and 4.
     world.network.refuse(&address(1), &address(3));
     world.network.refuse(&address(1), &address(4));
@@ -409,7 +409,7 @@ async fn a_hint_for_lost_replicas_is_not_handed_to_vnodes_that_an_abort_drops() 
     world.network.heal_all();
     world.settled(60).await;
     let is_drained = |world: &World| (1..=5).all(|i| world.count(i, Space::Hints) == 0);
-    world.within(60, "they are brought", is_drained).await;
+    world.within(60, "the hints are delivered", is_drained).await;
     for key in &keys {
         assert_eq!(world.values(1, key).await, ["v"]);
     }
@@ -493,7 +493,7 @@ async fn hints_for_a_node_that_replaces_itself_are_counted_once() {
     world.start_candidate(3, false).await;
     world.settle().await;
     let itself = ChangeRequest { replace: [(id(3), id(3))].into(), ..ChangeRequest::default() };
-    world.change(1, itself).await.expect("it waits for that");
+    world.change(1, itself).await.expect("the node awaits its replacement");
     world.crash(3);
     world.settle().await;
     for key in &keys(20) {

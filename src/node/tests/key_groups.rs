@@ -193,7 +193,7 @@ async fn writes_wait_while_group_by_changes_and_are_found_afterwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_node_has_to_confirm_and_the_bucket_takes_writes_again_if_one_does_not() {
+async fn a_bucket_reopens_if_a_node_does_not_confirm_a_change_of_group_by() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     world.crash(3);
@@ -217,7 +217,7 @@ async fn group_by_can_be_set_on_several_buckets_at_once() {
     let world = World::new(3).started().await;
     world.settle().await;
     let slash = || Separator::new("/").ok();
-    // Four instances of a program declare the same buckets when they start, each through another node.
+    // Four instances of a program declare the same buckets when they start, through different nodes.
     let declared = (0..4).flat_map(|i| ["a", "b", "c"].map(|bucket| (1 + i % 3, bucket)));
     let declared = declared.map(|(through, bucket)| group(&world, through, bucket, slash()));
     for outcome in futures_util::future::join_all(declared).await {

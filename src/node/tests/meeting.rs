@@ -284,7 +284,7 @@ async fn a_sloppy_replay_is_answered_only_once_fallbacks_keep_the_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sloppy_replay_counts_no_fallback_for_two_replicas() {
+async fn a_sloppy_replay_does_not_count_a_fallback_twice() {
     let mut world = World::new(5).started().await;
     world.settle().await;
     let key = path("b", "k");

@@ -57,7 +57,7 @@ async fn a_response_holds_its_memory_and_other_requests_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn siblings_that_no_longer_fit_are_read_alone() {
+async fn reads_of_siblings_larger_than_the_memory_budget_succeed() {
     let world = world_for(2).await;
     let key = path("b", "k");
     let values = ["a", "b", "c", "d"].map(large);

@@ -19,7 +19,7 @@ async fn look(world: &World, through: usize) -> ClusterView {
 }
 
 async fn sentence(world: &World, through: usize) -> String {
-    look(world, through).await.verdict.expect("a node always says it").sentence
+    look(world, through).await.verdict.expect("an overview has a verdict").sentence
 }
 
 /// Waits until a node's summary has the expected text.
@@ -32,7 +32,7 @@ async fn says(world: &World, through: usize, expected: &str) {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("{said:?} and not {expected:?}");
+    panic!("expected {expected:?}, got {said:?}");
 }
 
 fn node(view: &ClusterView, i: usize) -> &NodeView {
@@ -50,7 +50,7 @@ async fn a_healthy_cluster_is_reported_as_healthy_with_the_status_of_every_node(
     world.settle().await;
     write_all(&world, 1, &keys(20), "v").await;
     let view = look(&world, 2).await;
-    let verdict = view.verdict.clone().expect("a node always says it");
+    let verdict = view.verdict.clone().expect("an overview has a verdict");
     assert_eq!((verdict.severity, verdict.sentence.as_str()), (Severity::Ok, WELL));
     assert!(verdict.also.is_empty(), "{verdict:?}");
     assert_eq!(view.copies, copies(&[0, 0, 0, 16]));
@@ -78,7 +78,7 @@ async fn nodes_that_go_down_are_reported_with_advice() {
     assert!(!node(&view, 1).may_stop && !node(&view, 2).may_stop, "the last two are needed");
     let away = node(&view, 3);
     assert_eq!(away.state, NodeState::Down);
-    assert!(away.since.is_some() && away.status.is_some(), "as it was last: {away:?}");
+    assert!(away.since.is_some() && away.status.is_some(), "the last known status is shown: {away:?}");
     world.crash(2);
     says(&world, 1, "Data can't be reached. node-1 sees 1 of 3 nodes: is it cut off?").await;
     world.start(&[2, 3]).await;
@@ -148,7 +148,7 @@ async fn a_join_is_reported_from_the_candidate_to_the_end_of_the_transition() {
     assert!(ring(true).is_none());
     world.change(1, join(4)).await.expect("it fits");
     assert_eq!(sentence(&world, 1).await, "All data is safe. node-4 is joining, nothing to do.");
-    let next = ring(true).expect("it leads somewhere");
+    let next = ring(true).expect("a transition has a next ring");
     assert_eq!(next.layout_version, before.layout_version + 1);
     let holds = |replicas: &[starling_types::NodeId]| replicas.contains(&id(4));
     assert!(next.partitions.iter().any(|partition| holds(&partition.replicas)));
@@ -203,7 +203,7 @@ async fn the_status_of_a_replaced_node_is_not_shown_for_its_successor() {
     world.wipe(3);
     world.start_candidate(3, true).await;
     for _ in 0..300 {
-        let said = look(&world, 1).await.verdict.expect("a node always says it");
+        let said = look(&world, 1).await.verdict.expect("an overview has a verdict");
         assert!(!format!("{said:?}").contains("refuses writes"), "{said:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -228,7 +228,7 @@ async fn a_key_whose_copies_are_all_damaged_is_never_called_safe() {
     says(&world, 2, "Data is at risk. 1 key has no undamaged copy.").await;
     world.member(1).node.begin_repair(true).await.expect("all are up");
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let told = look(&world, 2).await.verdict.expect("a node always says it");
+    let told = look(&world, 2).await.verdict.expect("an overview has a verdict");
     assert_eq!(told.code, "alarm", "somebody should look at those disks: {told:?}");
     for i in 1..=3 {
         world.member(i).node.acknowledge_alarms();
@@ -248,7 +248,7 @@ async fn nodes_of_the_first_release_report_no_status() {
     tokio::time::sleep(Duration::from_secs(10)).await;
     let view = look(&world, 1).await;
     assert!(node(&view, 1).status.is_some() && node(&view, 2).status.is_none());
-    let also = view.verdict.expect("a node always says it").also;
+    let also = view.verdict.expect("an overview has a verdict").also;
     assert!(also.len() == 1 && also[0].contains("node-2 and node-3"), "{also:?}");
 }
 
@@ -302,7 +302,7 @@ async fn a_node_that_has_just_restarted_needs_no_warning() {
     assert_eq!(sentence(&world, 1).await, "All data is safe. Start node-3 again.");
     world.start(&[3]).await;
     for _ in 0..100 {
-        let also = look(&world, 1).await.verdict.expect("a node always says it").also;
+        let also = look(&world, 1).await.verdict.expect("an overview has a verdict").also;
         assert!(also.is_empty(), "{also:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

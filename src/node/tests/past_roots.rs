@@ -22,7 +22,7 @@ async fn a_transition_of_an_idle_cluster_lists_no_keys() {
     }
 }
 
-/// How many metric series a node has for such messages: one for each peer and outcome.
+/// The number of a node's metric series for one kind of message: one for each peer and outcome.
 fn sent_by(world: &World, i: usize, message: &str) -> usize {
     let text = world.member(i).metrics.encode();
     let label = format!("message=\"{message}\"");
@@ -78,13 +78,13 @@ async fn a_replica_knows_the_root_that_a_former_holder_left_with() {
         let (vnode, replicas) = node.place_of(key).expect("it serves");
         replicas.contains(&id(1)) && world.state(1).has_former(vnode.partition)
     };
-    let key = keys.iter().find(is_shared).expect("node-4 took in three quarters of all");
+    let key = keys.iter().find(is_shared).expect("node-4 received three quarters of the partitions");
     let (vnode, _) = node.place_of(key).expect("it serves");
     let left_with = (vnode, node.replica.trees.known_root(vnode).expect("its trees are loaded"));
     world.put(1, key, "later").ok().await;
     assert_ne!(node.replica.trees.known_root(vnode), Some(left_with.1));
     assert_eq!(same_roots(node, &[left_with, (vnode, left_with.1 ^ 1)]).await, [true, false]);
-    // If anything is missing anywhere, other data may be missing too.
+    // Missing data in any vnode invalidates the past roots of all vnodes.
     let mut vnodes = keys.iter().filter_map(|key| Some(node.place_of(key)?.0));
     let other = vnodes.find(|other| *other != vnode).expect("there are several");
     node.replica.mark_incomplete(other).await.expect("kept");

@@ -59,7 +59,7 @@ async fn put_put_get_through_three_nodes_gives_the_second_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_writers_with_one_stale_context_leave_two_siblings_and_the_joined_context_one() {
+async fn concurrent_writes_leave_siblings_and_their_joint_context_resolves_them() {
     let world = World::new(3).started().await;
     let key = path("b", "k");
     let stale = world.put(1, &key, "base").ok().await.context;

@@ -44,7 +44,7 @@ async fn a_cluster_goes_on_without_a_majority_that_is_lost() {
     assert_eq!(recovering(&world, 1, &recovery).await, Ok(()), "after a restart too");
     let mut other = recovery;
     other.state.nodes.pop();
-    recovering(&world, 1, &other).await.expect_err("it went on without that");
+    recovering(&world, 1, &other).await.expect_err("the node finished a different recovery");
 }
 
 /// The recovery that node 1 begins.
@@ -153,12 +153,12 @@ async fn damage_found_while_a_node_is_suspended_is_repaired_when_it_resumes() {
     assert!(node.replica.vnodes.is_incomplete(vnode));
     node.runtime.resume();
     let is_mended = |world: &World| !world.member(1).node.replica.vnodes.is_incomplete(vnode);
-    world.within(30, "it is mended", is_mended).await;
+    world.within(30, "it is repaired", is_mended).await;
 }
 
 /// Node 2 is declared lost while node 3 is still fetching its missing data from it.
 #[tokio::test(start_paused = true)]
-async fn data_that_an_incomplete_replica_lacks_counts_as_lost_with_the_other_replicas() {
+async fn replacing_a_dead_node_needs_accept_loss_while_another_replica_is_incomplete() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -295,7 +295,7 @@ async fn a_survivor_that_was_away_follows_the_others_without_asking_all_of_them(
         world.crash(i);
     }
     world.settle().await;
-    // The delay applies to each request of node 2, but only once to the other nodes, which await its response.
+    // Node 2 waits this long for each of two confirmations. The others wait only once, so they finish first.
     let slow = Duration::from_secs(2);
     for i in [1, 3] {
         world.network.delay(&address(2), &address(i), slow..=slow);

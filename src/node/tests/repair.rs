@@ -79,7 +79,7 @@ async fn a_wiped_node_takes_part_in_no_quorum_until_it_has_everything() {
     world.network.delay(&address(2), &address(3), Duration::from_secs(1)..=Duration::from_secs(1));
     world.wipe(3);
     world.start(&[3]).await;
-    assert!(world.state(3).transition.is_some(), "it takes its own place");
+    assert!(world.state(3).transition.is_some(), "the node replaces itself");
     for key in &keys {
         assert_eq!(world.values(3, key).await, ["v"], "never missed through the wiped node");
     }
@@ -183,7 +183,7 @@ async fn a_tree_is_not_rebuilt_from_a_half_applied_change() {
         async move { node.replica.remake_tree(vnode).await }
     });
     tokio::time::sleep(Duration::from_millis(10)).await;
-    assert_eq!(node.replica.trees.known_root(vnode), None, "it is not made yet");
+    assert_eq!(node.replica.trees.known_root(vnode), None, "the rebuild has not finished");
     node.replica.trees.change_tree(&place, change);
     drop(guard);
     remaking.await.expect("it does not panic").expect("readable");
@@ -266,7 +266,7 @@ async fn a_write_on_fewer_than_n_replicas_reaches_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hundred_writers_with_two_stale_contexts_end_in_exactly_two_siblings() {
+async fn a_hundred_writes_from_two_stale_contexts_leave_two_siblings() {
     let world = World::new(3).started().await;
     world.settle().await;
     let key = path("b", "k");
@@ -347,7 +347,7 @@ async fn one_damaged_record_leaves_the_other_keys_of_its_vnode_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_whose_only_copies_are_damaged_says_so_until_the_loss_is_accepted() {
+async fn requests_for_a_key_without_an_intact_copy_fail_until_the_loss_is_accepted() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let (key, other) = (path("b", "k"), path("b", "other"));
@@ -423,7 +423,7 @@ async fn records_lost_or_reverted_by_a_damaged_file_are_replaced() {
     world.start(&[3]).await;
     assert!(world.member(3).node.has_settled_doubts());
     let are_back = |world: &World| world.is_everywhere(&lost) && world.is_everywhere(&old);
-    world.within(30, "both are as elsewhere", are_back).await;
+    world.within(30, "both records are repaired", are_back).await;
 }
 
 /// Refilling a node that has lost all its data may take hours.
@@ -482,6 +482,6 @@ async fn a_repair_waits_for_a_replica_without_fetching_from_the_others_again() {
         world.within(10, "it is fetched again", |world| world.stored(1, &key).is_some()).await;
         world.start(&[away]).await;
         let is_whole = |world: &World| !world.member(1).node.replica.vnodes.is_incomplete(vnode);
-        world.within(30, "it is mended", is_whole).await;
+        world.within(30, "it is repaired", is_whole).await;
     }
 }

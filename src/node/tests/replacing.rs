@@ -101,7 +101,7 @@ async fn a_wiped_founder_rejoins_a_ring_that_has_grown() {
     world.settle().await;
     assert!(!world.serves(3));
     let itself = ChangeRequest { replace: [(id(3), id(3))].into(), ..ChangeRequest::default() };
-    world.change(1, itself).await.expect("it waits for that");
+    world.change(1, itself).await.expect("the node awaits its replacement");
     world.within(60, "it is in again", |world| world.serves(3)).await;
     world.settled(60).await;
     world.settle().await;
@@ -110,7 +110,7 @@ async fn a_wiped_founder_rejoins_a_ring_that_has_grown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_that_is_gone_keeps_no_node_from_joining_by_itself() {
+async fn a_dead_gateway_does_not_block_an_automatic_join() {
     let mut world = World::new(3).started().await;
     world.settle().await;
     let gateway =

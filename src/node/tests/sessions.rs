@@ -36,7 +36,7 @@ fn session(world: &World, token: &str) -> Freshness {
     Freshness { session: Some(Arc::new(session)), max_staleness_ms: None }
 }
 
-/// Returns the next token.
+/// Sends a write with a session token, and returns the new token.
 async fn write(
     world: &World,
     mut request: Request<'_>,
@@ -180,7 +180,7 @@ async fn expired_value_stays_gone(world: World) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slower_clock_shows_a_session_no_expired_value() {
+async fn an_expired_value_stays_hidden_from_a_session_on_a_node_with_a_slow_clock() {
     needs_rule(PlantedBug::SessionTimeIgnored, expired_value_stays_gone).await;
     assert!(expired_value_stays_gone(started(World::new(3), json!({"exact": true})).await).await);
 }

@@ -193,7 +193,7 @@ async fn a_context_and_a_session_of_another_site_cover_a_write_that_has_not_arri
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_bucket_keeps_its_kind_and_its_changes_and_is_never_new_again() {
+async fn a_shared_bucket_keeps_its_kind_and_feed_and_cannot_be_shared_again_after_a_drop() {
     let (_internet, fra, nyc) = two_sites(1).await;
     share(&fra, &nyc).await;
     for wrong in [

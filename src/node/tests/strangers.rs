@@ -93,7 +93,7 @@ async fn ask(node: &Arc<Node>, caller: &NodeId, from: &NodeId, request: Request)
         request_id: None,
         request,
     };
-    let bytes: Bytes = encode(&envelope, VERSION).expect("sayable");
+    let bytes: Bytes = encode(&envelope, VERSION).expect("encodable");
     let reply = Arc::clone(node).call(Caller::Proven(caller.clone()), bytes).await;
     decode(&reply, Release::THIS.messages).expect("an answer")
 }
@@ -109,7 +109,7 @@ async fn a_non_member_can_only_greet_and_ask_to_join() {
         let asker = request.asker();
         let reply = ask(node, &stranger, &stranger, request).await;
         match asker {
-            // A non-member may not request that a different node joins.
+            // A non-member may apply only its own join. This request removes node 1.
             Asker::AnyNode if name == "apply" => {
                 assert!(matches!(reply, Err(Refusal::Stranger)), "{name}: {reply:?}");
             }

@@ -82,7 +82,7 @@ async fn a_received_record_is_fsynced_before_a_no_op_merge_is_acknowledged()
     let transition = layout.state.transition.as_ref().expect("it has not ended");
     assert_eq!(transition.phase, TransitionPhase::Prepare);
     let comes = |key: &KeyPath| layout.is_incoming(layout.state.next_vnode_of(key));
-    let key = keys(100).into_iter().find(comes).expect("three quarters of all do");
+    let key = keys(100).into_iter().find(comes).expect("three quarters of the keys move");
     let place = Place::new(layout.state.next_vnode_of(&key), key.clone());
     let carried = Carried { record, purge: PurgeNumber::default() };
     // Merges the record as a page of a stream does.
@@ -231,12 +231,12 @@ async fn a_fourth_node_joins_under_load_and_leaves_again() {
     world.settled(60).await;
     assert_read_everywhere(&world, &[2, 3, 4], &keys, "after").await;
     let phase = world.member(1).node.phase().borrow().clone();
-    assert!(matches!(phase, Phase::Refusing(_)), "who has left serves nothing: {phase:?}");
+    assert!(matches!(phase, Phase::Refusing(_)), "a node that has left does not serve: {phase:?}");
     assert_eq!(world.count(1, Space::Records), 0);
     world.settle().await;
     let metrics = world.member(4).metrics.encode();
     let names = |i: usize| metrics.contains(&format!("starling_member_state{{node=\"{}\"", id(i)));
-    assert!(names(2) && !names(1), "no gauge names who has left: {metrics}");
+    assert!(names(2) && !names(1), "no gauge names the node that has left: {metrics}");
     world.assert_trees_are_right().await;
 }
 
@@ -270,7 +270,7 @@ async fn one_of_two_concurrent_transitions_is_decided_and_its_caller_is_told() {
         };
         let (one, other) = tokio::join!(world.change(1, weigh(2)), late);
         assert!(one.is_ok() != other.is_ok(), "{round}: {one:?}, {other:?}");
-        // The same epoch is the same state everywhere.
+        // `settled` also checks that all nodes have the same state.
         world.settled(60).await;
         let back = ChangeRequest {
             weight: [2, 3].map(|i| (id(i), starling_types::Weight::default())).into(),
@@ -359,7 +359,7 @@ async fn a_write_that_no_replica_took_outlives_an_abort() {
         let set = layout.replica_set(key);
         set.local.is_none() && set.peers.iter().any(|peer| peer.id == id(4))
     };
-    let key = keys(100).into_iter().find(is_elsewhere).expect("a third of all is");
+    let key = keys(100).into_iter().find(is_elsewhere).expect("a third of the keys match");
     world.put(2, &key, "kept").level(Level::Any).ok().await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(world.count(2, Space::Hints), 1, "node 4 alone is not enough");
@@ -399,7 +399,7 @@ async fn a_former_holder_keeps_an_unreadable_record_until_it_can_be_read() {
     let disk = world.take_disk(holder);
     let place = record_key(vnode, key);
     let Ok(Cached::Hit(Some(stored))) = disk.get_cached(Space::Records, &place) else {
-        panic!("{key:?} is held by node-{holder} no more");
+        panic!("{key:?} is no longer held by node-{holder}");
     };
     // A digest that no other node has, and a record that a later release wrote.
     let entries = disk.entries(Space::Trees);

@@ -342,7 +342,7 @@ impl World {
         self.disks.insert(i, disk);
     }
 
-    /// Has a stopped node start with an empty disk, and fill it from the others.
+    /// Gives a stopped node an empty disk, which its next start rebuilds from the other nodes.
     pub(super) fn wipe(&mut self, i: usize) {
         self.put_disk(i, MemoryStore::new(self.durability()));
         self.to_rebuild.insert(i);
