@@ -215,7 +215,7 @@ impl Handover {
             let paths = page.entries.iter().filter_map(|(key, _)| parse_record_key(key).ok());
             let places: Vec<Place> = paths.map(|(_, path)| Place::new(vnode, path)).collect();
             for places in places.chunks(RECORDS_TOGETHER) {
-                anyhow::ensure!(!self.runtime.phase.borrow().is_over(), "the node stops");
+                anyhow::ensure!(!self.runtime.phase.borrow().is_over(), "the node is stopping");
                 self.disposal.drop_some(layout, places).await?;
             }
             match page.next {

@@ -18,7 +18,7 @@ use starling_types::{DataIncarnation, NodeId, ReplicationFactor, VnodeId};
 
 /// The format of a [`TakenIn`].
 const FORMAT: u8 = 2;
-/// The format without the number of the recovery: a vnode with such an entry is received from the start.
+/// The old format, without a recovery number. Such entries are ignored, so their vnodes are received again.
 const FORMAT_WITHOUT_RECOVERY: u8 = 1;
 
 /// The rate is averaged over one to two of these periods only, because it varies with client load.
@@ -231,7 +231,7 @@ mod tests {
         let incoming = Incoming::load(&store).await.expect("it reads");
         assert!(incoming.get(vnode, id(0)).has_bulk);
         assert!(!incoming.get(vnode, id(1)).has_bulk);
-        assert_eq!(incoming.begun_by(older), None, "of a format that does not say");
+        assert_eq!(incoming.begun_by(older), None, "the old format is ignored");
         incoming.keep(Some(id(1)));
         assert_eq!(incoming.begun_by(vnode), None);
     }

@@ -111,7 +111,7 @@ impl Transfer {
                     .failed(job.vnode, why.filter(|_| !self.layout.is_past(&layout.stamp)));
             }
             self.incoming.beside_clients.store(pace.are_clients_served(), Ordering::Relaxed);
-            // Pause after a failure too. Otherwise only received pieces are followed by a pause.
+            // Pause after a failure too, because a failed attempt may not have paused at all.
             if failure.is_some() {
                 pace.rest(0).await;
             }

@@ -94,8 +94,8 @@ impl Source {
         }
     }
 
-    /// Whether a key that is stored in a vnode belongs there, and moves to the table `to`. False for leftovers of an
-    /// earlier transition that await their handover.
+    /// Whether a key stored in `vnode` belongs there now, and belongs in the table `to` after the transition. False for
+    /// leftovers of an earlier transition that await their handover.
     pub fn goes_to(
         &self,
         layout: &Layout,
@@ -108,7 +108,7 @@ impl Source {
         is_at_home && layout.state.next_factor_of(&path.bucket) == to
     }
 
-    /// A page of the digests of the keys that move to the table `to`. Empty if the receiver's `root` equals this
+    /// A page of the digests of the keys that will belong in the table `to`. Empty if the receiver's `root` equals this
     /// vnode's root, because both then have the same records.
     async fn digests(
         &self,
