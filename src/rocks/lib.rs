@@ -107,8 +107,8 @@ impl RocksStore {
         Self::open_without(dir, options, None)
     }
 
-    /// Like [`RocksStore::open`], but first replaces the data file with the number `damaged` by its readable contents.
-    /// See [`RocksStore::doubts`].
+    /// Like [`RocksStore::open`], but first replaces the data file numbered `damaged` with its readable contents. See
+    /// [`RocksStore::doubts`].
     ///
     /// # Errors
     /// [`OpenError`], which says what to do.

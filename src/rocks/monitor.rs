@@ -145,8 +145,8 @@ impl Monitor {
         written
     }
 
-    /// Fsyncs the log, and records the outcome. After a failed write, it just returns that error until a write
-    /// succeeds: an fsync in between would make RocksDB treat a transient failure as permanent.
+    /// Fsyncs the log, and records a failure. After a failed write, returns that write's error until a write succeeds:
+    /// an fsync in between would make RocksDB treat a transient failure as permanent.
     pub(super) fn sync(&self, database: &Database) -> Result<(), EngineError> {
         match self.state_of_refusal(|_| true) {
             Some(broken) => Err(broken.cause),

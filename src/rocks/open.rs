@@ -195,8 +195,8 @@ enum Merging {
 ///
 /// Tries three recovery modes in turn, each if the previous one fails:
 ///
-/// 1. `TolerateCorruptedTailRecords` drops a torn last record, which was never acknowledged, and fails on any other
-///    damage. Alone, it would keep a node down after a power cut that garbled unsynced pages.
+/// 1. `TolerateCorruptedTailRecords` drops a torn last record, which was never acknowledged. It fails on any other
+///    damage, even on unsynced pages that a power cut has garbled.
 /// 2. `PointInTime` drops every commit after the damage, acknowledged or not. It fails if data files already have some
 ///    of those commits. The truncation is recorded before this mode is tried.
 /// 3. `SkipAnyCorruptedRecord` continues after the damage.

@@ -88,8 +88,8 @@ pub(super) struct SharedOptions {
 
 impl SharedOptions {
     pub(super) fn new(options: &RocksOptions) -> Self {
-        // Stalling is left to the per-family limits: a stall by the budget would block the writer
-        // even where only one cold family is due for a flush.
+        // Don't stall on the shared budget: that would block the writer even if only one cold family needs a flush. The
+        // per-family limits still stall writes.
         let memtables = WriteBufferManager::new_write_buffer_manager(options.memtable_bytes, false);
         let blocks = options.block_cache_bytes - options.record_cache_bytes();
         Self {
@@ -165,9 +165,8 @@ fn start_background_threads(jobs: i32) {
     }
 }
 
-/// Whether a space is written often and read seldom. Digests are: they are written with each record, and read only to
-/// compare replicas. Such a space has an unsorted memtable, so each read sorts a copy. [`MOST_SORTED`] bounds that
-/// cost.
+/// Whether a space is written often and read seldom, like digests, which are read only to compare replicas. Such a
+/// space has an unsorted memtable, so each read sorts a copy. [`MOST_SORTED`] bounds that cost.
 pub(super) const fn is_seldom_read(space: Space) -> bool {
     matches!(space, Space::Trees)
 }

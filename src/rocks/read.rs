@@ -20,8 +20,7 @@ use super::monitor::damaged_file;
 use super::open::Database;
 use super::options::{self, begin_with_bucket};
 
-/// Options that verify the checksum of every block read from disk. They skip no data file by its bucket prefix filter:
-/// see [`walk`].
+/// Options that verify the checksum of every block read from disk, and disable prefix filters (see [`walk`]).
 pub(super) fn checked() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_verify_checksums(true);

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_of_the_last_five_syncs_decide() {
+    fn the_median_covers_the_last_five_syncs() {
         let syncs = RecentSyncs::default();
         let medians = [500, 500, 500, 1, 1, 1].map(|ms| {
             syncs.add(Duration::from_millis(ms));

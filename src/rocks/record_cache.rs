@@ -243,7 +243,7 @@ mod tests {
         change(&cache, &first);
         assert_eq!(value_of(&cache, "k"), Some(Some("1".into())));
         let written = cache.change([&first, &second].into_iter(), || {
-            assert_eq!(value_of(&cache, "k"), None, "only the database knows which it shows");
+            assert_eq!(value_of(&cache, "k"), None, "a miss during the write");
             Ok::<_, ()>(())
         });
         assert_eq!(written, Ok(()));
@@ -264,7 +264,7 @@ mod tests {
         let found = Bytes::from_static(b"old");
         let Known::Nothing(before) = cache.get(b"k") else { panic!("nothing is known yet") };
         let _ = cache.change([&put("k", "new")].into_iter(), || {
-            let Known::Nothing(amid) = cache.get(b"k") else { panic!("nobody knows now") };
+            let Known::Nothing(amid) = cache.get(b"k") else { panic!("expected a miss during the write") };
             cache.keep(&amid, b"k", Some(&found));
             cache.keep(&before, b"k", Some(&found));
             FAILED
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn deletes_are_known_too() {
+    fn a_delete_is_cached_and_a_range_delete_clears_the_cache() {
         let cache = RecordCache::new(1 << 20);
         for key in ["a", "b", "c"] {
             change(&cache, &put(key, "1"));
@@ -295,7 +295,7 @@ mod tests {
             assert_eq!(value_of(&cache, key), None, "{key}");
         }
         change(&cache, &put("a", "3"));
-        assert_eq!(value_of(&cache, "a"), Some(Some("3".into())), "it goes on after that");
+        assert_eq!(value_of(&cache, "a"), Some(Some("3".into())), "caching resumes");
     }
 
     #[test]

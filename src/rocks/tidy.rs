@@ -92,7 +92,7 @@ impl Tidying {
         Ok(Self { database: Arc::clone(database), stop, thread })
     }
 
-    /// Ends the thread, and all flushes and compactions of the database for good.
+    /// Stops the thread, and permanently cancels the database's flushes and compactions.
     pub(super) fn join(self) {
         *self.stop.is_stopped.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.stop.changed.notify_all();

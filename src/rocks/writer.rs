@@ -113,8 +113,8 @@ impl WriterThreads {
     }
 }
 
-/// A group commit and its outcome. Dropping it notifies all callers. If there are several, a task of their runtime
-/// drops it, which is cheaper than waking each from this thread.
+/// A group commit and its outcome. Dropping it notifies all callers. With several callers, it is dropped on their
+/// runtime, which is cheaper than waking each from the writer thread.
 struct Done {
     commit: Vec<Waiting>,
     outcome: Result<(), CommitError>,
@@ -282,7 +282,7 @@ fn sync_at_intervals(
         counters.count_sync(started);
         match synced {
             Ok(()) => counters.note_synced(sequence),
-            // The last writes may be lost if the power fails now.
+            // The writes are still unsynced, so try again.
             Err(_) => dirty.mark(),
         }
     }

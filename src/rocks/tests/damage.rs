@@ -109,7 +109,7 @@ async fn is_sound(dir: &Path, store: RocksStore) {
     let missing = count_missing(&store).await;
     store.close().await.expect("healthy");
     let store = open(dir, Durability::Sync);
-    assert!(!store.doubts().is_empty(), "told until it is dealt with");
+    assert!(!store.doubts().is_empty(), "reported until `forget_doubts`");
     assert_eq!(count_missing(&store).await, missing);
     store.forget_doubts().expect("removable");
     store.close().await.expect("healthy");
@@ -251,7 +251,7 @@ async fn damage_in_an_older_log_is_survived_and_reported() {
     let survivor = open(copy.path(), Durability::Sync);
     assert!(matches!(survivor.recovery(), Recovery::CutShort(_)), "{:?}", survivor.recovery());
     let last = survivor.get(Space::Records, name(RECORDS - 1).into()).await.expect("readable");
-    assert!(last.is_some(), "what stands behind the damage is kept");
+    assert!(last.is_some(), "commits after the damage are kept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -132,13 +132,13 @@ async fn damage_in_the_middle_of_the_log_is_survived_and_reported() {
 
     let survivor = open(copy.path(), Durability::Sync);
     assert!(matches!(survivor.recovery(), Recovery::CutShort(_)), "{:?}", survivor.recovery());
-    assert_eq!(keys(&survivor).await, ["a"], "c stood behind the damage");
+    assert_eq!(keys(&survivor).await, ["a"], "c came after the damage");
     put(&survivor, &[("d", "4")]).await;
     drop(survivor);
 
     let again = open(copy.path(), Durability::Sync);
     assert_eq!(keys(&again).await, ["a", "d"]);
-    assert!(matches!(again.recovery(), Recovery::CutShort(_)), "told until it is dealt with");
+    assert!(matches!(again.recovery(), Recovery::CutShort(_)), "reported until `forget_cut`");
     again.forget_cut().expect("removable");
     again.forget_cut().expect("gone already");
     drop(again);
@@ -161,7 +161,7 @@ async fn a_damaged_block_is_reported_and_never_served() {
         "{read:?}"
     );
     // RocksDB itself looks at the file only when it compacts it.
-    let broken = timeout(Duration::from_secs(60), store.broken()).await.expect("it is told");
+    let broken = timeout(Duration::from_secs(60), store.broken()).await.expect("the damage is reported");
     assert!(broken.damaged.is_some(), "{broken:?}");
     // The damage is still reported after closing, for the caller that reopens the store.
     store.close().await.expect("healthy");

@@ -121,7 +121,7 @@ proptest! {
     #![proptest_config(Config::with_cases(24))]
 
     #[test]
-    fn rocks_behaves_like_a_sorted_map_and_keeps_it(
+    fn rocks_behaves_like_a_sorted_map_across_a_restart(
         before in histories(), after in histories(), flushed: bool,
     ) {
         let dir = tempfile::tempdir().expect("room");

@@ -91,7 +91,8 @@ impl Cramped {
     }
 }
 
-/// Compacts one data file after the other into the last level, as long as `goes_on`. Returns whether all went well.
+/// Compacts data files into the last level, one at a time, while `goes_on` returns true. Returns false if a flush or
+/// compaction failed.
 fn merge(database: &Database, goes_on: impl Fn() -> bool) -> bool {
     let families = database.families();
     if let Err(error) = database.db().flush_cfs_opt(&families, &FlushOptions::default()) {

@@ -25,7 +25,7 @@ const OF_EXACT_BUCKETS: [Space; 2] = [Space::Exact, Space::Log];
 /// A key that sorts after the keys of all vnodes.
 const END: &[u8] = &[0xff; 16];
 
-/// Gaps are compacted if they hold at least one in this many bytes of the data files.
+/// Gaps are compacted if they hold at least 1/N of the bytes in data files, where N is this number.
 const BYTES_FOR_EACH_DROPPED: u64 = 50;
 
 /// The first and the last key of some data files.

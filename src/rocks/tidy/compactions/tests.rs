@@ -85,12 +85,12 @@ fn after_a_full_disk_a_compaction_that_frees_space_is_possible_again() {
     assert!(!all(), "the disk is full");
     leave(disk.0.path(), 12 * MIB);
     write(&database, 1);
-    assert!(!all(), "RocksDB counts what is deleted, too");
+    assert!(!all(), "a cautious RocksDB also counts overwritten data");
     end_caution(&database);
     #[expect(clippy::disallowed_methods, reason = "RocksDB's threads run in real time")]
     let is_done = (0..20).any(|_| {
         sleep(Duration::from_millis(500));
         all()
     });
-    assert!(is_done, "nothing is left of the values");
+    assert!(is_done, "the compaction succeeds once the caution has ended");
 }
