@@ -113,7 +113,7 @@ impl Census {
                 size.keys as f64,
             );
             let bytes =
-                Sample::gauge("bucket_stored_bytes", "Size of their values", size.bytes as f64);
+                Sample::gauge("bucket_stored_bytes", "Size of the values that this node stores", size.bytes as f64);
             [keys, bytes].map(|sample| sample.with_label("bucket", bucket))
         });
         samples.collect()

@@ -10,10 +10,10 @@ use std::time::Duration;
 use rustix::param::page_size;
 use tikv_jemalloc_ctl::{Access, AsName};
 
-/// A few clients can fill a quarter of a small container within a tenth of a second.
+/// The interval is short, because a few clients can fill a quarter of a small container in 100 ms.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Returns freed memory whenever this process takes more than three quarters of `limit_bytes`, from now on.
+/// Starts a thread that returns freed memory whenever this process uses more than three quarters of `limit_bytes`.
 pub fn return_freed_memory(limit_bytes: u64) {
     let watching = thread::Builder::new().name("freed-memory".into());
     if let Err(error) = watching.spawn(move || watch(limit_bytes / 4 * 3)) {
@@ -64,7 +64,7 @@ mod tests {
     fn memory_retained_by_the_allocator_is_returned() {
         const VALUES: usize = 128;
         const BYTES: usize = 2 << 20;
-        let before = taken_bytes().expect("Linux tells");
+        let before = taken_bytes().expect("/proc is readable");
         let values: Vec<Vec<u8>> = (0..VALUES).map(|_| black_box(vec![1; BYTES])).collect();
         // Free every second value: the allocator would merge adjacent ones into large extents, which it returns at
         // once.
@@ -72,8 +72,8 @@ mod tests {
             values.into_iter().enumerate().partition(|(index, _)| index % 2 == 0);
         drop(freed);
         let between = before + (VALUES * BYTES / 4 * 3) as u64;
-        assert!(taken_bytes().expect("Linux tells") > between, "the allocator keeps them");
+        assert!(taken_bytes().expect("/proc is readable") > between, "the allocator keeps them");
         return_all();
-        assert!(taken_bytes().expect("Linux tells") < between);
+        assert!(taken_bytes().expect("/proc is readable") < between);
     }
 }

@@ -127,7 +127,7 @@ async fn owner_of(settings: &Settings) -> anyhow::Result<Option<NodeId>> {
     Ok(kept.get("id").and_then(toml::Value::as_str).and_then(|id| NodeId::new(id).ok()))
 }
 
-/// Whether this node redeemed the invitation. If not, a used invitation has admitted somebody else.
+/// Whether this node redeemed the invitation at an earlier start.
 fn has_redeemed(dir: &Path, invitation: &Invitation) -> bool {
     let kept = fs::read_to_string(dir.join(INVITED_FILE)).unwrap_or_default();
     kept.lines().any(|line| line == mark_of(&invitation.id))
@@ -167,7 +167,7 @@ async fn redeem(invitation: &Invitation, redemption: &Redemption) -> anyhow::Res
             }
             let Ok(problem) = serde_json::from_slice::<Problem<'_>>(&body) else { continue };
             match &*problem.code {
-                // Keep the earlier refusal. It concerns the invitation, which this error does not.
+                // Keep the earlier refusal, which says what is wrong with the invitation.
                 "no-authority" if is_refused => {}
                 "no-authority" => {
                     why = "no node that answers has tls.authority_key; start the one that has it \

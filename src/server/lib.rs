@@ -339,7 +339,7 @@ impl Running {
         }
         let (tracer, outbox) = open_traces(settings, &metrics, background.handle()).unzip();
         let of_system = Randomness::from_system().context("the system gives no randomness")?;
-        // Without room for the file, the node still serves reads.
+        // Not fatal: a node whose disk has no room for the token file can still serve reads.
         let admin = AdminTokenFile::open(&settings.data_dir, of_system).inspect_err(|error| {
             tracing::error!(error = format!("{error:#}"), "this node has no admin token");
         });

@@ -1,4 +1,4 @@
-//! The process around the node, as the HTTP API sees it.
+//! Connects the HTTP API to the process's metrics, logs and checkpoints.
 
 use std::sync::Arc;
 use std::time::Duration;

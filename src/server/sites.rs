@@ -94,7 +94,7 @@ impl HttpSites {
 impl SiteTransport for HttpSites {
     fn check(&self, SiteAddress { urls, ca, token }: &SiteAddress) -> Result<(), String> {
         for (url, number) in urls.iter().zip(1..) {
-            // The URL is not quoted, because it may contain a password.
+            // Leave the URL out of the error: it may contain a password.
             check_url(url)
                 .map_err(|flaw| format!("URL {number} {flaw}; write it as https://HOST:PORT"))?;
         }
@@ -260,7 +260,7 @@ fn refusal(status: StatusCode, body: &[u8], address: &SiteAddress) -> SiteFailur
             _ => format!("status {status}; {NO_NODE}"),
         });
     };
-    // A gateway may quote the token, and every user can read this text.
+    // Redact the token: a gateway may echo it, and every user can read this text.
     let quoted = |text: &str| match &address.token {
         Some(token) => shortened(&text.replace(token, "[token]")),
         None => shortened(text),
@@ -271,7 +271,7 @@ fn refusal(status: StatusCode, body: &[u8], address: &SiteAddress) -> SiteFailur
     if !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return SiteFailure::Failed(quoted(&format!("{detail} ({code})")));
     }
-    // The advice after the semicolon is for clients.
+    // Cut the detail at the semicolon: the advice after it is meant for clients, not for sites.
     let cause = match address.token {
         Some(_) => {
             format!("refuses the token ({})", quoted(detail.split(';').next().unwrap_or_default()))

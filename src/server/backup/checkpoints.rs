@@ -121,7 +121,8 @@ impl NodeCheckpoints {
         Ok(())
     }
 
-    /// Makes the checkpoint's folder. Replicas and members count if they were complete both before and after that.
+    /// Creates the checkpoint's folder. A replica or Raft member is listed as complete only if it was complete both
+    /// before and after.
     async fn link_files(&self, id: BackupId) -> Result<KeptCheckpoint, CheckpointError> {
         let (mut tables, mut members) =
             (self.node.complete_replicas()?, self.node.complete_members()?);

@@ -194,7 +194,7 @@ impl MergedCheckpoints {
                 let record = Record::from_stored_bytes(stored)
                     .with_context(|| format!("the record of the key {key} is damaged"))
                     .with_context(|| unreadable(id))?;
-                // Two values under one dot are settled as on every replica.
+                // Ignore alarms: the merge resolves two values under one dot as a replica would.
                 let _ = merged.merge(&record);
             }
         }
