@@ -26,9 +26,9 @@ pub enum CommitError {
         /// The reason, which shows whether a retry can help.
         cause: NotAppliedCause,
     },
-    /// The batch may or may not be on disk, but never in part, and may become visible after a restart. A retry with the
-    /// same store rarely helps: after a failed write, RocksDB refuses all writes until it is reopened, unless the disk
-    /// was full.
+    /// The batch is on disk either whole or not at all, and may become visible after a restart. A retry with the same
+    /// store rarely helps: after a failed write, RocksDB refuses all writes until it is reopened, unless the disk was
+    /// full.
     #[error("the write failed and may or may not be there after a restart: {cause}")]
     Unknown {
         #[source]
@@ -79,7 +79,7 @@ pub enum ReadError {
     Closed,
 }
 
-/// Why a data directory can't be opened. Nothing of the data was changed.
+/// Why a data directory can't be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// Another process, or another store in this process, uses the directory.

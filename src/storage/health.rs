@@ -51,10 +51,10 @@ pub fn least_free_bytes(floor: u64, compaction_bytes: u64) -> u64 {
     if floor == 0 { 0 } else { floor.max(floor / 2 + compaction_bytes) }
 }
 
-/// A store that refuses writes until it is reopened, and that reopening will repair.
+/// A failure that reopening the store will repair: writes are refused, or a read has hit a damaged data file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// Why the last write failed.
+    /// The error of the failed write or read.
     pub cause: EngineError,
     /// The number of the damaged data file, if that is the reason.
     pub damaged: Option<u64>,

@@ -175,13 +175,13 @@ pub struct StoreStatistics {
     pub batches: u64,
     /// The total size of the committed batches.
     pub batch_bytes: u64,
-    /// Group commits written; `batches / groups` is how many batches share one fsync.
+    /// Group commits, including failed ones. `batches / groups` is about how many batches share one fsync.
     pub groups: u64,
     /// Group commits that failed.
     pub failed_groups: u64,
     /// Fsyncs, both of group commits and periodic ones.
     pub syncs: u64,
-    /// Time spent writing fsynced group commits, in seconds.
+    /// Time spent in fsynced group commits and periodic fsyncs, in seconds.
     pub sync_seconds: f64,
     /// The median time of the last few syncs.
     pub usual_sync: std::time::Duration,

@@ -86,8 +86,7 @@ impl MemoryStore {
         self.crash_keeping(0)
     }
 
-    /// Like [`MemoryStore::crash`], but the oldest `unsynced` of the unsynced batches have reached the
-    /// disk.
+    /// Like [`MemoryStore::crash`], but some unsynced batches survive, oldest first. `unsynced` is their number.
     pub fn crash_keeping(&self, unsynced: usize) -> Self {
         let mut state = self.lock().clone();
         state.take_back_unsynced(unsynced);

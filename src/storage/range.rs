@@ -22,10 +22,9 @@ impl ScanLimit {
     }
 }
 
-/// A part of a range, in key order.
+/// A part of a range, in the order of the scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Keys and values.
     pub entries: Vec<(Bytes, Bytes)>,
     /// The key at which to resume; `None` at the end of the range.
     pub next: Option<Bytes>,

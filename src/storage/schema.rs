@@ -63,9 +63,9 @@ const SEAT_PREFIX: &[u8] = b"seat/";
 pub enum MetaKey {
     /// The format of the directory: [`FORMAT`].
     Format,
-    /// Node id, cluster id, data incarnation: whose directory this is.
+    /// The directory's owner: node id and data incarnation.
     Identity,
-    /// How often the directory was started.
+    /// The latest start of the directory, and the history of earlier starts.
     Boot,
     /// Present only after a clean stop: store sequence number, boot number.
     CleanStop,
@@ -385,7 +385,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn record_keys_come_back(vnode in vnodes(), path in paths()) {
+        fn record_keys_round_trip(vnode in vnodes(), path in paths()) {
             let key = record_key(vnode, &path);
             prop_assert_eq!(parse_record_key(&key), Ok((vnode, path)));
         }

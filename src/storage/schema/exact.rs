@@ -12,7 +12,7 @@ use starling_types::{GroupId, Key};
 /// The length of the prefix: group id and copy number.
 const PREFIX_BYTES: usize = 12;
 
-/// Names one copy of a group's state and log on a node. A node has a second one while it receives a newer state.
+/// Builds the keys of one copy of a group's state and log. A node has a second copy while it receives a newer state.
 ///
 /// Each key begins with the group (8 bytes) and the number of a copy of its state (4). Numbers
 /// are big-endian, and each value is a [`frame`](crate::frame).
@@ -156,7 +156,7 @@ impl CopyKeys {
         }
     }
 
-    /// Adds the deletion of all copies of a group to a batch, except one.
+    /// Adds the deletion of a group's copies to a batch. Keeps the copy `except`, if given.
     pub fn delete_all(group: GroupId, except: Option<u32>, batch: &mut Batch) {
         let begin = |copy| Self { group, copy }.key(&[]);
         let kept = except.map_or(0..0, |copy| copy..copy + 1);
