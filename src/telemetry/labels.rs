@@ -24,7 +24,6 @@ impl EncodeLabelValue for ShortText {
     }
 }
 
-/// A node's id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct NodeName(pub(super) NodeId);
 

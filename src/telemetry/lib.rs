@@ -1,6 +1,6 @@
 //! A node's metrics, logs and traces.
 //!
-//! This crate must never contain a decision about data, or a table that grows with the names that clients choose.
+//! This crate must never make decisions about data, or have an unbounded table of client-chosen names.
 
 mod audit;
 mod exposition;

@@ -461,7 +461,7 @@ impl MetricFamilies {
                 "Replicas asked in addition because another failed",
                 <_>::default(),
             ),
-            actors_retired: add(r, "actors_retired", "Actors given up", <_>::default()),
+            actors_retired: add(r, "actors_retired", "Actors that were retired", <_>::default()),
             alarms: add(
                 r,
                 "alarms",

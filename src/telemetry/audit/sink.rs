@@ -153,7 +153,7 @@ impl AuditOutput {
             (Err(error), false) => {
                 tracing::error!(%error, "the audit log can't be written; lines are lost")
             }
-            (Ok(()), true) => tracing::info!("the audit log is written again"),
+            (Ok(()), true) => tracing::info!("the audit log is writable again"),
             _ => {}
         }
         self.has_failed = written.is_err();

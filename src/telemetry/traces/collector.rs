@@ -66,13 +66,13 @@ impl Answers {
     /// Logs only the first of consecutive failures.
     fn failed(&self, reason: impl Display) {
         if !self.is_failing.swap(true, Ordering::Relaxed) {
-            tracing::warn!(%reason, "the collector takes no traces; up to {MOST_WAITING} spans wait for it");
+            tracing::warn!(%reason, "the collector accepts no traces; up to {MOST_WAITING} spans wait for it");
         }
     }
 
     fn took(&self, body: &[u8]) {
         if self.is_failing.swap(false, Ordering::Relaxed) {
-            tracing::info!("the collector takes traces again");
+            tracing::info!("the collector accepts traces again");
         }
         let answer = ExportTraceServiceResponse::decode(body).unwrap_or_default();
         let Some(partial) = answer.partial_success else { return };
@@ -80,11 +80,11 @@ impl Answers {
         self.rejected.store(rejected, Ordering::Relaxed);
         let message: String = partial.error_message.chars().take(LONGEST_MESSAGE).collect();
         if self.is_news(&message) {
-            tracing::warn!(said = ?message, rejected, "the collector rejects spans, or warns");
+            tracing::warn!(said = ?message, rejected, "the collector rejected spans or sent a warning");
         }
     }
 
-    /// Whether a message is to be logged. Each is logged once.
+    /// Whether to log a message: it has to differ from the last logged one, and `BETWEEN_MESSAGES` must have passed.
     fn is_news(&self, message: &str) -> bool {
         let mut last = self.message.lock().unwrap_or_else(PoisonError::into_inner);
         let is_known = last

@@ -65,8 +65,8 @@ impl Tracer {
         Self { sdk: provider.tracer("starling"), node: node.as_str().into() }
     }
 
-    /// Begins the span of a client's request. Returns `None` if the request is not sampled. Its `traceparent` header
-    /// decides that or, without the header, the configured share.
+    /// Begins the span of a client's request. Returns `None` if the request is not sampled. Sampling follows the
+    /// `traceparent` header if there is one, and otherwise the configured share.
     pub fn begin_request(&self, name: &'static str, headers: &dyn Extractor) -> Option<Span> {
         let parent = parent_in(headers);
         let builder = SpanBuilder::from_name(name).with_kind(SpanKind::Server);

@@ -74,7 +74,7 @@ async fn work_for_a_traced_request_continues_its_trace() {
     assert_eq!(NonZeroU128::new(trace), Some(inside.trace));
     assert_ne!(Some(inside.span), request.parent().map(|parent| parent.span));
     assert_eq!(call(), None, "outside of requests");
-    assert_eq!(Scope::default().run(async { call() }).await, None, "of one that is not traced");
+    assert_eq!(Scope::default().run(async { call() }).await, None, "in an untraced request");
 }
 
 #[tokio::test]

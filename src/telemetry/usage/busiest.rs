@@ -1,4 +1,4 @@
-//! Counts the most used of any number of names, in bounded memory.
+//! Finds the most used names in bounded memory, however many names there are.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};

@@ -38,7 +38,7 @@ const MANY_SIBLINGS: usize = 10;
 /// How long such a key stays listed after its last request. The alert's waiting period is longer than this.
 const SIBLINGS_LISTED_FOR: Duration = Duration::from_secs(300);
 
-/// How many names each list has by requests, and how many by bytes.
+/// Each list has this many top names by requests, and this many by bytes.
 const MOST_LISTED: usize = 100;
 
 /// The kind of a client's operation.
