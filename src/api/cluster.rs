@@ -21,7 +21,7 @@ pub struct ClusterView {
     pub epoch: u64,
     /// The version of the tables.
     pub layout_version: u64,
-    /// N of the cluster.
+    /// The default number of replicas.
     pub replication_factor: u8,
     /// How many partitions the ring has.
     pub partitions: u32,
@@ -230,7 +230,7 @@ pub enum PhaseView {
     Prepare,
     /// New replicas compare with the old ones.
     Switch,
-    /// The new layout is in effect, and nodes drop what they held before.
+    /// The new layout is in effect, and nodes delete the replicas that have moved away.
     Finish,
     /// A value from a later release.
     #[serde(other)]
@@ -269,6 +269,6 @@ pub struct PartitionView {
     pub start: String,
     /// The last token, 16 hex digits.
     pub end: String,
-    /// The primary first.
+    /// The nodes that hold the partition, the primary first.
     pub replicas: Vec<NodeId>,
 }

@@ -37,7 +37,7 @@ pub enum Code {
     InvitationUsed,
     /// The invitation is too old.
     InvitationExpired,
-    /// A page of another origin wants to change something.
+    /// A web page from another origin attempts a write.
     ForeignOrigin,
     /// Nothing is stored under the key.
     NotFound,
@@ -47,7 +47,7 @@ pub enum Code {
     NoSuchRoute,
     /// No such token.
     NoSuchToken,
-    /// No such hold, checkpoint or file of one.
+    /// No such hold, checkpoint or checkpoint file.
     NoSuchCheckpoint,
     /// The bucket has no index of this name.
     NoSuchIndex,
@@ -57,7 +57,7 @@ pub enum Code {
     MethodNotAllowed,
     /// Neither form of siblings is acceptable.
     NotAcceptable,
-    /// A JSON call without JSON.
+    /// The route takes JSON, and the request has another media type.
     UnsupportedMediaType,
     /// Headers or body stopped arriving.
     BodyTimeout,
@@ -113,7 +113,7 @@ pub enum Code {
     RateLimited,
     /// Too many requests wait for changes.
     TooManyWatchers,
-    /// This version can't do it.
+    /// This release does not implement the call.
     NotImplemented,
     /// Too few replicas are up.
     Unavailable,

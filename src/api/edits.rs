@@ -15,7 +15,7 @@ pub use starling_protocol::document::check_document;
 pub struct EditBody {
     /// Adds to integers. A missing one counts as 0.
     pub increment: BTreeMap<String, i64>,
-    /// Appends elements to arrays, in place of equal ones.
+    /// Appends elements to arrays. An element replaces any equal one.
     pub add: BTreeMap<String, Vec<Value>>,
     /// Takes elements out of arrays.
     pub remove: BTreeMap<String, Vec<Value>>,
@@ -23,9 +23,9 @@ pub struct EditBody {
     pub set: BTreeMap<String, Value>,
     /// Removes fields.
     pub delete: Vec<String>,
-    /// In an exact bucket: the edit fails with 412 if a number of the result is less.
+    /// Lower bounds, in an exact bucket: the edit fails with 412 if a resulting number is below its bound.
     pub at_least: BTreeMap<String, Number>,
-    /// In an exact bucket: the edit fails with 412 if a number of the result is greater.
+    /// Upper bounds, in an exact bucket: the edit fails with 412 if a resulting number is above its bound.
     pub at_most: BTreeMap<String, Number>,
 }
 

@@ -15,7 +15,7 @@ pub struct ExplainView {
     pub partition: u32,
     /// The size of the replica set.
     pub n: u8,
-    /// The primary first.
+    /// The key's replicas, the primary first.
     pub replicas: Vec<ExplainReplica>,
 }
 
@@ -47,6 +47,6 @@ pub struct ExplainVersion {
     pub deleted: bool,
     /// The size of its value.
     pub bytes: u64,
-    /// RFC 3339.
+    /// When it was written (RFC 3339).
     pub modified: String,
 }

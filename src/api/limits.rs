@@ -29,7 +29,7 @@ impl From<Limits> for LimitValues {
     }
 }
 
-/// A change of limits. `None` removes a limit, and the limits that it does not name stay.
+/// An update of limits. `None` removes a limit, and omitted limits are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LimitsPatch(pub BTreeMap<Limit, Option<NonZeroU64>>);
 
@@ -41,7 +41,7 @@ impl LimitsPatch {
         })
     }
 
-    /// Also removes the limits that it does not name.
+    /// Extends the patch to remove all omitted limits.
     #[must_use]
     pub fn removing_others(self) -> Self {
         Self(Limit::ALL.into_iter().map(|limit| (limit, None)).chain(self.0).collect())

@@ -18,7 +18,7 @@ pub struct RepairView {
     pub hints: Vec<HintsView>,
     /// Every other node that shares vnodes with this one.
     pub pairs: Vec<PairView>,
-    /// The same for every node that has reported recently, including this one.
+    /// The hints and pairs of every node that has reported recently, including this one.
     #[serde(default)]
     pub nodes: Vec<NodeRepairView>,
 }

@@ -47,7 +47,7 @@ pub enum ReplicationAsk {
         /// The keys.
         keys64: Vec<Base64Key>,
     },
-    /// Does every replica hold one of two records?
+    /// For each key: does every replica hold one of the two expected records?
     Holds {
         /// The keys and their records.
         keys: Vec<ExpectedRecord>,

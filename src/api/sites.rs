@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::display_as_in_json;
 use starling_types::{Bucket, NodeId, SiteName};
 
-/// The way to reach another cluster.
+/// The addresses and credentials of another cluster.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SiteChange {

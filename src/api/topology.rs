@@ -12,7 +12,7 @@ use starling_types::{NodeId, Weight, Zone};
 #[serde(deny_unknown_fields, default)]
 #[schemars(rename = "LayoutChange")]
 pub struct ChangeRequest {
-    /// Nodes to add. One that is also named in `replace` takes the place named there.
+    /// Nodes to add. A node that `replace` also lists takes over from the node that it replaces.
     pub join: Vec<JoinRequest>,
     /// Nodes to remove.
     #[schemars(with = "Vec<NodeId>")]
@@ -41,7 +41,7 @@ pub struct ChangeRequest {
 pub struct JoinRequest {
     /// The node's id.
     pub id: NodeId,
-    /// `host:port` of its peer port; needed unless it shows itself as a candidate.
+    /// `host:port` of its peer port. Required unless the node is listed as a candidate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub peer: Option<String>,

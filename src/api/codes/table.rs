@@ -477,7 +477,7 @@ pub static ABOUT: [About; 63] = [
         "The condition does not hold",
         [
             "If-Match, If-None-Match or If-Unmodified-Since did not hold for the versions that were found. Nothing was \
-             written. An If-Match with a weak ETag (W/) never holds; proxies that compress answers make \
+             written. An If-Match with a weak ETag (W/) never holds; proxies that compress responses make \
              ETags weak.",
             "Read the key, decide again, and use the ETag and the context of that response.",
         ],
@@ -527,7 +527,7 @@ pub static ABOUT: [About; 63] = [
         StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
         "The headers are too large",
         [
-            "There are more than 100 headers, the head is above 48 KiB, or the Starling-Meta-* \
+            "There are more than 100 headers, the header block is above 48 KiB, or the Starling-Meta-* \
              headers are above 4 KiB. Nothing was written.",
             "Send fewer or shorter headers; large metadata belongs in the value.",
         ],
@@ -567,7 +567,7 @@ pub static ABOUT: [About; 63] = [
             StatusCode::TOO_MANY_REQUESTS,
             "Too many requests wait for changes",
             [
-                "As many requests wait for changes on this node as max_watchers allows.",
+                "This node has reached max_watchers, its limit on requests that wait for changes.",
                 "Retry after a pause, or through another node. One reader of a bucket can replace many that wait for \
                  single keys.",
             ],
@@ -643,7 +643,7 @@ pub static ABOUT: [About; 63] = [
             StatusCode::SERVICE_UNAVAILABLE,
             "The session is ahead of the replicas",
             [
-                "No replica in reach has what the session has seen. Nothing was written.",
+                "No reachable replica has all versions that the session has seen. Nothing was written.",
                 "Retry with the same token. To go on without its guarantees, begin again with new.",
             ],
         ),
